@@ -28,6 +28,7 @@ const CLAIMS: &[Claim] = &claims![
     90 => a_tree_made_by_one_is_the_same_tree_for_the_other,
     60 => a_read_only_mount_reads_and_refuses_to_write,
     60 => a_file_handle_opens_on_a_mount_that_has_never_seen_the_file,
+    60 => the_handle_of_a_directory_in_a_snapshot_opens_on_another_mount,
     60 => a_read_on_one_becomes_the_access_time_on_the_other,
     60 => the_open_of_a_large_file_whose_pages_stay_counts_as_a_read,
     60 => a_copy_shares_its_chunks_and_outlives_its_source,
@@ -330,6 +331,17 @@ fn a_file_handle_opens_on_a_mount_that_has_never_seen_the_file(room: &mut Room) 
     let directory = directory.open(second.point()).unwrap();
     assert_eq!(fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).unwrap(), two.join("a/b/c"));
     assert_eq!(errno(gone.open(second.point())), libc::ESTALE);
+}
+
+fn the_handle_of_a_directory_in_a_snapshot_opens_on_another_mount(room: &mut Room) {
+    let (one, two, second) = room.directory_twice();
+    fs::create_dir_all(one.join("a/b")).unwrap();
+    Run::holdfast().args(["snapshot", "create"]).arg(&one).arg("past").ok();
+    for name in [".snapshots/past/a/b", "a/b"] {
+        let directory = Exported::of(&one.join(name)).unwrap().open(second.point()).unwrap();
+        assert_eq!(fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).unwrap(), two.join(name));
+    }
+    assert_eq!(fs::read_dir(&two).unwrap().count(), 1, "programs do not see .snapshots");
 }
 
 fn a_read_on_one_becomes_the_access_time_on_the_other(room: &mut Room) {

@@ -15,6 +15,7 @@ use holdfast_common::limits::FIRST_COOKIE;
 use holdfast_fuse::answer::{Entry, Listed, Listing};
 use holdfast_fuse::request::ReadDirectory;
 use holdfast_fuse::{Handle, Result};
+use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, tag_of};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +31,9 @@ const NAME_BYTES_GUESS: usize = 16;
 const SAMPLE_STRIDE: usize = 8;
 /// Each process of a mount has its own range of handles, of this many bits.
 const HANDLE_BITS: u32 = 40;
+/// Open flags with which the kernel searches for the name of a file handle's directory. Programs and NFS clients list with
+/// O_LARGEFILE or O_DIRECTORY.
+const NAME_SEARCH_FLAGS: i32 = libc::O_RDONLY;
 
 /// Open directories; the kernel bounds their number.
 #[derive(Debug, Default)]
@@ -84,7 +88,10 @@ impl Directories {
         request: &mut ReadDirectory,
         lend: impl Fn(&[u8], InodeId) -> Option<Entry>,
     ) -> Result<Option<Attributes>> {
-        let ReadDirectory { handle, offset, ref mut listing, .. } = *request;
+        let ReadDirectory { handle, offset, flags, ref mut listing } = *request;
+        if flags == NAME_SEARCH_FLAGS && offset == 0 && Box::pin(list_snapshots(file_system, inode, listing)).await {
+            return Ok(None);
+        }
         let take = |open: &mut OpenDirectory| (open.end, open.ahead.take());
         let (end, ahead) = take(self.open.lock().entry(handle).or_default());
         let end = end.filter(|_| offset > 0).unwrap_or(u64::MAX);
@@ -128,6 +135,12 @@ impl Directories {
         });
         Ok(page.attributes)
     }
+}
+
+/// Lists `.snapshots` in place of ".", if it exists. Unless the kernel finds it, handles of directories in snapshots are stale.
+async fn list_snapshots(file_system: &FileSystem, inode: InodeId, listing: &mut Listing) -> bool {
+    let index = file_system.lookup(inode, DIRECTORY_NAME).await.ok().filter(|it| tag_of(it.inode) == INDEX_TAG);
+    index.is_some_and(|it| listing.push(listed(DIRECTORY_NAME, it.inode, NodeKind::Directory, BEHIND_SELF)))
 }
 
 /// Fills a listing without copies. False, and nothing is listed, if entries have to be lent: that cannot be done under the mount's lock.

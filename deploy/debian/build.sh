@@ -12,6 +12,7 @@ install -D -m 644 "$deploy/holdfast.service" root/lib/systemd/system/holdfast.se
 install -D -m 644 "$deploy/holdfast.sysusers" root/usr/lib/sysusers.d/holdfast.conf
 install -D -m 644 -t root/usr/share/holdfast "$deploy/grafana-dashboard.json" "$deploy/prometheus-alerts.yml"
 install -D -m 644 -t root/usr/share/holdfast/three-hosts "$deploy"/three-hosts/*
+install -D -m 644 -t root/usr/share/holdfast/shares "$deploy"/shares/*
 
 # The documents keep the layout of the source tree, so that their links work.
 doc=root/usr/share/doc/holdfast

@@ -37,6 +37,16 @@ pub struct Guest {
 }
 
 impl Guest {
+    /// Runs a line of shell in the root of the image that [`Self::run`] will build in `scratch`. `$KERNEL` is the unpacked kernel package.
+    ///
+    /// # Panics
+    /// If it fails.
+    pub fn add_files(&self, line: &str, scratch: &Path) {
+        let (root, package) = (scratch.join("root"), kernel::directory(self.series).join("package"));
+        std::fs::create_dir_all(&root).expect("the image's directory can be written");
+        Run::shell(line).env("KERNEL", package).within(&root).limit(crate::wait::seconds(600)).ok();
+    }
+
     /// Boots, and runs shell command lines, in which this program is `e2e`. Builds the image in the directory `scratch`.
     ///
     /// # Panics

@@ -177,6 +177,7 @@ fn the_package_is_installed_and_removed(_: &mut Room) {
         "/usr/share/bash-completion/completions/holdfast",
         "/usr/share/doc/holdfast/copyright",
         "/usr/share/doc/holdfast/docs/start/deploy.md",
+        "/usr/share/doc/holdfast/deploy/shares/smb.conf",
         "/usr/share/doc/holdfast/deploy/three-hosts/host1.toml",
     ];
     host.ok(&format!("ls -L {} && id holdfast", installed.join(" ")));

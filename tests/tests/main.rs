@@ -44,6 +44,7 @@ mod s3;
 mod safety;
 mod scale;
 mod security;
+mod shares;
 mod sharing;
 mod shutdown;
 mod site;
@@ -105,6 +106,7 @@ const SUITES: &[Suite] = &[
     ("safety", safety::claims),
     ("scale", scale::claims),
     ("security", security::claims),
+    ("shares", shares::claims),
     ("sharing", sharing::claims),
     ("shutdown", shutdown::claims),
     ("soak", soak::claims),
@@ -132,6 +134,7 @@ fn download(suite: &str) {
     match suite {
         "drill" => drill::prepare(),
         "kernels" => kernels::prepare(),
+        "shares" => shares::prepare(),
         "systemd" => systemd::prepare(),
         _ => {}
     }

@@ -44,6 +44,26 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("chromium", "chromium"),
 ];
 
+/// Servers and clients of the suite `shares`.
+const SHARE_PROGRAMS: &[(&str, &str)] = &[
+    ("smbd", "samba"),
+    ("/usr/share/doc/samba-vfs-modules/copyright", "samba-vfs-modules"),
+    ("smbclient", "smbclient"),
+    ("rpcbind", "rpcbind"),
+    ("pgrep", "procps"),
+    ("ganesha.nfsd", "nfs-ganesha-vfs"),
+    ("nfs-cp", "libnfs-utils"),
+];
+
+/// Packages that start file servers, with their units. Tests start their own, in namespaces.
+const SERVICES: &[(&str, &[&str])] = &[
+    ("samba", &["smbd", "nmbd"]),
+    ("samba-testsuite", &["winbind"]),
+    ("nfs-ganesha-vfs", &["nfs-ganesha"]),
+    ("nfs-kernel-server", &["nfs-server"]),
+    ("rpcbind", &["rpcbind.socket", "rpcbind"]),
+];
+
 /// Programs that boot guest kernels. A dynamically linked busybox would not run in a guest, so that package is looked for by a file
 /// of its own.
 const GUEST_PROGRAMS: &[(&str, &str)] = &[
@@ -61,8 +81,9 @@ const FUZZ_PROGRAMS: &[(&str, &str)] = &[("c++", "build-essential")];
 /// Programs that only the long forms of the suites run.
 const LONG_PROGRAMS: &[(&str, &str)] = &[
     ("mariadbd", "mariadb-server"),
-    ("ganesha.nfsd", "nfs-ganesha-vfs"),
-    ("nfs-cp", "libnfs-utils"),
+    ("smbtorture", "samba-testsuite"),
+    ("rpc.nfsd", "nfs-kernel-server"),
+    ("depmod", "kmod"),
     ("stress-ng", "stress-ng"),
     ("dbench", "dbench"),
     ("debootstrap", "debootstrap"),
@@ -99,6 +120,7 @@ pub(crate) fn tools_of_check() -> Result<()> {
 /// Programs of `cargo xtask test`, except cargo-deny.
 pub(crate) fn tools_of_test() -> Result<()> {
     tools_of_check()?;
+    debian_packages(SHARE_PROGRAMS)?;
     if is_installed("micromamba") {
         conda_program(HELM)?;
         conda_program(MC)?;
@@ -189,12 +211,22 @@ fn debian_packages(programs: &[(&str, &'static str)]) -> Result<()> {
     }
     // An old list names versions that the mirror no longer has.
     require(Command::new("apt-get").args(["update", "-qq"]))?;
+    systemctl(&["mask", "--runtime"], &packages)?;
     require(
         Command::new("apt-get")
             .env("DEBIAN_FRONTEND", "noninteractive")
             .args(["install", "-y", "-qq", "--no-install-recommends"])
-            .args(packages),
-    )
+            .args(&packages),
+    )?;
+    systemctl(&["unmask", "--runtime"], &packages)?;
+    systemctl(&["disable"], &packages)
+}
+
+/// Runs a command on the units of the file servers among `packages`, if systemd is running.
+fn systemctl(command: &[&str], packages: &[&str]) -> Result<()> {
+    let has_systemd = std::path::Path::new("/run/systemd/system").exists();
+    let mut servers = SERVICES.iter().filter(|(package, _)| has_systemd && packages.contains(package));
+    servers.try_for_each(|(_, units)| require(Command::new("systemctl").args(command).args(*units)))
 }
 
 /// Current S3 clients, and the tools for the tests that use them. Debian's predate the checksums that SDKs now send.

@@ -6,7 +6,7 @@ use crate::wait::seconds;
 use anyhow::{Result, ensure};
 use std::path::PathBuf;
 
-/// Leaves `kernel/vmlinuz` and `kernel/modules/*.ko` of the newest package of a series in the working directory.
+/// Leaves `kernel/vmlinuz`, `kernel/modules/*.ko` and `kernel/package` of the newest package of a series in the working directory.
 const DOWNLOAD: &str = r#"
 download() {
     pattern="^linux-image-${SERIES/./\\.}\.[0-9].*-cloud-amd64-unsigned\$"
@@ -21,6 +21,7 @@ for module in $MODULES; do
     find package \( -name "$module.ko" -o -name "$module.ko.xz" \) -exec xz -dcf {} + > "$module.ko"
     if [ -s "$module.ko" ]; then mv "$module.ko" kernel/modules; fi
 done
+mv package kernel
 "#;
 
 fn cache() -> PathBuf {
@@ -28,7 +29,7 @@ fn cache() -> PathBuf {
 }
 
 pub(super) fn directory(series: &str) -> PathBuf {
-    cache().join(series)
+    cache().join(format!("linux-{series}"))
 }
 
 /// Downloads the kernel of a series, unless it is cached. Call it before the suite enters its network namespace.

@@ -1,0 +1,21 @@
+# shellcheck shell=bash
+# Fills the working directory with what guest.sh needs beyond the usual image. $KERNEL is the unpacked kernel package.
+PATH=$PATH:/usr/sbin
+add() { xargs -r cp --parents --dereference --no-clobber -t .; }
+
+mkdir -p bin srv/home/deploy srv/home/tests
+cp -r "$TESTS/shares" srv/home/tests
+cp -r "$TESTS/../deploy/shares" srv/home/deploy
+for program in exportfs flock ganesha.nfsd install ip mount.nfs mountpoint nfsdcld nsenter rpc.mountd rpc.nfsd rpcbind smbd smbpasswd; do
+    cp "$(command -v $program)" bin
+done
+plugins=(/usr/lib/*/ganesha/libfsalvfs.so /usr/lib/*/libnfsidmap/nsswitch.so /usr/lib/*/samba/vfs/{catia,fruit,streams_xattr,acl_xattr,shadow_copy2}.so)
+printf '%s\n' "${plugins[@]}" /etc/{netconfig,protocols,services} | add
+ldd bin/* "${plugins[@]}" | awk '$2 == "=>" { print $3 }' | sort -u | add
+
+release=$(ls "$KERNEL/lib/modules")
+[ -e "$KERNEL/lib/modules/$release/modules.dep" ] || depmod --basedir "$KERNEL" "$release"
+modprobe --dirname "$KERNEL" --set-version "$release" --show-depends --ignore-install --all veth nfsd nfsv3 nfsv4 cifs nls_utf8 ctr ghash |
+    awk '$1 == "insmod" && !seen[$2]++ { print $2 }' > srv/home/modules
+xargs cp -t srv/home < srv/home/modules
+sed -i 's|.*/||' srv/home/modules

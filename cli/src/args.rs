@@ -207,7 +207,7 @@ pub(crate) enum Command {
     Cluster(Administer<ClusterCommand>),
     /// List, label, drain or remove nodes
     Node(Administer<NodeCommand>),
-    /// List, drain or remove hosts
+    /// List, check, drain or remove hosts
     Host(Administer<HostCommand>),
     /// List or evict clients
     Client(Administer<ClientCommand>),

@@ -1,4 +1,6 @@
-//! `holdfast host ...`: lists, drains and removes hosts with all their roles.
+//! `holdfast host ...`: lists, checks, drains and removes hosts with all their roles.
+
+mod can_stop;
 
 use std::collections::BTreeMap;
 
@@ -25,6 +27,8 @@ Examples:
 pub(crate) enum HostCommand {
     /// List hosts and their nodes
     List,
+    /// Check that stopping a host now would keep all volumes available
+    CanStop(can_stop::CanStopArgs),
     /// Move all data and metadata off a host, and wait until it can be stopped
     Drain {
         /// Host name; see 'holdfast host list'
@@ -42,18 +46,19 @@ pub(crate) enum HostCommand {
 }
 
 pub(crate) async fn run(args: Administer<HostCommand>) -> Result<()> {
-    let (admin, json) = (args.admin.connect().await?, args.admin.json);
+    let (admin, json) = (Box::pin(args.admin.connect()), args.admin.json);
     match args.command {
-        HostCommand::List => list(&admin.cluster().await?.nodes, json),
+        HostCommand::List => list(&admin.await?.cluster().await?.nodes, json),
+        HostCommand::CanStop(check) => can_stop::run(&check, &args.admin).await,
         HostCommand::Drain { host, cancel: false } => {
-            hosts::drain(&admin, &host, &mut tasks::observer(json)).await?;
+            hosts::drain(&admin.await?, &host, &mut tasks::observer(json)).await?;
             if !json {
                 println!("host {host} is drained; stop its service, then run 'holdfast host remove {host}'");
             }
             Ok(())
         }
         HostCommand::Drain { host, cancel: true } => {
-            hosts::cancel_drain(&admin, &host).await?;
+            hosts::cancel_drain(&admin.await?, &host).await?;
             print(
                 json,
                 json!({ "host": host, "drained": false }),
@@ -61,7 +66,7 @@ pub(crate) async fn run(args: Administer<HostCommand>) -> Result<()> {
             )
         }
         HostCommand::Remove { host } => {
-            let nodes = hosts::remove(&admin, &host, &mut observer(json)).await?;
+            let nodes = hosts::remove(&admin.await?, &host, &mut observer(json)).await?;
             let text = match nodes.iter().all(|node| node.member_disks.is_empty()) {
                 true => format!("removed host {host} ({})", counted(nodes.len() as u64, "node")),
                 false => {

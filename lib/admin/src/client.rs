@@ -113,23 +113,25 @@ impl Admin {
 
     /// All volumes.
     pub async fn volumes(&self) -> Result<Vec<Volume>> {
-        self.list_volumes(false).await
+        Ok(self.list_volumes(rpc::ListVolumesRequest::default()).await?.volumes)
     }
 
     /// At least the volumes that have a state of deduplication.
     pub async fn deduplicated_volumes(&self) -> Result<Vec<Volume>> {
-        self.list_volumes(true).await
+        Ok(self.list_volumes(rpc::ListVolumesRequest { only_deduplicated: true, ..Default::default() }).await?.volumes)
     }
 
-    async fn list_volumes(&self, only_deduplicated: bool) -> Result<Vec<Volume>> {
-        let (mut volumes, mut from) = (Vec::new(), 0);
+    /// All pages of a listing.
+    pub(crate) async fn list_volumes(&self, query: rpc::ListVolumesRequest) -> Result<rpc::ListVolumesResponse> {
+        let (mut all, mut from) = (rpc::ListVolumesResponse::default(), 0);
         loop {
-            let request = rpc::ListVolumesRequest { from, limit: PAGE_VOLUMES, only_deduplicated };
+            let request = rpc::ListVolumesRequest { from, limit: PAGE_VOLUMES, ..query.clone() };
             let page = self.rpc.clone().list_volumes(request).await?.into_inner();
             // An older volume manager may have become the leader, and sends all.
-            volumes.extend(page.volumes.into_iter().filter(|volume| volume.volume >= from));
+            all.volumes.extend(page.volumes.into_iter().filter(|volume| volume.volume >= from));
+            all.remainders.extend(page.remainders);
             if page.next <= from {
-                return Ok(volumes);
+                return Ok(all);
             }
             from = page.next;
         }

@@ -76,6 +76,12 @@ impl Error {
         Self::Volmgr(tonic::Code::FailedPrecondition, Lock::volume_refusal(volume))
     }
 
+    /// Whether the volume managers gave no answer, as opposed to a refusal.
+    pub fn is_outage(&self) -> bool {
+        use tonic::Code::{Cancelled, DeadlineExceeded, Unavailable, Unknown};
+        matches!(self, Self::Unreachable(_) | Self::Volmgr(Cancelled | DeadlineExceeded | Unavailable | Unknown, _))
+    }
+
     pub(crate) fn is_retained(&self) -> bool {
         matches!(self, Self::Volmgr(_, text) if Reason::of_text(text) == Reason::Retained)
     }

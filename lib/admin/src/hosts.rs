@@ -65,6 +65,18 @@ pub async fn wait_for_spares(admin: &Admin) -> Result<Cluster> {
     admin.await_cluster(LIMIT, |cluster| !nodes_of(cluster, Role::Volmgr).any(is_awaited)).await
 }
 
+/// Adds spare volume managers, once enough are online for `wanted` members. Returns whether the quorum has at least that many.
+pub async fn grow_quorum(admin: &Admin, wanted: usize) -> Result<bool> {
+    let cluster = admin.cluster().await?;
+    let missing_count = wanted.saturating_sub(member_volmgrs(&cluster).count());
+    let add: Vec<u64> = spare_volmgrs(&cluster).map(|node| node.node).take(missing_count).collect();
+    let has_enough = add.len() == missing_count;
+    if has_enough && !add.is_empty() {
+        admin.change_volmgrs(ChangeVolmgrsRequest { add, remove: Vec::new() }).await?;
+    }
+    Ok(has_enough)
+}
+
 /// The cluster, provided that it has this host.
 async fn cluster_with(admin: &Admin, host: &str) -> Result<Cluster> {
     let cluster = admin.cluster().await?;

@@ -16,6 +16,7 @@ pub mod master_keys;
 pub mod plan;
 pub mod restore;
 pub mod security;
+pub mod stopping;
 pub mod survey;
 pub mod survival;
 mod table;

@@ -38,12 +38,17 @@ struct Progress {
     /// The total length of the consecutive samples that it has missed.
     behind_ms: u64,
     is_asleep: bool,
+    is_voting: bool,
+    /// It reached the previous sample in time, and has not fallen back since.
+    has_kept_up: bool,
     stop_reason: Box<str>,
 }
 
 impl TableLag {
     fn note(&mut self, now_ms: u64, from: NodeId, report: &TableReport, is_online: impl Fn(NodeId) -> bool) {
         if let Some(replica) = self.replicas.iter_mut().find(|replica| replica.node == from) {
+            replica.is_voting = report.replica != 0 && !report.sits_out;
+            replica.has_kept_up &= report.applied >= replica.applied;
             (replica.applied, replica.is_asleep) = (report.applied, report.asleep);
             replica.stop_reason = line(&report.stop_reason, REASON_BYTES_MAX).into();
             if report.applied >= self.target || report.asleep {
@@ -51,16 +56,23 @@ impl TableLag {
             }
         }
         let elapsed_ms = now_ms.saturating_sub(self.sampled_ms);
-        if report.leader && elapsed_ms >= SAMPLE_MS {
+        if report.leader && (elapsed_ms >= SAMPLE_MS || self.target == 0) {
             for replica in &mut self.replicas {
                 // A replica that has slept since a restart has not read its log yet.
                 let is_excused = !is_online(replica.node) || (replica.is_asleep && report.asleep);
                 // A gap between samples is a sleep or an election.
                 let behind_ms = replica.behind_ms + elapsed_ms.min(2 * SAMPLE_MS);
                 replica.behind_ms = if replica.applied >= self.target || is_excused { 0 } else { behind_ms };
+                replica.has_kept_up = is_online(replica.node) && (1..=replica.applied).contains(&self.target);
             }
             (self.target, self.sampled_ms) = (report.applied, now_ms);
         }
+    }
+
+    /// Unlike [`Self::lagging`], this gives no replica the benefit of the doubt.
+    fn current(&self) -> impl Iterator<Item = u64> {
+        let current = self.replicas.iter().filter(|it| it.is_voting && (it.has_kept_up || it.applied >= self.target));
+        current.map(|replica| replica.node.0)
     }
 
     fn lagging(&self) -> impl Iterator<Item = LaggingReplica> {
@@ -105,6 +117,11 @@ impl Lags {
         lagging.filter(|replica| is_online(NodeId(replica.node))).collect()
     }
 
+    /// The metanodes whose replicas are at most a few seconds behind.
+    pub(super) fn current(&self, id: VolumeId, info: &VolumeInfo) -> Vec<u64> {
+        self.tables.get(&(id, info.incarnation)).into_iter().flat_map(TableLag::current).collect()
+    }
+
     pub(super) fn forget(&mut self, key: &TableKey) {
         self.tables.remove(key);
     }
@@ -114,17 +131,31 @@ impl Lags {
 mod tests {
     use super::*;
 
-    /// Whether a follower with this index at each second is reported after a minute, in which its leader applies one entry a second.
-    fn is_reported(applied_at: fn(u64) -> u64, online_from_s: u64) -> bool {
+    /// The leader applies one entry a second, and its follower has this index at each second.
+    fn after_a_minute(applied_at: fn(u64) -> u64, online_from_s: u64) -> TableLag {
         let replicas = [1, 2].map(|node| Progress { node: NodeId(node), ..Progress::default() }).into();
         let mut table = TableLag { replicas, ..TableLag::default() };
         for second in 100..160 {
             for (node, applied) in [(1, second), (2, applied_at(second))] {
-                let report = TableReport { leader: node == 1, applied, ..TableReport::default() };
+                let report = TableReport { leader: node == 1, replica: node, applied, ..TableReport::default() };
                 table.note(second * 1_000, NodeId(node), &report, |_| second >= online_from_s);
             }
         }
-        table.lagging().map(|replica| replica.node).eq([2])
+        table
+    }
+
+    fn is_reported(applied_at: fn(u64) -> u64, online_from_s: u64) -> bool {
+        after_a_minute(applied_at, online_from_s).lagging().map(|replica| replica.node).eq([2])
+    }
+
+    #[test]
+    fn a_follower_is_current_only_once_it_has_caught_up() {
+        assert!(after_a_minute(|second| second - 2, 0).current().eq([1, 2]), "its reports are late");
+        assert!(after_a_minute(|_| 5, 140).current().eq([1]), "only just back");
+        assert!(
+            after_a_minute(|second| if second < 159 { second } else { 5 }, 0).current().eq([1]),
+            "replaying its log"
+        );
     }
 
     #[test]

@@ -221,6 +221,11 @@ impl Manager {
         }
     }
 
+    /// Whether a member did not have this leader's state at its last heartbeat.
+    pub(super) fn is_volmgr_behind(&self, node: NodeId) -> bool {
+        self.recovery.stragglers.suspects(node)
+    }
+
     /// The entry that adopts or discards an unknown volume.
     pub(super) fn plan_adoption(&self, state: &ClusterState, request: AdoptRequest, random: u64) -> Result<Op, Denial> {
         let id = VolumeId(request.volume);

@@ -44,6 +44,10 @@ impl Outages {
         }
     }
 
+    pub(super) fn is_stopping(&self, node: NodeId, generation: u64) -> bool {
+        self.stopping.get(&node) == Some(&generation)
+    }
+
     pub(super) fn notices(&self) -> Vec<OutageNotice> {
         self.notices.iter().map(|(volume, number)| OutageNotice { volume: volume.0, number: *number }).collect()
     }

@@ -2,6 +2,7 @@
 
 mod layouts;
 mod losses;
+mod remainder;
 mod volumes;
 
 use std::cell::{OnceCell, RefCell};
@@ -309,6 +310,7 @@ impl<'a> View<'a> {
             host: place_of(node).host.to_owned(),
             build: self.manager.build_of(id, node).and_then(|it| it.name.clone()),
             protocol_level: self.manager.protocol_level_of(id, node),
+            unready: self.is_unready(id, node),
             unheard: !self.manager.liveness.was_heard(id),
         }
     }

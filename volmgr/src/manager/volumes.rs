@@ -158,7 +158,9 @@ impl Manager {
         } else {
             page(all.range(from..), request.limit)
         };
-        ListVolumesResponse { volumes: View::new(self, state, now.ms()).volumes(volumes), next }
+        let view = View::new(self, state, now.ms());
+        let remainders = view.remainders(&volumes, &request.without);
+        ListVolumesResponse { volumes: view.volumes(volumes), next, remainders }
     }
 }
 

@@ -49,6 +49,10 @@ impl Stragglers {
         self.0.insert(node, Suspicion { reason, since_ms, is_certain: now_ms >= since_ms + wait_ms });
     }
 
+    pub(super) fn suspects(&self, node: NodeId) -> bool {
+        self.0.contains_key(&node)
+    }
+
     pub(super) fn list(&self) -> impl Iterator<Item = Straggler> {
         let certain = self.0.iter().filter(|(_, it)| it.is_certain);
         certain.map(|(node, it)| Straggler { node: node.0, reason: it.reason.clone() })

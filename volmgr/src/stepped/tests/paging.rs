@@ -39,7 +39,8 @@ fn assignments_come_in_pages_without_waiting_and_all_arrive_even_if_answers_are_
     assert_eq!(Vec::from_iter(news.tables.iter().map(|table| table.quota_bytes)), [GIB]);
 
     let mut list = |from, limit, only_deduplicated| {
-        let request = holdfast_proto::control::ListVolumesRequest { from, limit, only_deduplicated };
+        let request =
+            holdfast_proto::control::ListVolumesRequest { from, limit, only_deduplicated, without: Vec::new() };
         let Ok(VolmgrResponse::ListVolumes(page)) = rig.call(VolmgrRequest::ListVolumes(request)) else { panic!() };
         (page.volumes.len(), page.next)
     };

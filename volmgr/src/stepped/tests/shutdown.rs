@@ -1,7 +1,7 @@
 //! Announced stops of nodes and of the cluster.
 
 use holdfast_common::limits::PROTOCOL_LEVEL;
-use holdfast_proto::control::{FlushReport, ShutdownProgress, ShutdownRequest};
+use holdfast_proto::control::{FlushReport, ListVolumesRequest, ShutdownProgress, ShutdownRequest};
 
 use super::*;
 
@@ -100,4 +100,21 @@ fn a_cluster_shutdown_is_refused_beside_an_older_node() {
     rig.beat(heartbeat(&nodes[1])).unwrap();
     let denial = rig.call(VolmgrRequest::Shutdown(ShutdownRequest::default())).unwrap_err();
     assert!(denial.detail.contains("host2:1 runs a release without"), "{denial:?}");
+}
+
+#[test]
+fn a_remainder_does_not_count_on_a_node_that_is_stopping_or_unheard() {
+    let (mut rig, nodes) = mounted();
+    let without = |rig: &mut Rig, stopping: &[RegisterResponse]| {
+        let request = ListVolumesRequest { without: stopping.iter().map(|it| it.node).collect(), ..Default::default() };
+        let Ok(VolmgrResponse::ListVolumes(page)) = rig.call(VolmgrRequest::ListVolumes(request)) else { panic!() };
+        (page.remainders[0].lost_shards, page.remainders[0].unreadable, page.remainders[0].unwritable)
+    };
+    assert_eq!(without(&mut rig, &nodes[3..5]), (2, false, false));
+    assert_eq!(without(&mut rig, &nodes[3..7]), (4, true, true));
+    stop(&mut rig, nodes[8].node);
+    assert_eq!(without(&mut rig, &nodes[3..5]), (3, true, false));
+    assert_eq!(without(&mut rig, &nodes[..1]), (0, false, false));
+    rig.crash();
+    assert_eq!(without(&mut rig, &nodes[3..4]), (6, true, true));
 }

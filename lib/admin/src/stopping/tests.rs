@@ -1,0 +1,100 @@
+//! Three hosts with a 2+1 volume. Host N has the volume manager N, the metanode 10 + N and the datanode 20 + N.
+
+use holdfast_proto::control::{ChunkCount, Disk, Endpoint, FailureDomain, VolmgrPart};
+
+use super::*;
+
+struct World {
+    cluster: Cluster,
+    volume: Volume,
+    remainders: Vec<Remainder>,
+}
+
+impl World {
+    fn node(&mut self, id: u64) -> &mut Node {
+        self.cluster.nodes.iter_mut().find(|node| node.node == id).unwrap()
+    }
+}
+
+fn node(id: u64) -> Node {
+    let member_disks = Vec::from_iter((id > 20).then_some(id));
+    Node {
+        node: id,
+        role: [Role::Volmgr, Role::Metanode, Role::Datanode][usize::try_from(id / 10).unwrap()].into(),
+        host: (id % 10).to_string(),
+        alive: true,
+        part: VolmgrPart::Member.into(),
+        protocol_level: Some(5),
+        disks: member_disks.iter().map(|&disk| Disk { disk, healthy: true, ..Disk::default() }).collect(),
+        member_disks,
+        ..Node::default()
+    }
+}
+
+fn chunks(present_shards: u32) -> Vec<ChunkCount> {
+    vec![ChunkCount { wanted_shards: 3, present_shards, chunks_count: 1, parity_shards: 1 }]
+}
+
+/// The codes of the obstacles to stopping these hosts; permanent ones in capitals.
+fn verdict(hosts: &str, change: impl FnOnce(&mut World)) -> String {
+    let mut world = World {
+        cluster: Cluster { nodes: [1, 2, 3, 11, 12, 13, 21, 22, 23].map(node).into(), ..Cluster::default() },
+        volume: Volume {
+            state: VolumeState::Active.into(),
+            data_shards: 2,
+            parity_shards: 1,
+            failure_domain: FailureDomain::Host.into(),
+            metanodes: [11, 12, 13].map(|node| Endpoint { node, ..Endpoint::default() }).into(),
+            leader_node: 11,
+            chunks: chunks(3),
+            ..Volume::default()
+        },
+        remainders: vec![Remainder { current_replicas: vec![11, 12, 13], lost_shards: 1, ..Remainder::default() }],
+    };
+    change(&mut world);
+    let nodes: Vec<u64> = hosts.split(' ').flat_map(|host| nodes_on(&world.cluster, host)).collect();
+    let found = obstacles(&world.cluster, &[world.volume], &world.remainders, &nodes);
+    let name = |it: &Obstacle| if it.is_permanent() { it.code().to_uppercase() } else { it.code().to_owned() };
+    found.iter().map(name).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_quorum_counts_only_members_that_are_ready_and_have_caught_up() {
+    assert_eq!(verdict("1", |_| ()), "");
+    assert_eq!(verdict("1 2", |_| ()), "VOLMGR_QUORUM METADATA_QUORUM");
+    assert_eq!(verdict("1", |it| it.node(2).unready = true), "volmgr_quorum");
+    assert_eq!(verdict("1", |it| it.node(12).alive = false), "metadata_quorum");
+    assert_eq!(verdict("1", |it| it.remainders[0].current_replicas.truncate(2)), "metadata_quorum");
+    assert_eq!(verdict("3", |it| it.remainders[0].current_replicas.truncate(2)), "");
+    assert_eq!(verdict("1", |it| it.volume.replicas_change = true), "replicas_change");
+    assert_eq!(verdict("1", |it| it.volume.leader_node = 0), "no_leader");
+}
+
+#[test]
+fn a_lack_of_disks_is_permanent_only_while_all_others_serve() {
+    assert_eq!(verdict("1", |it| it.remainders[0].unwritable = true), "UNWRITABLE");
+    let failed = |it: &mut World| (it.remainders[0].unreadable, it.node(22).disks[0].healthy) = (true, false);
+    assert_eq!(verdict("1", failed), "unreadable");
+}
+
+#[test]
+fn chunks_that_await_a_rebuild_hold_the_stop_back_and_lost_ones_do_not() {
+    assert_eq!(verdict("1", |it| it.volume.damaged = chunks(2)), "degraded");
+    assert_eq!(verdict("1", |it| (it.volume.open_slots, it.volume.chunks) = (1, chunks(2))), "degraded");
+    assert_eq!(verdict("1", |it| it.volume.damaged = chunks(1)), "");
+    assert_eq!(verdict("1", |it| it.volume.chunks = chunks(2)), "", "the offline disk shares no group with this host");
+}
+
+#[test]
+fn an_older_volume_manager_is_judged_by_the_layout() {
+    let older = |host, change: fn(&mut World)| {
+        verdict(host, |it| {
+            it.remainders.clear();
+            change(it);
+        })
+    };
+    assert_eq!(older("1", |_| ()), "");
+    assert_eq!(older("1", |it| it.node(22).protocol_level = None), "unreadable");
+    assert_eq!(older("1", |it| it.volume.data_shards = 1), "UNWRITABLE");
+    assert_eq!(older("1", |it| it.cluster.nodes.iter_mut().for_each(|node| node.alive = node.host == "3")), "");
+}

@@ -136,7 +136,7 @@ impl Mount {
         let device = point.mount(source, options)?;
         let place = Place::of_new(point.path()).map_err(failed)?;
         let started = device.try_clone().and_then(|connection| {
-            let cores = holdfast_client::cores_count();
+            let cores = holdfast_common::cores_count();
             let session = Session::on_device(adapter, device, options.transport, options.threads_count(cores))?;
             Ok((Arc::new(connection), connect(&session)?, place.clone().serve(session)?))
         });

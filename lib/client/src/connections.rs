@@ -8,12 +8,6 @@ use holdfast_security::Keyring;
 use holdfast_transport::{Client, ClientLimits, Identity, ServerLimits};
 use std::sync::OnceLock;
 
-/// The cores that this process may use; at least 1.
-#[must_use]
-pub fn cores_count() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
 /// A client for each kind of call.
 pub(crate) struct Lanes {
     pub(crate) calls: Client,

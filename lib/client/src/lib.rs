@@ -45,7 +45,7 @@ pub use crate::core::depth::StreamSettings;
 pub use crate::core::pacing::RateLimits;
 pub use crate::core::sabotage::public::Sabotage;
 #[doc(hidden)]
-pub use connections::{Connections, cores_count};
+pub use connections::Connections;
 pub use disk_cache::DiskCache;
 pub use error::{CallFailed, Error, UnflushedFile};
 #[doc(hidden)]

@@ -2,7 +2,7 @@
 
 use crate::block_cache::BlockCache;
 use crate::chunk_reader::ChunkReader;
-use crate::connections::{Connections, Lanes, cores_count};
+use crate::connections::{Connections, Lanes};
 use crate::core::budget::Budget;
 use crate::core::depth::DepthSettings;
 use crate::core::effects::Call;
@@ -174,7 +174,7 @@ impl Mounted {
         let encryption = volume_key.map(|key| Encryption { key, seeded: None });
         let identification = Identification {
             grant: grant_of(&keyring),
-            cores_count: cores_count(),
+            cores_count: holdfast_common::cores_count(),
             seed,
             nonce_key: NonceKey::derive(&key),
             encryption,

@@ -7,6 +7,7 @@ mod buffer;
 pub mod build;
 pub mod checksum;
 pub mod clock;
+mod cores;
 mod flags;
 #[doc(hidden)] // A path of earlier releases, which users of the client library name.
 pub mod ids;
@@ -27,6 +28,7 @@ mod uncompared;
 
 pub use ascending::Ascending;
 pub use buffer::Buffer;
+pub use cores::cores_count;
 pub use flags::{AclKind, InodeFlags, Rights};
 pub use ids::{
     ChunkId, ClusterId, DiskId, Epoch, FormatNonce, GroupId, Incarnation, InodeId, NodeId, Nonce, Owner, ReplicaId,

@@ -78,7 +78,7 @@ impl<S: StateMachine> Node<S> {
         let (log_disk, snapshots): (_, Arc<dyn Directory>) = (open(&log_directory)?, open(&snapshot_directory)?);
         // Recycled bytes of another log never pass for this one's.
         let options = LogOptions { identity: random_bytes().map_err(io_error(directory))?, ..config.log_options() };
-        let threads_count = std::thread::available_parallelism().map_or(1, usize::from).min(LOADERS_MAX);
+        let threads_count = holdfast_common::cores_count().min(LOADERS_MAX);
         let opened = opening::open(log_disk.clone(), &snapshots, options, &make, threads_count)?;
         // The replay has already freed the entries that snapshots cover.
         replay_memory::trim();

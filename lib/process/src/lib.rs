@@ -40,7 +40,7 @@ pub fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
         holdfast_metrics::serial::publish(directory.as_ref())
             .with_context(|| format!("cannot write to {directory}"))?;
     }
-    let cores = holdfast_client::cores_count();
+    let cores = holdfast_common::cores_count();
     let threads = runtime_threads(&std::env::var_os("HOLDFAST_THREADS").unwrap_or_default().to_string_lossy(), cores)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)

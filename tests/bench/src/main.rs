@@ -355,7 +355,7 @@ fn publish(reports: &[Report], options: &Options, json: Option<&Path>, table: &m
             "size_mb": options.size_mb,
             "files": options.files,
             "runtime_s": options.runtime,
-            "cpus": std::thread::available_parallelism().map_or(0, usize::from),
+            "cpus": holdfast_common::cores_count(),
             "kernel": std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim(),
             "systems": serde_json::Value::Array(systems),
         });

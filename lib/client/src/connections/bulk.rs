@@ -38,7 +38,7 @@ fn choose(loads: &[u64], full_bytes: u64) -> usize {
 
 impl Bulk {
     pub(crate) fn new(connections: Option<usize>, client: impl Fn() -> Client) -> Self {
-        let cores_count = super::cores_count();
+        let cores_count = holdfast_common::cores_count();
         let count = connections.unwrap_or((cores_count / 2).clamp(4, 8)).clamp(1, CONNECTIONS_MAX);
         let full_bytes = if cores_count < MANY_CORES { FULL_BYTES } else { FULL_BYTES_WITH_MANY_CORES };
         Self { clients: std::iter::repeat_with(client).take(count).collect(), full_bytes, loads: Arc::default() }

@@ -111,7 +111,6 @@ impl Observer for Walks {
             self.clear();
             println!("removed {}'{}'", if is_directory { "directory " } else { "" }, show_path(&path()));
         }
-        self.advanced(1);
     }
 
     fn failed(&self, path: &Path, error: &io::Error) {

@@ -43,9 +43,9 @@ pub trait Tree {
 
 /// Follows a walk.
 pub trait Observer {
-    /// So many more inodes were counted.
+    /// So many more inodes were counted, or names removed.
     fn advanced(&self, count: u64);
-    /// A name was removed. Its path is built on demand.
+    /// A name was removed; [`Self::advanced`] counts it with its batch. Its path is built on demand.
     fn removed(&self, path: &dyn Fn() -> PathBuf, is_directory: bool);
     /// The walk continues without this path.
     fn failed(&self, path: &Path, error: &io::Error);

@@ -80,7 +80,10 @@ pub fn remove<'a>(tree: &'a dyn Tree, path: &'a Path, observer: &'a dyn Observer
         walk(first.into_iter().map(Task::Empty).collect(), |task| remover.run(task)).await?;
         let Some(top) = remover.nodes.into_inner().emptied(0) else { return Ok(()) };
         match tree.remove_top().await {
-            Ok(()) => observer.removed(&|| path.to_owned(), top.name.is_directory),
+            Ok(()) => {
+                observer.removed(&|| path.to_owned(), top.name.is_directory);
+                observer.advanced(1);
+            }
             Err(error) if matches!(error.raw_os_error(), Some(ENOENT | ESTALE)) => {}
             Err(error) => observer.failed(path, &top.unreadable.unwrap_or(error)),
         }
@@ -128,6 +131,7 @@ impl Remover<'_> {
                 return Err(io::Error::from_raw_os_error(EPROTO));
             }
             targets = &targets[errnos.len()..];
+            let removed_count = errnos.iter().filter(|errno| **errno == 0).count();
             for (target, errno) in batch.iter().zip(errnos) {
                 match errno {
                     0 => self.observer.removed(&|| self.path_of(target), target.name.is_directory),
@@ -136,6 +140,7 @@ impl Remover<'_> {
                     _ => self.report(target, &io::Error::from_raw_os_error(errno)),
                 }
             }
+            self.observer.advanced(removed_count as u64);
         }
         Ok(())
     }

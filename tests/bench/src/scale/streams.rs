@@ -19,10 +19,10 @@ fn read(node: &mut SteppedDatanode, chunk: u64, start: u32, end: u32) -> Result<
         ShardRange { disk: 1, volume: 1, incarnation: 1, chunk, nonce: 1, shard: 0, offset, length_bytes }
     };
     let ranges: Vec<_> = (start..end).step_by(BLOCK_BYTES as usize).map(block).collect();
+    let expected = Vec::from_iter(ranges.iter().map(|range| vec![7_u8; range.length_bytes as usize]));
     let request = ReadShardsRequest { ranges, ..ReadShardsRequest::default() };
     let answer = node.handle(Duration::ZERO, DataRequest::Read(request));
-    let expected = vec![7_u8; (end - start) as usize];
-    ensure!(matches!(answer, DataResponse::Read(_, body) if body.concat() == expected), "cannot read chunk {chunk}");
+    ensure!(matches!(answer, DataResponse::Read(_, body) if body == expected), "cannot read chunk {chunk}");
     Ok(())
 }
 

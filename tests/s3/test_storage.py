@@ -37,6 +37,11 @@ def test_a_small_object_goes_inline_unless_that_is_turned_off(cluster, demo):
     direct.process.terminate()
 
 
+def test_fsck_counts_an_inline_object(cluster, bucket):
+    assert cluster.ask("fsck", bucket.name)["inline_files"] == 0
+    until(lambda: bucket.put("small", b"data") and cluster.ask("fsck", bucket.name)["inline_files"])
+
+
 def test_malformed_transitions_are_refused(bucket):
     for transitions in (
         [{}],

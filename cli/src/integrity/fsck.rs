@@ -58,9 +58,12 @@ fn text_of(report: &Report, volume: &str, verified: bool) -> String {
     let Report { chunks_count, shards_count, inconsistency, findings, .. } = report;
     let head = inconsistency.as_ref().map(|what| format!("volume '{volume}': metadata is inconsistent: {what}\n"));
     let (head, found) = (head.unwrap_or_default(), report.degraded_count());
+    let inline = inline_of(report);
     if found == 0 {
         let state = if verified { "present and verified" } else { "present" };
-        return format!("{head}volume '{volume}': all {shards_count} shards of {chunks_count} chunks are {state}\n");
+        return format!(
+            "{head}volume '{volume}': all {shards_count} shards of {chunks_count} chunks are {state}\n{inline}"
+        );
     }
     let row = |finding: &Finding| {
         let mut files: Vec<String> = paths_of(report, finding).take(FILES_SHOWN_MAX + 1).collect();
@@ -75,7 +78,16 @@ fn text_of(report: &Report, volume: &str, verified: bool) -> String {
     let more =
         if found > ROWS_MAX { format!("and {} more; --json lists all\n", found - ROWS_MAX) } else { String::new() };
     let advice = advice_of(report);
-    format!("{head}volume '{volume}': {found} of {chunks_count} chunks are degraded; {advice}\n\n{rows}{more}")
+    format!("{head}volume '{volume}': {found} of {chunks_count} chunks are degraded; {advice}\n{inline}\n{rows}{more}")
+}
+
+fn inline_of(report: &Report) -> String {
+    // The check of the metadata ends at the first inconsistency.
+    match report.inline_files_count.filter(|_| report.inconsistency.is_none()) {
+        None | Some(0) => String::new(),
+        Some(1) => "1 file has inline data, which is intact\n".to_owned(),
+        Some(count) => format!("{count} files have inline data, which is intact\n"),
+    }
 }
 
 fn advice_of(report: &Report) -> String {
@@ -128,6 +140,7 @@ fn json_of(report: &Report, volume: &str, verified: bool) -> Value {
         "chunks": report.chunks_count,
         "shards": report.shards_count,
         "stored_bytes": report.stored_bytes,
+        "inline_files": report.inline_files_count,
         "unreadable_chunks": report.unreadable_count(),
         "rebuild": report.outlook,
         "findings": report.findings.iter().map(finding).collect::<Value>(),
@@ -164,6 +177,14 @@ mod tests {
             text_of(&clean, "demo", true),
             "volume 'demo': all 54 shards of 9 chunks are present and verified\n"
         );
+    }
+
+    #[test]
+    fn inline_data_is_called_intact_only_in_consistent_metadata() {
+        let mut inline = Report { inline_files_count: Some(3), ..Report::default() };
+        assert!(shown(&inline).0.ends_with("are present\n3 files have inline data, which is intact\n"));
+        inline.inconsistency = Some("inline chunk 7 is damaged".into());
+        assert!(!shown(&inline).0.contains("intact"));
     }
 
     #[test]

@@ -38,7 +38,8 @@ pub async fn check(
 ) -> Result<Report> {
     let (volume, cluster) = (admin.volume(name).await?, admin.cluster().await?);
     let mut table = Table::of(admin, &volume)?;
-    let mut report = Report { inconsistency: table.check(observer).await?, ..Report::default() };
+    let (inconsistency, inline_files_count) = table.check(observer).await?;
+    let mut report = Report { inconsistency, inline_files_count, ..Report::default() };
     let disks = |page_shards| Disks {
         volume: volume.volume,
         nodes: &cluster.nodes,

@@ -104,7 +104,8 @@ pub(crate) fn reads_all(request: &ReadRequest) -> bool {
 pub(crate) fn scan(table: &Table, op: &Op, progress: &holdfast_table::CheckProgress, response: &mut ReadResponse) {
     match op {
         Op::CheckTable(_) => {
-            response.detail = table.check_with(progress).err().map_or_else(String::new, |it| it.to_string())
+            response.detail = table.check_with(progress).err().map_or_else(String::new, |it| it.to_string());
+            response.inline_files_count = u32::try_from(table.inline_files_count()).ok();
         }
         Op::FindFiles(op) => {
             let chunks = op.chunks.iter().copied().map(ChunkId).collect();

@@ -29,6 +29,11 @@ impl Table {
         (self.chunks.len() - self.freed.len()) as u64
     }
 
+    /// Count of files that have inline chunks.
+    pub fn inline_files_count(&self) -> usize {
+        self.inline.iter().map(|(_, chunk)| chunk.inode).collect::<BTreeSet<_>>().len()
+    }
+
     /// A page of the files that have bytes in these chunks, each with one of its paths.
     pub fn files_of(&self, chunks: &BTreeSet<ChunkId>, after: (ChunkId, InodeId)) -> Vec<ChunkFile> {
         let mut found = BTreeSet::new();

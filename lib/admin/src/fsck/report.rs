@@ -81,6 +81,8 @@ pub struct Omitted {
 pub struct Report {
     /// The first inconsistency in the metadata table.
     pub inconsistency: Option<String>,
+    /// Files with inline data, which is checked with the table. Metanodes of earlier releases do not count them.
+    pub inline_files_count: Option<u32>,
     /// Chunks checked.
     pub chunks_count: u64,
     /// Their shards.

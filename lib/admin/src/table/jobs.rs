@@ -31,13 +31,16 @@ impl Table {
         }
     }
 
-    /// The first inconsistency between the table's records. A new leader resumes at the step that its predecessor had reached.
-    pub(crate) async fn check(&mut self, observer: Observer<'_>) -> Result<Option<String>> {
+    /// The first inconsistency between the table's records, and the count of files with inline data.
+    /// A new leader resumes at the step that its predecessor had reached.
+    pub(crate) async fn check(&mut self, observer: Observer<'_>) -> Result<(Option<String>, Option<u32>)> {
         let mut op = CheckTable { job: new_job(), first_step: 0 };
         loop {
             let response = self.ask_within(Op::CheckTable(op), READ_ALL_TIMEOUT).await?;
             self.retry_limit = RESUME_TIMEOUT;
-            let Some(progress) = response.running else { return Ok(Some(response.detail).filter(|it| !it.is_empty())) };
+            let Some(progress) = response.running else {
+                return Ok((Some(response.detail).filter(|it| !it.is_empty()), response.inline_files_count));
+            };
             op.first_step = progress.passed_steps;
             observer(Event::Scanning(*progress));
         }

@@ -38,6 +38,16 @@ fn content(table: &Table, inode: u64) -> Vec<u8> {
 }
 
 #[test]
+fn a_file_with_several_inline_chunks_counts_once() {
+    let mut fixture = Fixture::new();
+    let [log, mail] = [b"a", b"b"].map(|name| fixture.create(ROOT, name, Kind::File));
+    for (inode, offset, files_count) in [(log, 0, 1), (mail, 0, 2), (log, 6, 2)] {
+        assert_eq!(commit(&mut fixture, inline(inode, offset, b"record")), Code::Ok);
+        assert_eq!(fixture.table.inline_files_count(), files_count);
+    }
+}
+
+#[test]
 fn writes_copies_and_truncations_behave_like_arrays_also_through_a_snapshot() {
     for seed in 0..40 {
         let (mut fixture, mut random) = (Fixture::new(), Random::new(seed));

@@ -341,6 +341,18 @@ fn say(note: &Note) {
         Note::Fenced => tracing::error!("this mount is fenced: it was evicted, or another has taken over the volume"),
         Note::ChangesLost(count) => tracing::warn!(count, "unsynced directory operations are lost"),
         Note::BatchRefused(error) => tracing::error!(%error, "an asynchronous directory operation was refused"),
+        Note::MappingConflict { inode, name, warns } => {
+            holdfast_metrics::count_mapping_conflict();
+            if *warns {
+                let name = name.as_deref().map(String::from_utf8_lossy);
+                tracing::warn!(
+                    %inode,
+                    file = name.as_deref(),
+                    "a file was changed through a shared mapping while another client wrote to it; \
+                     changes to the same page can be lost, so write it from one mount only, or with write(2)"
+                );
+            }
+        }
         Note::SessionLost(session) => {
             tracing::warn!(%session, "the session was closed by the cluster; opening a new one");
         }

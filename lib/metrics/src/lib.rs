@@ -102,6 +102,7 @@ struct Measured {
     queues: [Gauge; Layer::ALL.len()],
     metadata: Family<Node, Gauge>,
     metadata_limits: Family<Node, Gauge>,
+    mapping_conflicts: Counter,
 }
 
 static MEASURED: LazyLock<Measured> = LazyLock::new(|| Measured {
@@ -111,6 +112,7 @@ static MEASURED: LazyLock<Measured> = LazyLock::new(|| Measured {
     queues: Default::default(),
     metadata: Family::default(),
     metadata_limits: Family::default(),
+    mapping_conflicts: Counter::default(),
 });
 
 /// Measures an operation from now until this is dropped.
@@ -142,6 +144,11 @@ impl Drop for Stopwatch {
 /// Counts the data that an operation carried.
 pub fn count_bytes(layer: Layer, operation: &'static str, bytes: usize) {
     MEASURED.bytes.get_or_create(&Operation { layer: layer.name(), operation }).inc_by(bytes as u64);
+}
+
+/// Counts a write of another client to a file that was being changed here through a shared mapping.
+pub fn count_mapping_conflict() {
+    MEASURED.mapping_conflicts.inc();
 }
 
 /// Reports the memory of a metanode's tables.
@@ -251,7 +258,7 @@ pub fn register(registry: &mut Registry) {
 }
 
 fn register_common(registry: &mut Registry) {
-    let Measured { durations, bytes, queues, metadata, metadata_limits } = &*MEASURED;
+    let Measured { durations, bytes, queues, metadata, metadata_limits, mapping_conflicts } = &*MEASURED;
     let help = "Duration of operations, by layer";
     registry.register_with_unit("holdfast_operation_duration", help, Unit::Seconds, durations.clone());
     let help = "Bytes of file data transferred by operations, by layer";
@@ -270,6 +277,8 @@ fn register_common(registry: &mut Registry) {
         "Current limit of a client for each second; 0 is unlimited",
         RATE_LIMITS.clone(),
     );
+    let help = "Writes of other clients to files that this mount was changing through a shared mapping";
+    registry.register("holdfast_mount_mapping_conflicts", help, mapping_conflicts.clone());
     let [used, limit] = CACHE_SPACE.clone();
     registry.register_with_unit("holdfast_disk_cache_used", "Size of the disk cache's files", Unit::Bytes, used);
     registry.register_with_unit("holdfast_disk_cache_limit", "Configured size of the disk cache", Unit::Bytes, limit);

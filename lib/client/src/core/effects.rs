@@ -286,6 +286,12 @@ pub(crate) enum Note {
     ChangesLost(usize),
     /// The table has refused a deferred change.
     BatchRefused(Error),
+    /// Pages of a shared mapping may undo another client's write. It is only counted unless it `warns`.
+    MappingConflict {
+        inode: InodeId,
+        name: Option<Bytes>,
+        warns: bool,
+    },
     /// The table has ended the session.
     SessionLost(SessionId),
     /// The session's lease ran out without an answer.

@@ -69,6 +69,8 @@ pub(crate) struct Inode {
     pub(crate) payer: Payer,
     flushing: VecDeque<Frozen>,
     next_generation: u64,
+    /// One past the last generation that took pages of a shared mapping.
+    pub(super) mapped_through: u64,
     map: CachedMap,
     /// A close commits: a crash would else leave neither the old content nor the new.
     pub(crate) was_truncated: bool,

@@ -1,6 +1,7 @@
 //! The mount's side of leases: it attaches to each term, takes grants in, obeys recalls, and gives back what it does not need.
 
 mod handover;
+mod mappings;
 
 use super::cache::Loan;
 use super::effects::{OpId, RequestId};
@@ -39,6 +40,8 @@ struct Duty {
     flushed_through: u64,
     /// The loan of a recalled name, and the start of its invalidation.
     name_loan: Option<(Loan, Moment)>,
+    /// Another client has changed the file, and no conflict with a mapping has been reported for that.
+    may_conflict: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +64,7 @@ pub(super) struct Watching {
     /// Own changes of which other mounts may still show the former pages, with the operations that wait for that to end.
     settling: BTreeMap<(InodeId, u64), Vec<OpId>>,
     next_number: u64,
+    conflicts: mappings::Conflicts,
 }
 
 impl Watching {
@@ -174,8 +178,9 @@ impl Core {
             ..attach.pop_back().unwrap_or_default()
         };
         attach.push_back(last);
-        let Watching { is_on, settling, next_number, .. } = std::mem::take(&mut self.watching);
-        self.watching = Watching { is_on, term, attach, settling, next_number, ..Watching::default() };
+        let Watching { is_on, settling, next_number, mut conflicts, .. } = std::mem::take(&mut self.watching);
+        conflicts.attach(&files);
+        self.watching = Watching { is_on, term, attach, settling, next_number, conflicts, ..Watching::default() };
     }
 
     /// Takes in the grants beside an answer, before the answer itself.
@@ -285,7 +290,10 @@ impl Core {
         };
         let (invalidation, kernel_until) = invalidation.unzip();
         self.out.invalidations.extend(invalidation.map(|what| ((inode, number), what)));
-        self.watching.duties.insert((inode, number), Duty { recall, kernel_until, flushed_through, name_loan });
+        let may_conflict = self.check_recall(&recall);
+        self.watching
+            .duties
+            .insert((inode, number), Duty { recall, kernel_until, flushed_through, name_loan, may_conflict });
     }
 
     pub(super) fn invalidated(&mut self, key: (InodeId, u64)) {

@@ -239,6 +239,7 @@ impl Core {
             self.freeze_for_memory();
         }
         if matches!(at, WriteAt::Mapped(_)) {
+            self.check_mapped_write(id, generation);
             self.finish(op, Ok(Answer::Done));
         } else if is_through || (is_in_range && self.take_lost_pages(id)) {
             self.flush(op, id, Then::Written { inode: id, losses_count, sync });

@@ -1,6 +1,6 @@
 //! Orders of grants and recalls that whole clusters do not show, each also with its rule broken.
 
-use super::super::effects::{Send, Wire};
+use super::super::effects::{Note, Send, Wire};
 use super::super::*;
 use super::bench::{BOTH, Bench, commit_of, settings};
 use holdfast_common::Rights;
@@ -107,4 +107,33 @@ fn mapped_pages_of_a_shared_file_share_the_commit_after_the_running_one() {
         bench.committed(&commit);
     }
     assert_eq!(bench.core.memory.used_bytes(), 0);
+}
+
+#[test]
+fn mapped_pages_conflict_with_a_write_of_another_client_until_they_are_committed() {
+    // Mapped write, ordinary write, commit, recall, and drop of the pages. The first recall follows the attach.
+    for (steps, count) in
+        [("rm", 0), ("mr", 0), ("rdwrw", 0), ("rdmcwr", 0), ("rdrdm", 0), ("rdrmm", 1), ("rdmrm", 1), ("rdmmcr", 1)]
+    {
+        let (mut bench, handle) = attached(Sabotage::None);
+        for (stamp, step) in (6..).zip(steps.chars()) {
+            let recall = Recall { inode: FILE.0, stamp, kind: RecallKind::Pages.into(), ..Recall::default() };
+            match step {
+                'm' => _ = bench.write_at(handle, crate::WriteAt::Mapped(0), 4096),
+                'w' => _ = bench.write(handle, 0, 1),
+                'c' => {
+                    bench.store_all();
+                    let commit = bench.take("Commit");
+                    bench.committed(&commit);
+                }
+                'r' => _ = renew(&mut bench, vec![recall]),
+                _ => {
+                    let (key, _) = bench.invalidations.pop().unwrap();
+                    bench.step(Input::Invalidated(key));
+                }
+            }
+        }
+        let conflicts = bench.notes.iter().filter(|note| matches!(note, Note::MappingConflict { .. }));
+        assert_eq!(conflicts.count(), count, "{steps}");
+    }
 }

@@ -1,28 +1,28 @@
 apiVersion: apps/v1
 kind: Deployment
-{{ include "holdfast.workload" (list . "controller") }}
+{{ include "holdfast-csi.workload" (list . "controller") }}
   # Each sidecar elects its own leader, and one process should order all calls for a volume.
   replicas: 1
   strategy: {type: Recreate}
   template:
-    {{- include "holdfast.pod" (list . "controller" .Values.controller) | nindent 4 }}
+    {{- include "holdfast-csi.pod" (list . "controller" .Values.controller) | nindent 4 }}
       serviceAccountName: {{ .Release.Name }}-controller
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
-        - {{- include "holdfast.container" . | nindent 10 }}
+        - {{- include "holdfast-csi.container" . | nindent 10 }}
           args:
             - csi
             - controller
-            {{- include "holdfast.pluginArgs" . | nindent 12 }}
+            {{- include "holdfast-csi.pluginArgs" . | nindent 12 }}
             - --volume-name-prefix={{ .Values.volumeNamePrefix }}
           resources: {{ toJson .Values.controller.resources }}
-          {{ include "holdfast.unprivileged" . }}
-          {{ include "holdfast.probe" . }}
+          {{ include "holdfast-csi.unprivileged" . }}
+          {{ include "holdfast-csi.probe" . }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
         {{- range $index, $name := list "provisioner" "resizer" "snapshotter" }}
         {{- if or (ne $name "snapshotter") $.Values.snapshots.enabled }}
-        - {{- include "holdfast.sidecar" (list $ $name) | nindent 10 }}
+        - {{- include "holdfast-csi.sidecar" (list $ $name) | nindent 10 }}
             - --leader-election
             - --timeout=60s
             - --http-endpoint=:{{ add 8080 $index }}
@@ -35,7 +35,7 @@ kind: Deployment
             - {name: {{ $name }}, containerPort: {{ add 8080 $index }}}
         {{- end }}
         {{- end }}
-        - {{- include "holdfast.sidecar" (list . "liveness") | nindent 10 }}
+        - {{- include "holdfast-csi.sidecar" (list . "liveness") | nindent 10 }}
             - --http-endpoint=:9808
             - --probe-timeout=8s
       volumes:

@@ -1,10 +1,10 @@
 apiVersion: apps/v1
 kind: DaemonSet
-{{ include "holdfast.workload" (list . "mounter") }}
+{{ include "holdfast-csi.workload" (list . "mounter") }}
   # A restart ends the node's mounts, so there are no automatic updates and no liveness probe.
   updateStrategy: {type: OnDelete}
   template:
-    {{- include "holdfast.pod" (list . "mounter" .Values.node) | nindent 4 }}
+    {{- include "holdfast-csi.pod" (list . "mounter" .Values.node) | nindent 4 }}
       automountServiceAccountToken: false
       # A mount reads its callers' groups and capabilities from /proc.
       hostPID: true
@@ -12,20 +12,20 @@ kind: DaemonSet
       dnsPolicy: ClusterFirstWithHostNet
       terminationGracePeriodSeconds: 60
       containers:
-        - {{- include "holdfast.container" . | nindent 10 }}
+        - {{- include "holdfast-csi.container" . | nindent 10 }}
           args:
             - csi
             - mounter
-            - --dir={{ include "holdfast.pluginDir" . }}
+            - --dir={{ include "holdfast-csi.pluginDir" . }}
           resources: {{ toJson .Values.mounter.resources }}
           securityContext: {privileged: true}
           volumeMounts:
-            {{- include "holdfast.hostMounts" . | nindent 12 }}
+            {{- include "holdfast-csi.hostMounts" . | nindent 12 }}
             {{- with .Values.mounter.cacheDir }}
             - {name: cache, mountPath: {{ quote . }}}
             {{- end }}
       volumes:
-        {{- include "holdfast.hostVolumes" . | nindent 8 }}
+        {{- include "holdfast-csi.hostVolumes" . | nindent 8 }}
         {{- with .Values.mounter.cacheDir }}
         - {name: cache, hostPath: {path: {{ quote . }}, type: DirectoryOrCreate}}
         {{- end }}

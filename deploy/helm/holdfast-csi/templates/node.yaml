@@ -1,18 +1,18 @@
-{{- $directory := include "holdfast.pluginDir" . -}}
+{{- $directory := include "holdfast-csi.pluginDir" . -}}
 apiVersion: apps/v1
 kind: DaemonSet
-{{ include "holdfast.workload" (list . "node") }}
+{{ include "holdfast-csi.workload" (list . "node") }}
   template:
-    {{- include "holdfast.pod" (list . "node" .Values.node) | nindent 4 }}
+    {{- include "holdfast-csi.pod" (list . "node" .Values.node) | nindent 4 }}
       automountServiceAccountToken: false
       # Under SELinux, the sidecars could not otherwise use sockets on the host.
       securityContext: {runAsUser: 0, seLinuxOptions: {type: spc_t}}
       containers:
-        - {{- include "holdfast.container" . | nindent 10 }}
+        - {{- include "holdfast-csi.container" . | nindent 10 }}
           args:
             - csi
             - node
-            {{- include "holdfast.pluginArgs" . | nindent 12 }}
+            {{- include "holdfast-csi.pluginArgs" . | nindent 12 }}
             - --node-id=$(NODE_NAME)
             - --mounter-dir={{ $directory }}
             - --run-dir=/run/holdfast/{{ .Values.driverName }}
@@ -21,17 +21,17 @@ kind: DaemonSet
             {{- end }}
           resources: {{ toJson .Values.node.resources }}
           securityContext: {privileged: true}
-          {{ include "holdfast.probe" . }}
+          {{ include "holdfast-csi.probe" . }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
-            {{- include "holdfast.hostMounts" . | nindent 12 }}
-        - {{- include "holdfast.sidecar" (list . "registrar") | nindent 10 }}
+            {{- include "holdfast-csi.hostMounts" . | nindent 12 }}
+        - {{- include "holdfast-csi.sidecar" (list . "registrar") | nindent 10 }}
             - --kubelet-registration-path={{ $directory }}/socket/csi.sock
-        - {{- include "holdfast.sidecar" (list . "liveness") | nindent 10 }}
+        - {{- include "holdfast-csi.sidecar" (list . "liveness") | nindent 10 }}
             - --http-endpoint=:9808
             - --probe-timeout=8s
       volumes:
         # A subdirectory, so that the sidecars cannot replace the binary that the mounter runs.
         - {name: socket, hostPath: {path: "{{ $directory }}/socket", type: DirectoryOrCreate}}
         - {name: registry, hostPath: {path: "{{ clean .Values.kubeletDir }}/plugins_registry", type: Directory}}
-        {{- include "holdfast.hostVolumes" . | nindent 8 }}
+        {{- include "holdfast-csi.hostVolumes" . | nindent 8 }}

@@ -1,7 +1,7 @@
 {{- /* Only the controller's sidecars use the Kubernetes API. */ -}}
 {{- $account := dict "kind" "ServiceAccount" "name" (print .Release.Name "-controller") "namespace" .Release.Namespace }}
 {{- $role := print .Values.driverName "-controller" }}
-{{- $labels := include "holdfast.labels" . | fromYaml | toJson -}}
+{{- $labels := include "holdfast-csi.labels" . | fromYaml | toJson -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: {{ $account.name }}, namespace: {{ quote $account.namespace }}, labels: {{ $labels }}}

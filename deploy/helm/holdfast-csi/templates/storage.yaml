@@ -2,7 +2,7 @@ apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
   name: {{ quote .Values.driverName }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  labels: {{- include "holdfast-csi.labels" . | nindent 4 }}
 spec:
   attachRequired: false
   fsGroupPolicy: File
@@ -14,7 +14,7 @@ apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
   name: {{ quote .name }}
-  labels: {{- include "holdfast.labels" $ | nindent 4 }}
+  labels: {{- include "holdfast-csi.labels" $ | nindent 4 }}
   annotations:
     storageclass.kubernetes.io/is-default-class: {{ quote .default }}
 provisioner: {{ quote $.Values.driverName }}
@@ -26,7 +26,7 @@ parameters:
   {{- range $name, $value := .parameters }}
   {{ quote $name }}: {{ quote $value }}
   {{- end }}
-  {{- include "holdfast.secretParameters" (list $ "provisioner" "controller-expand" "node-stage" "node-publish") }}
+  {{- include "holdfast-csi.secretParameters" (list $ "provisioner" "controller-expand" "node-stage" "node-publish") }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -36,10 +36,10 @@ apiVersion: snapshot.storage.k8s.io/v1
 kind: VolumeSnapshotClass
 metadata:
   name: {{ quote .Values.snapshots.className }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  labels: {{- include "holdfast-csi.labels" . | nindent 4 }}
 driver: {{ quote .Values.driverName }}
 deletionPolicy: {{ .Values.snapshots.deletionPolicy }}
-{{- with include "holdfast.secretParameters" (list . "snapshotter" "snapshotter-list") }}
+{{- with include "holdfast-csi.secretParameters" (list . "snapshotter" "snapshotter-list") }}
 parameters: {{- . }}
 {{- end }}
 {{- end }}

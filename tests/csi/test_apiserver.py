@@ -35,6 +35,10 @@ def manual(language):
     return re.findall(f"```{language}\n(.*?)```", (REPOSITORY / "docs/access/kubernetes.md").read_text(), re.DOTALL)
 
 
+def template(component):
+    return run("kubectl", "get", "-nholdfast", f"daemonset/holdfast-{component}", "-ojsonpath={.spec.template}")
+
+
 def validate(objects):
     text = yaml.safe_dump_all(it for it in objects if CRDS or not it["kind"].startswith("VolumeSnapshot"))
     run("kubectl", "create", "--validate=strict", "--warnings-as-errors", "--dry-run=server", "-f-", input=text)
@@ -70,7 +74,11 @@ def test_the_chart_and_the_manual_are_accepted(apiserver):
     (apiserver / "kubernetes.pem").write_text("unused")
     (install,) = [block for block in manual("sh") if block.startswith("kubectl")]
     run("sh", "-ec", install)
+    installed = template("mounter")
     helm({"image": {"tag": "next"}}, "upgrade", "--reuse-values", "holdfast")
+    assert (template("mounter"), "holdfast:next" in template("node")) == (installed, True)
+    helm({"mounter": {"keepImage": False}}, "upgrade", "--reuse-values", "holdfast")
+    assert "holdfast:next" in template("mounter")
     may = "kubectl auth can-i --as=system:serviceaccount:holdfast:holdfast-controller"
     wait_for(lambda: succeeds(f"{may} create persistentvolumes") and succeeds(f"{may} get secrets -n holdfast"))
     assert not succeeds(f"{may} get secrets -n default")

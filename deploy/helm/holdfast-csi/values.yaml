@@ -54,6 +54,8 @@ node:
     requests: {cpu: 10m, memory: 32Mi}
 
 mounter:
+  # With Helm 4, keep the installed image tag, so that "helm upgrade --wait" can end. Mounts get the new binary anyway.
+  keepImage: true
   # For all mounts of a node. Set no memory limit: an OOM kill ends all of them.
   resources:
     requests: {cpu: 100m, memory: 512Mi}

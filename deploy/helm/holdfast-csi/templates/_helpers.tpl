@@ -5,7 +5,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{- define "holdfast-csi.labels" -}}
 {{ include "holdfast-csi.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ (.Kept).version | default .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
@@ -45,10 +45,27 @@ tag: {{ $image.tag | default .Chart.AppVersion | quote }}
 pullPolicy: {{ $image.pullPolicy }}
 {{- end }}
 
+{{/*
+The tag and version of the installed mounter, if it is to keep them. Helm 4 waits until all pods of a DaemonSet match its
+template, even with OnDelete. With --reuse-values, keepImage may be absent.
+*/}}
+{{- define "holdfast-csi.keptMounter" -}}
+{{- if and (dig "keepImage" true .Values.mounter) (not (hasPrefix "v3" .Capabilities.HelmVersion.Version)) }}
+{{- $prefix := print (include "holdfast-csi.image" . | fromYaml).repository ":" }}
+{{- with ((lookup "apps/v1" "DaemonSet" .Release.Namespace (print .Release.Name "-mounter")).spec).template }}
+{{- $image := (first .spec.containers).image }}
+{{- if hasPrefix $prefix $image }}
+tag: {{ trimPrefix $prefix $image | quote }}
+version: {{ get .metadata.labels "app.kubernetes.io/version" | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "holdfast-csi.container" -}}
 {{- $image := include "holdfast-csi.image" . | fromYaml -}}
 name: holdfast
-image: "{{ $image.repository }}:{{ $image.tag }}"
+image: "{{ $image.repository }}:{{ (.Kept).tag | default $image.tag }}"
 imagePullPolicy: {{ $image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 env:

@@ -1,10 +1,11 @@
+{{- $kept := set (pick . "Chart" "Release" "Values") "Kept" (include "holdfast-csi.keptMounter" . | fromYaml) -}}
 apiVersion: apps/v1
 kind: DaemonSet
 {{ include "holdfast-csi.workload" (list . "mounter") }}
   # A restart ends the node's mounts, so there are no automatic updates and no liveness probe.
   updateStrategy: {type: OnDelete}
   template:
-    {{- include "holdfast-csi.pod" (list . "mounter" .Values.node) | nindent 4 }}
+    {{- include "holdfast-csi.pod" (list $kept "mounter" .Values.node) | nindent 4 }}
       automountServiceAccountToken: false
       # A mount reads its callers' groups and capabilities from /proc.
       hostPID: true
@@ -12,7 +13,7 @@ kind: DaemonSet
       dnsPolicy: ClusterFirstWithHostNet
       terminationGracePeriodSeconds: 60
       containers:
-        - {{- include "holdfast-csi.container" . | nindent 10 }}
+        - {{- include "holdfast-csi.container" $kept | nindent 10 }}
           args:
             - csi
             - mounter

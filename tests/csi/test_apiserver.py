@@ -86,7 +86,7 @@ def test_the_chart_and_the_manual_are_accepted(apiserver):
         validate(yaml.safe_load_all(block))
     run("helm", "uninstall", "holdfast", "--namespace=holdfast")
 
-    for account in ("default", "test-controller"):
+    for account in ("default", "test-controller", "test-node"):
         run("kubectl", "create", "serviceaccount", account)
     for objects in map(render, (MINIMAL, FULL)):
         validate(objects)

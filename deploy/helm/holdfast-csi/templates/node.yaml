@@ -4,7 +4,7 @@ kind: DaemonSet
 {{ include "holdfast-csi.workload" (list . "node") }}
   template:
     {{- include "holdfast-csi.pod" (list . "node" .Values.node) | nindent 4 }}
-      automountServiceAccountToken: false
+      serviceAccountName: {{ .Release.Name }}-node
       # Under SELinux, the sidecars could not otherwise use sockets on the host.
       securityContext: {runAsUser: 0, seLinuxOptions: {type: spc_t}}
       containers:

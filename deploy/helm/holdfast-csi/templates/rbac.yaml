@@ -1,4 +1,4 @@
-{{- /* Only the controller's sidecars use the Kubernetes API. */ -}}
+{{- /* The rights of the controller's sidecars. */ -}}
 {{- $account := dict "kind" "ServiceAccount" "name" (print .Release.Name "-controller") "namespace" .Release.Namespace }}
 {{- $role := print .Values.driverName "-controller" }}
 {{- $labels := include "holdfast-csi.labels" . | fromYaml | toJson -}}

@@ -46,6 +46,8 @@ controller:
 node:
   # Hand existing mounts over to a new image's binary.
   upgradeMounts: true
+  # Which files get a pod's fsGroup: RootOnly (the top directory), OnRootMismatch (all, if that lacks it) or Always (all).
+  fsGroup: RootOnly
   # These three also apply to the mounter. Drain a node before you exclude it.
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]

@@ -16,6 +16,9 @@ kind: DaemonSet
             - --node-id=$(NODE_NAME)
             - --mounter-dir={{ $directory }}
             - --run-dir=/run/holdfast/{{ .Values.driverName }}
+            {{- if ne (.Values.node.fsGroup | default "RootOnly") "RootOnly" }}
+            - --fs-group={{ .Values.node.fsGroup }}
+            {{- end }}
             {{- if not .Values.node.upgradeMounts }}
             - --no-upgrade
             {{- end }}

@@ -6,6 +6,8 @@ metadata:
 spec:
   attachRequired: false
   fsGroupPolicy: File
+  # Delivers renewed Secrets to running mounts.
+  requiresRepublish: true
   volumeLifecycleModes: [Persistent]
 {{- with .Values.storageClass }}
 {{- if .create }}

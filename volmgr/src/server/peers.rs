@@ -148,14 +148,17 @@ impl Peers {
         }
     }
 
-    async fn greet_as(&self, sender: &Sender, addresses: Vec<String>) {
-        for address in addresses.into_iter().filter(|address| *address != self.me.address) {
-            let Some(mut client) = sender.client(&address) else { continue };
+    /// All at once: after the volume managers have moved, most addresses are silent.
+    async fn greet_as(&self, sender: &Sender, mut addresses: Vec<String>) {
+        addresses.retain(|address| *address != self.me.address);
+        let greet = |address: String| async move {
+            let Some(mut client) = sender.client(&address) else { return };
             let greeted = tokio::time::timeout(BATCH_TIMEOUT, client.deliver(self.me.delivery(Vec::new()))).await;
             if let Ok(Err(status)) = greeted {
                 tracing::debug!(%address, reason = status.message(), "a volume manager was not greeted");
             }
-        }
+        };
+        futures::future::join_all(addresses.into_iter().map(greet)).await;
     }
 
     /// The way to one of the others; made when the first message is for it.

@@ -26,6 +26,7 @@ use crate::data::watch::WatchArgs;
 use crate::deployment::host::args::{HostFormatArgs, HostServeArgs};
 use crate::deployment::install::InstallArgs;
 use crate::deployment::plan::PlanArgs;
+use crate::deployment::pod::PodCommand;
 use crate::gateways::blob::BlobArgs;
 use crate::gateways::csi::CsiArgs;
 use crate::gateways::image::ImageCommand;
@@ -182,6 +183,9 @@ pub(crate) enum Command {
     Nbd(NbdCommand),
     /// Run the CSI driver for Kubernetes
     Csi(CsiArgs),
+    /// Run a server in a Kubernetes StatefulSet
+    #[command(subcommand)]
+    Pod(PodCommand),
     /// Secure a cluster, enroll hosts, or rotate the CA
     Security(Administer<SecurityCommand>),
     /// Create, renew, list or revoke credentials

@@ -149,6 +149,7 @@ fn run(mut command: Command) -> Result<ExitCode> {
         Command::Csi(args) => block_on(gateways::csi::run(args)),
         Command::Format(args) => block_on(deployment::host::format(args, None)),
         Command::Serve(args) => block_on(deployment::host::serve(args, None)),
+        Command::Pod(command) => block_on(deployment::pod::run(command)),
         Command::Volmgr(command) => block_on(roles::volmgr::run(command)),
         Command::Metanode(command) => block_on(roles::metanode::run(command)),
         Command::Datanode(command) => block_on(roles::datanode::run(command)),

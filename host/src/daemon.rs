@@ -62,7 +62,18 @@ pub fn check_config(
 
 /// Serves until it is told to stop. A role that the cluster has no place for any more is done without.
 pub async fn serve(path: &Path, only: Option<RoleKind>, volmgrs: Option<String>, json: bool) -> Result<()> {
-    let config = Config::read(path)?;
+    Box::pin(serve_config(Config::read(path)?, path, only, volmgrs, json, None)).await
+}
+
+/// As [`serve`]; `path` names the configuration in messages. A caller that already listens for signals hands them over, so that none is lost.
+pub(crate) async fn serve_config(
+    config: Config,
+    path: &Path,
+    only: Option<RoleKind>,
+    volmgrs: Option<String>,
+    json: bool,
+    signals: Option<Signals>,
+) -> Result<()> {
     let measured_at = if only.is_none() { config.metrics()? } else { None };
     let (is_secure, open_metrics) = (config.secure, config.open_metrics);
     let (roles, mut gateways) =
@@ -86,7 +97,7 @@ pub async fn serve(path: &Path, only: Option<RoleKind>, volmgrs: Option<String>,
         }
     }
     gateways.iter_mut().for_each(|it| it.node = readable.first().map(|role| role.dir.clone()));
-    serve_all(roles, gateways, is_secure, json, true).await
+    serve_all(roles, gateways, is_secure, json, true, signals).await
 }
 
 /// Serves with one role that has no configuration file.
@@ -95,7 +106,7 @@ pub async fn serve_role(role: RoleConfig, json: bool) -> Result<()> {
     let roles = vec![role];
     check_before_serving(&roles, &Directories::examine(&roles).await)?;
     // The children of `up` are no services. It stops them after its mount, unless the whole host shuts down.
-    serve_all(roles, Vec::new(), false, json, systemd::is_service()).await
+    serve_all(roles, Vec::new(), false, json, systemd::is_service(), None).await
 }
 
 /// Names wrong owners and open ports, and fails if no role may use its own directory. A bare mount point rightly belongs to root.
@@ -116,9 +127,10 @@ async fn serve_all(
     is_secure: bool,
     json: bool,
     announces_stop: bool,
+    signals: Option<Signals>,
 ) -> Result<()> {
     wakefulness::start(false)?;
-    let mut signals = Signals::listen()?;
+    let mut signals = signals.map_or_else(Signals::listen, Ok)?;
     let (mut living, mut gateways) = (Group::start(RoleService::all(&roles, is_secure), json), Group::default());
     let (mut settled, mut is_ready, has_gateways) = (living.settled(), false, !waiting.is_empty());
     let ended = loop {

@@ -23,13 +23,13 @@ use holdfast_volmgr::KeyStore;
 /// A token is never an argument, because every user can read those.
 pub const TOKEN_VARIABLE: &str = "HOLDFAST_JOIN_TOKEN";
 const TOKEN_LIFETIME: Duration = Duration::from_secs(3600);
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(CERTIFICATE_LIFETIME_S.unsigned_abs());
+pub(crate) const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(CERTIFICATE_LIFETIME_S.unsigned_abs());
 /// The name of the certificate that a holder of the CA key signs for itself.
 pub const LOCAL_ADMIN: &str = "(CA key)";
 const LOCAL_ADMIN_LIFETIME_S: i64 = 600;
-const ADMIN: &str = "admin";
+pub(crate) const ADMIN: &str = "admin";
 /// Exists in the first volume manager's directory until a new secure cluster is set up.
-const UNFINISHED_FILE: &str = "security-unfinished";
+pub(crate) const UNFINISHED_FILE: &str = "security-unfinished";
 /// The volume manager that creates a cluster.
 const FOUNDER: NodeGrant = NodeGrant { role: Role::Volmgr as i32, node: 1 };
 /// Longest wait for a running volume manager to take up its certificate.

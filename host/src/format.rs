@@ -26,9 +26,21 @@ pub async fn host(
     join: bool,
     secure: bool,
     token: Option<Token>,
+    done: impl FnMut(&RoleConfig, bool),
+) -> Result<Enrolled> {
+    Box::pin(configured(Config::read(path)?, path, only, join, secure, token, done)).await
+}
+
+/// As [`host`]; `path` names the configuration in messages.
+pub(crate) async fn configured(
+    config: Config,
+    path: &Path,
+    only: Option<RoleKind>,
+    join: bool,
+    secure: bool,
+    token: Option<Token>,
     mut done: impl FnMut(&RoleConfig, bool),
 ) -> Result<Enrolled> {
-    let config = Config::read(path)?;
     let is_secure = secure || config.secure || token.is_some();
     let keeper = config.volmgr_dir().filter(|dir| is_enrolled(dir));
     let roles = config.roles(only, None, join || token.is_some())?;

@@ -19,6 +19,7 @@ pub mod generator;
 pub mod job;
 mod metrics;
 pub mod ownership;
+pub mod pod;
 pub mod recover;
 pub mod replication;
 pub mod roles;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use holdfast_common::ClusterId;
 use holdfast_datanode::{Datanode, DatanodeConfig, Process, ReadOptions};
 use holdfast_metanode::{Metanode, MetanodeConfig, StartError};
 use holdfast_node::security::NodeSecurity;
@@ -138,6 +139,15 @@ impl RoleConfig {
         let Some(holdfast_volmgr::StartError::Own(error)) = error.downcast_ref() else { return false };
         let (is_lost, is_fenced) = (matches!(error, VolmgrError::Lost(_)), matches!(error, VolmgrError::Fenced));
         is_fenced || (is_lost && self.volmgrs.is_some())
+    }
+
+    /// The cluster of its formatted directory, once it has registered. Blocks.
+    pub(crate) fn cluster(&self) -> Result<Option<ClusterId>> {
+        Ok(match self.kind {
+            RoleKind::Volmgr => holdfast_volmgr::cluster_of(&self.dir)?,
+            RoleKind::Metanode => holdfast_metanode::cluster_of(&self.dir)?,
+            RoleKind::Datanode => holdfast_datanode::cluster_of(&self.dir)?,
+        })
     }
 
     /// How messages name it.

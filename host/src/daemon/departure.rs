@@ -40,12 +40,12 @@ impl Node {
     /// `own` is this host's volume manager, the only one that is known to run.
     fn read(role: &RoleConfig, own: Option<SocketAddr>) -> Result<Self> {
         let dir = &role.dir;
-        let (cluster, node) = match role.kind {
-            RoleKind::Volmgr => (holdfast_volmgr::cluster_of(dir)?, holdfast_volmgr::node_in(dir)?),
-            RoleKind::Metanode => (holdfast_metanode::cluster_of(dir)?, holdfast_metanode::node_in(dir)?),
-            RoleKind::Datanode => (holdfast_datanode::cluster_of(dir)?, holdfast_datanode::node_in(dir)?),
+        let node = match role.kind {
+            RoleKind::Volmgr => holdfast_volmgr::node_in(dir)?,
+            RoleKind::Metanode => holdfast_metanode::node_in(dir)?,
+            RoleKind::Datanode => holdfast_datanode::node_in(dir)?,
         };
-        let cluster = cluster.filter(|_| node.0 != 0).context("the node is not registered")?.to_string();
+        let cluster = role.cluster()?.filter(|_| node.0 != 0).context("the node is not registered")?.to_string();
         let addresses = [own.map(|it| it.to_string()), role.volmgrs.clone()];
         let addresses = Vec::from_iter(addresses.into_iter().flatten()).join(",");
         let volmgr = VolumeManager::remembered_in(dir, &addresses, NodeSecurity::load(dir)?.keyring())?;

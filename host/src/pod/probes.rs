@@ -1,0 +1,122 @@
+//! The kubelet's probes and its preStop hook. Anyone may call them, so they change nothing, and reasons go only to the log.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use holdfast_admin::{Admin, stopping};
+use holdfast_proto::control::{Cluster, Node};
+use holdfast_serving::Acceptor;
+use holdfast_serving::http::{Handler, Port};
+use hyper::{Response, StatusCode};
+use serde_json::Value;
+use tokio::net::TcpListener;
+
+use super::args::PROBE_PORT;
+use super::site::{Phase, Site, Waiting};
+
+const CONNECTIONS_MAX: usize = 1024;
+const PEER_CONNECTIONS_MAX: usize = 16;
+const STALL: Duration = Duration::from_secs(30);
+const STOP_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn serve(site: &Arc<Site>) -> Result<Acceptor> {
+    let (address, site) = (SocketAddr::new(site.args.address, PROBE_PORT), Arc::clone(site));
+    let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+    let handler = move |_: SocketAddr| {
+        let site = Arc::clone(&site);
+        Handler::new(move |request| answer(Arc::clone(&site), request.uri().path().to_owned()))
+    };
+    let port = Port {
+        tls: None,
+        connections_max: CONNECTIONS_MAX,
+        peer_connections_max: PEER_CONNECTIONS_MAX,
+        stall: STALL,
+        grace: Duration::ZERO,
+        handler: Box::new(handler),
+    };
+    Ok(port.serve(listener))
+}
+
+async fn answer(site: Arc<Site>, path: String) -> io::Result<Response<String>> {
+    let phase = *site.phase.lock();
+    if path == "/stop" && phase != Phase::Preparing {
+        Box::pin(hold_rollout(&site)).await;
+    }
+    let mut response = Response::new(String::new());
+    *response.status_mut() = match path.as_str() {
+        "/ready" if phase != Phase::Ready => StatusCode::SERVICE_UNAVAILABLE,
+        "/live" | "/ready" | "/stop" => StatusCode::OK,
+        _ => StatusCode::NOT_FOUND,
+    };
+    Ok(response)
+}
+
+/// Readiness is not enough: a rollout takes its first pod whatever the state of the others, and a disk may have failed since they became ready.
+async fn hold_rollout(site: &Site) {
+    let (args, mut waiting) = (&site.args, Waiting::default());
+    let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", site.api.namespace(), args.pod.set);
+    loop {
+        let may_be_rollout = match site.api.get::<Value>(&path).await {
+            Ok(set) => is_replacing(&set, args.pod.ordinal, &args.revision),
+            // Uninstalling deletes the service account, its role and the StatefulSet.
+            Err(error) => !matches!(error.status(), Some(401 | 403 | 404)),
+        };
+        if !may_be_rollout {
+            return;
+        }
+        let Err(reason) = Box::pin(check_own_stop(site)).await else { return };
+        waiting.because("not safe to stop", &reason);
+        tokio::time::sleep(STOP_PAUSE).await;
+    }
+}
+
+/// Whether a StatefulSet wants another revision of a pod. Its controller deletes the pod before it updates the status.
+fn is_replacing(set: &Value, ordinal: usize, revision: &str) -> bool {
+    let (metadata, status) = (&set["metadata"], &set["status"]);
+    let is_wanted = metadata["deletionTimestamp"].is_null() && set["spec"]["replicas"].as_u64() > Some(ordinal as u64);
+    is_wanted && (status["observedGeneration"] != metadata["generation"] || status["updateRevision"] != revision)
+}
+
+/// Finds its nodes by their addresses, because a disk may be unreadable.
+async fn check_own_stop(site: &Site) -> Result<()> {
+    let admin = site.admin().await?;
+    let cluster = admin.cluster().await?;
+    check_stop(&admin, &cluster, |node| site.roles.iter().any(|role| role.listen.to_string() == node.address)).await
+}
+
+/// Fails while stopping a pod's nodes would cause an outage that waiting can avoid.
+pub(super) async fn check_stop(admin: &Admin, cluster: &Cluster, is_of_pod: impl Fn(&Node) -> bool) -> Result<()> {
+    let nodes: Vec<u64> = cluster.nodes.iter().filter(|it| it.alive && is_of_pod(it)).map(|it| it.node).collect();
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    match Box::pin(stopping::check(admin, &nodes)).await?.iter().find(|it| !it.is_permanent()) {
+        Some(obstacle) => bail!("{obstacle}"),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_a_rollout_is_held() {
+        let mut set = json!({
+            "metadata": { "generation": 2 },
+            "spec": { "replicas": 3 },
+            "status": { "observedGeneration": 2, "updateRevision": "new" },
+        });
+        assert!(is_replacing(&set, 2, "old"));
+        assert!(!is_replacing(&set, 2, "new"), "the pod was deleted or evicted");
+        assert!(!is_replacing(&set, 3, "old"), "the set was scaled down");
+        set["metadata"]["generation"] = json!(3);
+        assert!(is_replacing(&set, 2, "new"), "the status is out of date");
+        set["metadata"]["deletionTimestamp"] = json!("2027-01-01T00:00:00Z");
+        assert!(!is_replacing(&set, 2, "old"));
+    }
+}

@@ -19,7 +19,7 @@ mod watchdog;
 use crate::mountinfo;
 pub(crate) use crate::mountinfo::FILE_SYSTEM_TYPE;
 pub use crate::mountinfo::{Device, MountEntry, is_automounted, mount_points, mounted_at, mounted_volumes};
-pub use beneath::bind_mount;
+pub use beneath::{bind_beneath, bind_mount};
 pub use control::is_connected;
 pub use error::MountError;
 pub use handover::{Connection, Handover, MountState, Takeover};

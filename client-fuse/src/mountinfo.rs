@@ -43,13 +43,13 @@ pub struct MountEntry {
     /// It is not a bind mount of a subdirectory.
     pub is_whole: bool,
     /// The directory that it shows, from the root of its file system.
-    root: PathBuf,
+    pub root: PathBuf,
     /// With the subtype: `fuse.holdfast`.
     pub(crate) kind: String,
     /// For a volume, `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
     pub source: OsString,
     /// Such as `rw,noatime`.
-    pub(crate) flags: String,
+    pub flags: String,
     /// Mounts below it propagate to its peers.
     pub(crate) is_shared: bool,
     /// The user who made a FUSE mount; 0 for others.

@@ -5,7 +5,9 @@
 
 mod channel;
 mod control;
+mod deposit;
 mod heartbeat;
+mod holder;
 mod keeper;
 mod protocol;
 mod request;
@@ -23,6 +25,7 @@ use nix::fcntl::OFlag;
 use nix::unistd::{ForkResult, chdir, dup2_stderr, dup2_stdin, dup2_stdout, fork, pipe2, setsid};
 
 pub use self::control::{Upgrade, Upgraded};
+pub use self::holder::{Custody, Holder};
 pub use self::keeper::run as run_keeper;
 pub use self::request::Invocation;
 use self::request::request_of;

@@ -76,7 +76,17 @@ fn in_peer_of<T>(directory: &Path, work: impl FnOnce() -> T) -> io::Result<T> {
 
 /// Makes a bind mount, and calls `prepare` with it before it is attached.
 pub fn bind_mount(source: &Path, target: &Path, prepare: impl FnOnce(RawFd) -> io::Result<()>) -> io::Result<OwnedFd> {
-    use libc::{AT_FDCWD, MOVE_MOUNT_F_EMPTY_PATH, OPEN_TREE_CLOEXEC, OPEN_TREE_CLONE, syscall};
+    attach(clone_tree(source, prepare)?, target)
+}
+
+/// The same beneath the mounts at `target`. The caller must check that it has arrived before it detaches those.
+pub fn bind_beneath(source: &Path, target: &Path, prepare: impl FnOnce(RawFd) -> io::Result<()>) -> io::Result<()> {
+    let tree = clone_tree(source, prepare)?;
+    mount(target, || attach(tree, target).map(drop))?
+}
+
+fn clone_tree(source: &Path, prepare: impl FnOnce(RawFd) -> io::Result<()>) -> io::Result<OwnedFd> {
+    use libc::{AT_FDCWD, OPEN_TREE_CLOEXEC, OPEN_TREE_CLONE, syscall};
     // SAFETY: the path is a C string that outlives the call.
     let tree = source.with_nix_path(|path| unsafe {
         syscall(libc::SYS_open_tree, AT_FDCWD, path.as_ptr(), OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC)
@@ -84,7 +94,11 @@ pub fn bind_mount(source: &Path, target: &Path, prepare: impl FnOnce(RawFd) -> i
     let tree = RawFd::try_from(Errno::result(tree)?).map_err(io::Error::other)?;
     // SAFETY: the descriptor is new, and has no other owner.
     let tree = unsafe { OwnedFd::from_raw_fd(tree) };
-    prepare(tree.as_raw_fd())?;
+    prepare(tree.as_raw_fd()).map(|()| tree)
+}
+
+fn attach(tree: OwnedFd, target: &Path) -> io::Result<OwnedFd> {
+    use libc::{AT_FDCWD, MOVE_MOUNT_F_EMPTY_PATH, syscall};
     // SAFETY: both paths are C strings that outlive the call.
     Errno::result(target.with_nix_path(|path| unsafe {
         syscall(libc::SYS_move_mount, tree.as_raw_fd(), c"".as_ptr(), AT_FDCWD, path.as_ptr(), MOVE_MOUNT_F_EMPTY_PATH)

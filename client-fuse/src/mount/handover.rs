@@ -2,7 +2,7 @@
 
 use super::{Mount, MountError, MountOptions, MountPoint, Place};
 use crate::fuse::{Adapter, AdapterState};
-use crate::mountinfo::Device;
+use crate::mountinfo::{Device, mounted_at};
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_fuse::{Capabilities, Intake, Parked, Session, Settings, Unanswered};
@@ -43,7 +43,13 @@ impl Connection {
         InodeId(self.root)
     }
 
-    fn point(&self) -> &Path {
+    /// Each mount namespace has its own mount IDs. `None` if it is no longer at its mount point.
+    pub(crate) fn in_this_namespace(self) -> io::Result<Option<Self>> {
+        let found = mounted_at(self.point())?.filter(|it| it.device == self.device && it.source == self.source);
+        Ok(found.map(|entry| Self { mount_id: entry.id, ..self }))
+    }
+
+    pub(crate) fn point(&self) -> &Path {
         Path::new(&self.point)
     }
 
@@ -96,6 +102,13 @@ pub struct MountState {
     adapter: AdapterState,
     /// The fields of [`Parked`], with the request in hexadecimal.
     parked: Vec<(usize, String, bool)>,
+}
+
+impl MountState {
+    /// For a successor with a new session, which cannot vouch for the kernel's caches.
+    pub(crate) fn only_requests(self) -> Self {
+        Self { adapter: AdapterState::default(), ..self }
+    }
 }
 
 /// The side of the process that serves a mount.
@@ -170,7 +183,7 @@ pub struct Takeover {
 }
 
 impl Takeover {
-    /// `file_system` is resumed or, without a `state`, recovered. `generation` is above 0, and differs for each process of the mount.
+    /// `file_system` is resumed or recovered; a crash leaves no `state`. `generation` is above 0, and differs for each process of the mount.
     /// To be called on a runtime.
     ///
     /// # Errors

@@ -19,6 +19,10 @@ impl Descriptors {
     pub(crate) const LOCK: &str = "lock";
     pub(crate) const METRICS: &str = "metrics";
     pub(crate) const LEDGER: &str = "ledger";
+    /// A file whose length is the number of workers that were started.
+    pub(crate) const GENERATIONS: &str = "generations";
+    /// A socket pair. A keeper and its workers keep one end open, so the other shows when all have exited.
+    pub(crate) const WORKERS: &str = "workers";
     pub(crate) const HEARTBEAT: &str = "heartbeat";
     pub(crate) const MOUNT_STATE: &str = "mount_state";
     pub(crate) const CLIENT_STATE: &str = "client_state";

@@ -3,11 +3,13 @@
 use std::io::{self, ErrorKind, IoSlice};
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 
-use nix::sys::socket::{AddressFamily, ControlMessage, MsgFlags, SockFlag, SockType, sendmsg, socketpair};
+use nix::sys::socket::{
+    self, AddressFamily, Backlog, ControlMessage, MsgFlags, SockFlag, SockType, UnixAddr, sendmsg, socketpair,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::Interest;
-use tokio::net::UnixStream;
+use tokio::net::{UnixListener, UnixStream};
 
 use crate::mount::read_packet;
 use crate::mounting::Descriptors;
@@ -20,6 +22,17 @@ struct Packet<T> {
     descriptors: Vec<String>,
 }
 
+fn new_socket() -> nix::Result<OwnedFd> {
+    socket::socket(AddressFamily::Unix, SockType::SeqPacket, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)
+}
+
+pub(super) fn listen(address: UnixAddr) -> io::Result<UnixListener> {
+    let socket = new_socket()?;
+    socket::bind(socket.as_raw_fd(), &address)?;
+    socket::listen(&socket, Backlog::MAXCONN)?;
+    UnixListener::from_std(socket.into())
+}
+
 pub(super) struct Channel(pub(super) UnixStream);
 
 impl Channel {
@@ -27,6 +40,13 @@ impl Channel {
         let socket = std::os::unix::net::UnixStream::from(socket);
         socket.set_nonblocking(true)?;
         UnixStream::from_std(socket).map(Self)
+    }
+
+    /// Never waits.
+    pub(super) fn connect(address: UnixAddr) -> io::Result<Self> {
+        let socket = new_socket()?;
+        socket::connect(socket.as_raw_fd(), &address)?;
+        Self::new(socket)
     }
 
     /// The second end is for a child's standard input.

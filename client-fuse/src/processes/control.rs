@@ -4,19 +4,17 @@
 //! without a runtime directory.
 
 use std::fs::File;
-use std::io;
 use std::ops::ControlFlow;
-use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use nix::sys::socket::{self, AddressFamily, Backlog, SockFlag, SockType, UnixAddr};
+use nix::sys::socket::UnixAddr;
 use nix::unistd::{Uid, geteuid};
 use serde::{Deserialize, Serialize};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::channel::Channel;
+use super::channel::{self, Channel};
 use crate::mount::{Device, MountEntry};
 use crate::mounting::Descriptors;
 use crate::umount::{flush::is_trusted, keeper_socket};
@@ -62,23 +60,13 @@ fn addresses(owner: Uid, device: Device) -> impl Iterator<Item = UnixAddr> {
     [UnixAddr::new(&keeper_socket(owner, device)), UnixAddr::new_abstract(name.as_bytes())].into_iter().flatten()
 }
 
-fn new_socket() -> nix::Result<OwnedFd> {
-    socket::socket(AddressFamily::Unix, SockType::SeqPacket, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)
-}
-
 /// The default accepts nobody.
 #[derive(Default)]
 pub(super) struct Listener(Vec<UnixListener>);
 
 impl Listener {
     pub(super) fn bind(device: Device) -> Self {
-        let bind = |address: UnixAddr| -> io::Result<_> {
-            let socket = new_socket()?;
-            socket::bind(socket.as_raw_fd(), &address)?;
-            socket::listen(&socket, Backlog::MAXCONN)?;
-            UnixListener::from_std(socket.into())
-        };
-        let bound = Vec::from_iter(addresses(geteuid(), device).flat_map(bind));
+        let bound = Vec::from_iter(addresses(geteuid(), device).flat_map(channel::listen));
         if bound.is_empty() {
             tracing::warn!("cannot create the control socket; 'holdfast upgrade-mount' will not work on this mount");
         }
@@ -100,12 +88,7 @@ impl Listener {
 
 /// Asks the keeper of a mount to upgrade it.
 pub(super) async fn request(mount: &MountEntry, upgrade: &Upgrade, binary: &File) -> Result<Upgraded> {
-    let connect = |address: UnixAddr| {
-        let socket = new_socket()?;
-        socket::connect(socket.as_raw_fd(), &address)?;
-        Channel::new(socket)
-    };
-    let keeper = addresses(mount.owner.into(), mount.device).flat_map(connect).next().context(
+    let keeper = addresses(mount.owner.into(), mount.device).flat_map(Channel::connect).next().context(
         "cannot reach its keeper. Mounts of 'holdfast up' and of earlier releases have none; unmount and mount those again",
     )?;
     let user = keeper.0.peer_cred()?.uid();

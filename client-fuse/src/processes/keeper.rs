@@ -4,9 +4,11 @@
 
 mod crashes;
 mod hangs;
+mod kept;
 mod launcher;
 mod process;
 mod recovery;
+mod succession;
 mod upgrade;
 
 use std::time::Duration;
@@ -15,55 +17,18 @@ use anyhow::{Context as _, Result, anyhow};
 use holdfast_process::signals::Signals;
 
 use self::crashes::Crashes;
+use self::kept::Kept;
 use self::launcher::Launcher;
 pub(super) use self::launcher::{OWN_BINARY, open_binary};
 use self::process::{Event, Worker};
 use super::control::Listener;
+use super::deposit::Deposit;
 use super::protocol::{Order, Report, Task};
-use crate::mount::{Connection, Watchdog};
 use crate::mounting::Descriptors;
 use crate::processes::request::Invocation;
-use crate::umount::Lock;
 
 /// A worker that has not aborted this long after a second signal hangs, and is killed.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// A mount, as far as it outlives its workers.
-struct Kept {
-    connection: Connection,
-    descriptors: Descriptors,
-    control: Listener,
-    _watchdog: Option<Watchdog>,
-    /// Dropped last, because `umount` returns then.
-    lock: Option<Lock>,
-}
-
-impl Kept {
-    fn new(connection: Connection, mut descriptors: Descriptors) -> Self {
-        let device = connection.device;
-        let lock = descriptors.take(Descriptors::LOCK).ok().map(|file| Lock::adopt(device, file));
-        Self { connection, descriptors, control: Listener::bind(device), _watchdog: Watchdog::start(device), lock }
-    }
-
-    fn is_connected(&self) -> bool {
-        self.descriptors.named(Descriptors::FUSE).any(crate::mount::is_connected)
-    }
-
-    /// Closing the descriptors is not enough while a thread of a dead worker waits in the kernel.
-    fn disconnect(&self) {
-        if self.is_connected() {
-            self.connection.disconnect();
-        }
-    }
-
-    /// Passes the descriptors to a prepared successor, with its predecessor's state if there is one.
-    async fn hand_to(&self, successor: &mut Worker, mut state: Descriptors) -> Result<()> {
-        state.add_all(&self.descriptors)?;
-        state.add(Descriptors::LOCK, &self.lock)?;
-        successor.order_with(Order::TakeOver, &state);
-        successor.expect(|report, _| matches!(report, Report::Resumed).then_some(())).await
-    }
-}
 
 struct Keeper {
     launcher: Launcher,
@@ -71,6 +36,8 @@ struct Keeper {
     crashes: Crashes,
     /// The worker was told to stop, or the file system is gone.
     is_ending: bool,
+    /// The holder keeps the mount for another keeper.
+    is_leaving: bool,
     signals_count: u32,
     /// `None` while nothing is mounted.
     kept: Option<Kept>,
@@ -81,27 +48,33 @@ pub fn run(args: &Invocation, on_ready: impl FnOnce()) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(async {
         let (mut signals, mut launcher) = (Signals::listen()?, Launcher::new(args)?);
-        let worker = launcher.start(Task::Mount)?;
+        let kept = succession::claim(&args.target, &mut launcher).await?;
+        let worker =
+            launcher.start(kept.as_ref().map_or(Task::Mount, |it| Task::Succeed(it.mount.connection.clone())))?;
+        let crashes = Crashes::default();
         let mut keeper =
-            Keeper { launcher, worker, crashes: Crashes::default(), is_ending: false, signals_count: 0, kept: None };
+            Keeper { launcher, worker, crashes, is_ending: false, is_leaving: false, signals_count: 0, kept };
         let outcome = keeper.supervise(&mut signals, Some(on_ready)).await;
-        keeper.kept.iter().for_each(Kept::disconnect);
-        keeper.worker.reap().await;
+        keeper.finish().await;
         outcome
     })
 }
 
 impl Keeper {
     async fn supervise(&mut self, signals: &mut Signals, mut on_ready: Option<impl FnOnce()>) -> Result<()> {
+        if let Some(inherited) = self.kept.as_ref().map(|kept| kept.mount.connection.clone()) {
+            self.adopt_unless(&inherited, signals.next()).await?;
+            self.announce(on_ready.take())?;
+        }
         let nobody = Listener::default();
-        loop {
+        while !self.is_leaving {
+            let held = self.kept.as_ref().filter(|_| self.launcher.holder.is_some() && !self.is_ending);
             tokio::select! {
                 biased;
                 event = self.worker.next() => match event {
                     Event::Report(Report::Mounted(connection), descriptors) => {
-                        self.kept = Some(Kept::new(connection, descriptors));
-                        on_ready.take().into_iter().for_each(|announce| announce());
-                        self.worker.order_with(Order::Log, &Descriptors::one(Descriptors::LOG, std::io::stderr())?);
+                        self.kept = Some(Kept::new(Deposit { connection, descriptors }, None, &self.launcher));
+                        self.announce(on_ready.take())?;
                     }
                     Event::Report(Report::Unmounted, _) => self.begin_ending(),
                     Event::Report(Report::Aborted, _) => self.stop(),
@@ -109,12 +82,49 @@ impl Keeper {
                     Event::Report(..) => {}
                     Event::Died => self.recover_unless(signals.next()).await?,
                 },
-                () = signals.next() => self.stop(),
+                () = signals.next() => self.leave_or_stop(signals).await,
+                Some(()) = async { held?.lacks_holder().await; Some(()) } => {
+                    self.kept.iter_mut().for_each(|kept| kept.deposit(&self.launcher));
+                }
                 () = tokio::time::sleep(ABORT_TIMEOUT), if self.signals_count > 1 => self.worker.kill(),
                 caller = self.kept.as_ref().map_or(&nobody, |kept| &kept.control).accept() => {
                     self.answer(&caller, signals).await;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn announce(&mut self, on_ready: Option<impl FnOnce()>) -> Result<()> {
+        on_ready.into_iter().for_each(|announce| announce());
+        self.worker.order_with(Order::Log, &Descriptors::one(Descriptors::LOG, std::io::stderr())?);
+        Ok(())
+    }
+
+    async fn finish(mut self) {
+        if self.is_leaving {
+            self.worker.kill();
+            self.worker.reap().await;
+            self.kept.into_iter().for_each(Kept::leave);
+        } else {
+            let _lock = self.kept.and_then(Kept::disconnect);
+            self.worker.reap().await;
+        }
+    }
+
+    /// Answers a signal.
+    async fn leave_or_stop(&mut self, signals: &mut Signals) {
+        if self.may_leave() {
+            tokio::select! {
+                prepared = self.prepare_to_leave() => match prepared {
+                    Ok(()) => self.is_leaving = true,
+                    Err(error) => tracing::warn!("cannot pass the mount on: {error:#}"),
+                },
+                () = signals.next() => self.stop(),
+            }
+        }
+        if !self.is_leaving {
+            self.stop();
         }
     }
 
@@ -133,7 +143,8 @@ impl Keeper {
         self.is_ending = true;
         if let Some(kept) = &mut self.kept {
             kept.control = Listener::default();
-            kept.descriptors.take_all(Descriptors::METRICS);
+            kept.mount.descriptors.take_all(Descriptors::METRICS);
+            kept.release();
         }
     }
 }

@@ -81,7 +81,7 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
                     .with_context(|| format!("invalid metrics address '{address}' (example: 127.0.0.1:7410)"))?;
                 metrics = Some(address);
             }
-            Some(("cache_dir" | "cache_size" | "credential", _)) => {}
+            Some(("cache_dir" | "cache_size" | "credential" | "holder", _)) => {}
             Some(("client_key", key)) if (1..=CLIENT_KEY_BYTES_MAX).contains(&key.len()) => {
                 mount.client_key = Some(key.to_owned())
             }

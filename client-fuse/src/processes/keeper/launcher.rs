@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd as _, RawFd};
+use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -23,6 +23,8 @@ use crate::processes::protocol::{Build, History, Order, Start, Task, memory_file
 use crate::processes::request::Invocation;
 
 pub(in crate::processes) const OWN_BINARY: &str = "/proc/self/exe";
+/// It is not passed on, because workers of earlier releases would refuse it.
+const HOLDER_OPTION: &str = "holder=";
 const LOG_DIRECTORY_VARIABLE: &str = "HOLDFAST_LOG_DIR";
 
 /// Needs no permission to read it.
@@ -35,8 +37,12 @@ pub(super) struct Launcher {
     pub(super) build: Build,
     arguments: Vec<OsString>,
     log_directory: Option<PathBuf>,
-    ledger: Descriptors,
-    started_count: u32,
+    /// The socket of a process that holds the descriptors too.
+    pub(super) holder: Option<PathBuf>,
+    ledger: File,
+    generations: File,
+    /// The holder's end of [`Descriptors::WORKERS`], and the workers' end.
+    workers: (Channel, OwnedFd),
     pub(super) history: History,
 }
 
@@ -48,17 +54,38 @@ impl Launcher {
         arguments
             .extend(identity::named().map(|file| OsString::from_iter(["--credential=".into(), file.into_os_string()])));
         arguments.extend(args.sloppy.then(|| "-s".into()));
-        arguments.extend((!args.options.is_empty()).then(|| format!("-o={}", args.options.join(",")).into()));
+        let options =
+            Vec::from_iter(args.options.iter().map(String::as_str).filter(|it| !it.starts_with(HOLDER_OPTION)));
+        arguments.extend((!options.is_empty()).then(|| format!("-o={}", options.join(",")).into()));
         arguments.extend(["--".into(), (&args.source).into(), (&args.target).into()]);
         Ok(Self {
             binary: open_binary(OWN_BINARY.as_ref()).context("/proc must be mounted")?,
             build: Build::own(),
             arguments,
             log_directory: std::env::var_os(LOG_DIRECTORY_VARIABLE).filter(|it| !it.is_empty()).map(|it| base.join(it)),
-            ledger: Descriptors::one(Descriptors::LEDGER, memory_file(Descriptors::LEDGER)?)?,
-            started_count: 0,
+            holder: args.options.iter().rev().find_map(|it| it.strip_prefix(HOLDER_OPTION)).map(|it| base.join(it)),
+            ledger: memory_file(Descriptors::LEDGER)?,
+            generations: memory_file(Descriptors::GENERATIONS)?,
+            workers: Channel::pair()?,
             history: History::default(),
         })
+    }
+
+    /// What the next keeper of this mount needs to start workers.
+    pub(super) fn inheritance(&self) -> io::Result<Descriptors> {
+        let (mut all, (Channel(watcher), _)) = (Descriptors::one(Descriptors::LEDGER, &self.ledger)?, &self.workers);
+        all.add(Descriptors::GENERATIONS, [&self.generations])?;
+        all.add(Descriptors::WORKERS, [watcher]).map(|()| all)
+    }
+
+    pub(super) fn inherit(&mut self, inheritance: &mut Descriptors) -> Result<()> {
+        self.ledger = inheritance.take(Descriptors::LEDGER)?;
+        self.generations = inheritance.take(Descriptors::GENERATIONS)?;
+        Ok(())
+    }
+
+    pub(super) fn next_generation(&self) -> Result<u32> {
+        Ok(self.generations.metadata()?.len().try_into()?)
     }
 
     pub(super) fn runs(&self, binary: &File) -> io::Result<bool> {
@@ -85,11 +112,12 @@ impl Launcher {
     }
 
     fn spawn(&mut self, binary: RawFd, task: Task, history: History) -> Result<Worker> {
-        let ((channel, theirs), generation) = (Channel::pair()?, self.started_count);
-        self.started_count += 1;
+        let ((channel, theirs), generation) = (Channel::pair()?, self.next_generation()?);
+        self.generations.set_len(u64::from(generation) + 1)?;
         let heartbeat = memory_file(Descriptors::HEARTBEAT)?;
         let mut attached = Descriptors::one(Descriptors::HEARTBEAT, &heartbeat)?;
-        attached.add_all(&self.ledger)?;
+        attached.add(Descriptors::LEDGER, [&self.ledger])?;
+        attached.add(Descriptors::WORKERS, [&self.workers.1])?;
         channel.send_with(Order::Start(Start { task, generation, history, filters_hangups: true }), &attached)?;
         let (mut command, keeper) = (Command::new(format!("/proc/self/fd/{binary}")), Pid::this());
         command.arg0("holdfast").args(&self.arguments).current_dir("/").stdin(theirs).stdout(Stdio::null());

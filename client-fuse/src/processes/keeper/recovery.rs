@@ -6,10 +6,12 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use holdfast_common::Pauses;
 use tokio::time::{sleep, timeout};
 
+use super::Keeper;
+use super::kept::Kept;
 use super::process::Death;
-use super::{Keeper, Kept};
 use crate::mount::Connection;
 use crate::mounting::{Descriptors, Unrecoverable};
+use crate::processes::deposit::Deposit;
 use crate::processes::protocol::{Report, Task};
 
 /// Callers wait meanwhile, as long as they would for an unreachable cluster.
@@ -25,15 +27,30 @@ impl Keeper {
     pub(super) async fn recover_unless(&mut self, stop: impl Future<Output = ()>) -> Result<()> {
         let death = self.worker.reap().await;
         let Some(kept) = &self.kept else { return Err(death.into()) };
-        let (connection, failure) = (kept.connection.clone(), format!("{death}; {LOST}"));
+        let (connection, failure) = (kept.mount.connection.clone(), format!("{death}; {LOST}"));
         self.report(&failure);
         ensure!(!self.is_ending, failure);
         tracing::error!("{failure}");
         let outcome = tokio::select! {
-            recovered = self.recover(&connection) => recovered,
-            () = stop => Err(anyhow!("interrupted")),
+            recovered = async { self.note_crash()?; self.recover(&connection, false).await } => recovered,
+            () = stop => Err(self.interrupt()),
         };
         outcome.inspect_err(|_| self.worker.kill()).with_context(|| format!("cannot recover the mount; {LOST}"))
+    }
+
+    /// Continues the mount of another keeper, beginning with the worker that was started for it.
+    pub(super) async fn adopt_unless(&mut self, connection: &Connection, stop: impl Future<Output = ()>) -> Result<()> {
+        let outcome = tokio::select! {
+            recovered = self.recover(connection, true) => recovered,
+            () = stop => Err(self.interrupt()),
+        };
+        outcome.inspect_err(|_| self.worker.kill()).context("cannot continue the mount")
+    }
+
+    /// The next keeper can finish a recovery.
+    fn interrupt(&mut self) -> anyhow::Error {
+        self.is_leaving = self.kept.as_ref().is_some_and(|kept| kept.holder.is_some());
+        anyhow!("interrupted")
     }
 
     /// For `umount`, until a worker that ends in order overwrites it.
@@ -41,35 +58,45 @@ impl Keeper {
         self.kept.iter().flat_map(|kept| &kept.lock).for_each(|lock| lock.report(failure));
     }
 
-    async fn recover(&mut self, connection: &Connection) -> Result<()> {
-        self.note_crash()?;
-        if connection.is_recoverable() {
-            match timeout(TAKEOVER_TIMEOUT, self.take_over(connection)).await {
-                Ok(outcome) => return outcome,
-                Err(_) => self.worker.kill(),
-            }
+    async fn recover(&mut self, connection: &Connection, is_started: bool) -> Result<()> {
+        // An unmounted volume's worker still has losses to report, so the connection matters only to a new keeper.
+        if (self.can_continue() || (connection.is_recoverable() && !is_started))
+            && let Ok(outcome) = timeout(TAKEOVER_TIMEOUT, self.take_over(connection, is_started)).await
+        {
+            return outcome;
         }
+        self.worker.kill();
         // The new mount binds the same addresses. The lock stays, to tell `umount` of the loss.
-        let _lock = self.kept.take().inspect(Kept::disconnect).and_then(|kept| kept.lock);
+        let _lock = self.kept.take().and_then(Kept::disconnect);
         self.worker.reap().await;
         self.remount(connection).await
     }
 
-    async fn take_over(&mut self, connection: &Connection) -> Result<()> {
+    fn can_continue(&self) -> bool {
+        self.kept.as_ref().is_some_and(|kept| kept.mount.can_continue())
+    }
+
+    async fn take_over(&mut self, connection: &Connection, mut is_started: bool) -> Result<()> {
         let mut pauses = Pauses::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
-        while let Err(error) = self.try_takeover(connection).await {
-            ensure!(self.kept.as_ref().is_some_and(Kept::is_connected), error);
+        while let Err(error) = self.try_takeover(connection, std::mem::take(&mut is_started)).await {
+            ensure!(self.can_continue(), error);
             self.prepare_retry(&error, &mut pauses).await?;
         }
         tracing::warn!("worker {} has taken over", self.worker.pid);
         Ok(())
     }
 
-    async fn try_takeover(&mut self, connection: &Connection) -> Result<()> {
-        let kept = self.kept.as_ref().context("nothing is mounted")?;
-        self.worker = self.launcher.start(Task::Succeed(connection.clone()))?;
+    async fn try_takeover(&mut self, connection: &Connection, is_started: bool) -> Result<()> {
+        let kept = self.kept.as_mut().context("nothing is mounted")?;
+        if !is_started {
+            self.worker = self.launcher.start(Task::Succeed(connection.clone()))?;
+        }
         self.worker.prepared().await?;
-        kept.hand_to(&mut self.worker, Descriptors::default()).await?;
+        let resumed = kept.hand_to(&mut self.worker, Descriptors::default()).await;
+        // The session of an earlier keeper gets one attempt, because it may have expired. Its requests stay valid until they are served.
+        kept.mount.invalidate(Descriptors::CLIENT_STATE)?;
+        resumed?;
+        kept.mount.invalidate(Descriptors::MOUNT_STATE)?;
         self.worker.serve().await
     }
 
@@ -88,9 +115,12 @@ impl Keeper {
 
     async fn try_remount(&mut self, former: &Connection) -> Result<()> {
         self.worker = self.launcher.start(Task::Replace(former.clone()))?;
-        let keep =
-            |report, attached| if let Report::Mounted(new) = report { Some(Kept::new(new, attached)) } else { None };
-        self.kept = Some(timeout(REMOUNT_TIMEOUT, self.worker.expect(keep)).await.context("it does not respond")??);
+        let mounted = self.worker.expect(|report, descriptors| match report {
+            Report::Mounted(connection) => Some(Deposit { connection, descriptors }),
+            _ => None,
+        });
+        let mount = timeout(REMOUNT_TIMEOUT, mounted).await.context("it does not respond")??;
+        self.kept = Some(Kept::new(mount, None, &self.launcher));
         Ok(())
     }
 

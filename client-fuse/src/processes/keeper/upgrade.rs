@@ -54,7 +54,8 @@ impl Keeper {
             }
             _ = caller.receive::<Upgrade>() => Err(anyhow!("the command was interrupted")),
             () = signals.next() => {
-                self.stop();
+                self.worker.order(Order::Proceed);
+                self.leave_or_stop(signals).await;
                 bail!("the mount is stopping")
             }
         };
@@ -71,10 +72,10 @@ impl Keeper {
     async fn prepare(&mut self, binary: &File) -> Result<Successor> {
         let kept = self.kept.as_ref().filter(|_| !self.is_ending).context(ENDED)?;
         ensure!(
-            kept.connection.is_transferable(),
+            kept.mount.connection.is_transferable(),
             "it uses FUSE over io_uring, whose queues cannot move to another process (mount with transport=dev to allow upgrades)"
         );
-        let mut worker = self.launcher.start_upgrade(binary, Task::Succeed(kept.connection.clone()))?;
+        let mut worker = self.launcher.start_upgrade(binary, Task::Succeed(kept.mount.connection.clone()))?;
         let build = tokio::select! {
             build = worker.prepared() => build.context("the new binary did not start")?,
             _ = self.worker.peek() => bail!(ENDED),
@@ -116,7 +117,7 @@ impl Keeper {
 }
 
 /// Returns when the worker stopped serving, and its state.
-async fn suspend(worker: &mut Worker, successor: u32) -> Result<(Instant, Descriptors)> {
+pub(super) async fn suspend(worker: &mut Worker, successor: u32) -> Result<(Instant, Descriptors)> {
     worker.order(Order::Suspend(successor));
     // Any other event is left for the keeper's main loop.
     let Event::Report(Report::Suspended { outcome, .. }, _) = worker.peek().await else { bail!(ENDED) };

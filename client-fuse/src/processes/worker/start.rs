@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::link::Link;
 use super::state;
-use crate::mount::{Connection, MountPoint, Takeover};
+use crate::mount::{Connection, MountPoint, MountState, Takeover};
 use crate::mounting::{Descriptors, MountRequest, Mounted, Opened, Opening, bind_after_former, recover};
 use crate::processes::protocol::{Build, Order, Report, Start, Task};
 use crate::processes::request::Request;
@@ -72,8 +72,8 @@ impl Starting<'_> {
         self.link.report(Report::Prepared(Build::own()));
         let (Order::TakeOver, mut kept) = self.link.next().await else { bail!("unexpected order") };
         let (file_system, state) = match state::read(&mut kept)? {
-            Some((mount, client)) => (standby.resume(&client, self.ledger.clone()).await?, Some(mount)),
-            None => (recover(standby, self.ledger.clone()).await?, None),
+            (Some(mount), Some(client)) => (standby.resume(&client, self.ledger.clone()).await?, Some(mount)),
+            (mount, _) => (recover(standby, self.ledger.clone()).await?, mount.map(MountState::only_requests)),
         };
         let devices = kept.take_all(Descriptors::FUSE);
         let takeover = Takeover::prepare(file_system.clone(), (connection, devices), options, state, generation)?;

@@ -1,7 +1,6 @@
 //! The state that a worker passes to its successor, in two anonymous files. The keeper does not read them.
 
 use std::fs::File;
-use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Context as _, Result};
@@ -20,13 +19,16 @@ pub(super) fn write(mount: &MountState, client: &[u8]) -> Result<Descriptors> {
     Ok(state)
 }
 
-/// `None` after a crash.
-pub(super) fn read(attached: &mut Descriptors) -> Result<Option<(MountState, Vec<u8>)>> {
-    if attached.named(Descriptors::CLIENT_STATE).next().is_none() {
-        return Ok(None);
-    }
-    let (mut mount, mut client) = (Vec::new(), Vec::new());
-    attached.take::<File>(Descriptors::MOUNT_STATE)?.read_to_end(&mut mount)?;
-    attached.take::<File>(Descriptors::CLIENT_STATE)?.read_to_end(&mut client)?;
-    Ok(Some((serde_json::from_slice(&mount).context("the mount's state has an incompatible format")?, client)))
+/// Neither exists after a crash. That of the client is missing if its session could not be resumed.
+pub(super) fn read(attached: &mut Descriptors) -> Result<(Option<MountState>, Option<Vec<u8>>)> {
+    let mount = contents(attached, Descriptors::MOUNT_STATE)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
+    Ok((mount.context("the mount's state has an incompatible format")?, contents(attached, Descriptors::CLIENT_STATE)?))
+}
+
+/// A keeper empties a state that is out of date. Several workers may read one, and they share its offset.
+fn contents(attached: &mut Descriptors, name: &str) -> Result<Option<Vec<u8>>> {
+    let Ok(file) = attached.take::<File>(name) else { return Ok(None) };
+    let mut bytes = vec![0; usize::try_from(file.metadata()?.len())?];
+    file.read_exact_at(&mut bytes, 0)?;
+    Ok((!bytes.is_empty()).then_some(bytes))
 }

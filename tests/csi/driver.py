@@ -86,6 +86,8 @@ class Container:
         command = [*CONTAINER, self.binary, *self.arguments, "--json"]
         with self.cluster.log.open("a") as log:
             environment = os.environ | {"HOLDFAST_LOG": self.cluster.log_level}
+            # If the tests run in a pod, its cluster must get no events.
+            environment.pop("KUBERNETES_SERVICE_HOST", None)
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, env=environment)
         self.ready = json.loads(self.process.stdout.readline())
         (self.pid,) = children(self.process.pid)
@@ -156,7 +158,7 @@ class Node(contextlib.ExitStack):
         )
         own += f" --mounter-dir {self.root}/plugin --run-dir {self.root}/run"
         self.mounter = Container(self.cluster, *mounter or ["csi", "mounter", "--dir", self.root / "plugin"])
-        self.callback(self.mounter.stop, signal.SIGTERM)
+        self.callback(self.mounter.stop)
         self.plugin = Container(self.cluster, *plugin or own.split())
         self.callback(self.plugin.stop)
         return self
@@ -189,8 +191,8 @@ class Node(contextlib.ExitStack):
     def stats(self, volume, target):
         return self.plugin.send("NodeGetVolumeStats", volume_id=volume, path=str(target))
 
-    def workers(self):
-        return [worker for keeper in children(self.mounter.pid) for worker in children(keeper, "--worker")]
+    def workers(self, argument="--worker"):
+        return [worker for keeper in children(self.mounter.pid) for worker in children(keeper, argument)]
 
     def assert_clean(self):
         assert mounts_below(self.root) == []

@@ -56,9 +56,9 @@ def test_new_pods_get_a_new_mount_after_the_mounter_is_lost(controller, node, ho
         node.publish(volume)
     node.unmount(abandoned, unused)
 
-    node.mounter.start()
     node.plugin.restart()
-    wait_for(lambda: os.path.isdir(node.staging(volume)))
+    wait_for(lambda: Path(node.staging(volume)) not in mounts_below(node.root))
+    node.mounter.start()
     new = node.publish(volume, secrets={})
     node.publish(volume, republished)
     assert [(it / "file").read_text() for it in (new, republished)] == ["kept"] * 2

@@ -11,6 +11,7 @@ const DRIVER: &[Claim] = &claims![
     420 => volumes_survive_repeated_calls_and_killed_plugins,
     420 => snapshots_are_listed_and_only_complete_copies_are_handed_out,
     420 => mounts_outlive_the_plugin_and_are_upgraded,
+    420 => pods_outlive_the_mounter,
 ];
 const CHART: &[Claim] = &claims![420 => the_chart_renders_working_command_lines];
 const SERVER: &[Claim] = &claims![420 => an_api_server_accepts_the_chart_and_the_manual];
@@ -35,6 +36,10 @@ fn snapshots_are_listed_and_only_complete_copies_are_handed_out(_: &mut Room) {
 
 fn mounts_outlive_the_plugin_and_are_upgraded(_: &mut Room) {
     pytest("mounts");
+}
+
+fn pods_outlive_the_mounter(_: &mut Room) {
+    pytest("recovery");
 }
 
 fn the_chart_renders_working_command_lines(_: &mut Room) {

@@ -66,7 +66,7 @@ pub(crate) enum CsiCommand {
         #[arg(long)]
         no_upgrade: bool,
     },
-    /// Run this node's mount processes; stopping it ends them
+    /// Run this node's mount processes; they pause while it restarts
     Mounter {
         /// Directory for its socket and the node plugin's binary; only root may write to it
         #[arg(long, value_name = "DIR", default_value = MOUNTER_DIR)]
@@ -109,9 +109,9 @@ pub(crate) async fn run(CsiArgs { command, json }: CsiArgs) -> Result<()> {
             // First, so that a second plugin fails before it replaces the mounter's binary.
             let listener = listen(&socket).await?;
             let config = node::Config { node_id, mounter_dir, run_dir, upgrades_mounts: !no_upgrade };
-            let serving = node::Plugin::new(config, access)?.serve(listener, plugin.driver_name);
+            let serving = node::Plugin::new(config, access)?.serve(listener, plugin.driver_name, signals.next());
             announce("csi-node", &socket, json)?;
-            tokio::select! { () = Box::pin(serving) => {}, () = signals.next() => {} }
+            Box::pin(serving).await;
         }
         CsiCommand::Mounter { dir } => {
             let socket = dir.join(mounter::SOCKET);

@@ -1,6 +1,6 @@
 //! Starts mounts outside the node plugin's container, so that they outlive it.
 //!
-//! The mounter cannot be upgraded while it has mounts, so it decides nothing, and runs the binary that the plugin has put in its directory.
+//! A restart of the mounter interrupts its mounts, so it decides nothing, and runs the binary that the plugin has put in its directory.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
-use tokio::net::UnixListener;
+use tokio::net::{UnixListener, UnixStream};
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -35,7 +35,7 @@ pub(crate) const PROGRAM: &str = "holdfast";
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(90);
 const CALL_TIMEOUT: Duration = Duration::from_secs(110);
 
-/// Serves until `stop` completes. Then it tells all mounts to flush and end, and waits for them.
+/// Serves until `stop` completes. Then it tells all mounts to flush and exit, and waits for them.
 pub async fn serve(listener: UnixListener, directory: &Path, stop: impl Future<Output = ()>) {
     let stopping = watch::Sender::new(false);
     let service = Service { program: directory.join(PROGRAM), operations: Arc::default(), stopping: stopping.clone() };
@@ -46,6 +46,10 @@ pub async fn serve(listener: UnixListener, directory: &Path, stop: impl Future<O
     }
     stopping.send_replace(true);
     stopping.closed().await;
+}
+
+pub(crate) async fn is_running(directory: &Path) -> bool {
+    UnixStream::connect(directory.join(SOCKET)).await.is_ok()
 }
 
 /// Asks the mounter in this directory for a mount.

@@ -1,11 +1,14 @@
 //! The Node service. Staging mounts a volume once per node, and publishing binds that mount into a pod.
 
+mod events;
+mod healing;
 mod mounts;
 mod program;
 mod publishing;
 mod records;
 mod staging;
 mod stats;
+mod targets;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +32,8 @@ const STAGING: i32 = 1;
 const STATISTICS: i32 = 2;
 const CONDITION: i32 = 4;
 const MOUNT_GROUP: i32 = 6;
-const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// A pod has 30 s to stop.
+const LINGER_MAX: Duration = Duration::from_secs(25);
 const UPGRADE_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Settings of a node plugin. The mounter must see both directories at the same absolute paths.
@@ -57,8 +61,8 @@ impl Plugin {
         Ok(Self { stager: Arc::new(Stager::new(config, access)?), operations: Arc::default() })
     }
 
-    /// Serves until the future is dropped. Mounts are not affected by that.
-    pub async fn serve(self, listener: UnixListener, driver: String) {
+    /// Serves until `stop` completes, and then for a limited time while mounts wait for a mounter. Other mounts are not affected.
+    pub async fn serve(self, listener: UnixListener, driver: String, stop: impl Future<Output = ()>) {
         let service = NodeServer::new(self.clone());
         let upgrading = async {
             while self.stager.config.upgrades_mounts && !self.upgrade_mounts().await {
@@ -66,22 +70,10 @@ impl Plugin {
             }
         };
         let serving = server::serve(listener, with_identity(driver, move |request| service.clone().call(request)));
-        tokio::join!(serving, upgrading, self.detach_dead_mounts());
-    }
-
-    /// A restarted kubelet fails on a dead staging mount before it calls the plugin.
-    async fn detach_dead_mounts(&self) {
-        let detach =
-            |path: String| async move { if mounts::is_dead(&path).await { mounts::detach(&path) } else { Ok(()) } };
-        loop {
-            for wire::Staged { volume_id, path, .. } in self.stager.records.all().unwrap_or_default() {
-                // The first check may hang, so it does not take the volume's turn.
-                if mounts::is_dead(&path).await {
-                    let outcome = self.run(volume_id.clone(), |_| detach(path)).await;
-                    tracing::warn!(volume_id, is_detached = outcome.is_ok(), "a mount has lost its process");
-                }
-            }
-            tokio::time::sleep(SWEEP_INTERVAL).await;
+        let (holder, healing) = (&self.stager.holder, healing::run(&self.stager, &self.operations));
+        tokio::select! {
+            _ = futures::future::join4(serving, upgrading, holder.serve(), healing) => {}
+            () = stop.then(|()| holder.close(LINGER_MAX)) => {}
         }
     }
 
@@ -139,6 +131,6 @@ impl Node for Plugin {
     }
 
     async fn node_get_volume_stats(&self, request: Request<VolumePath>) -> Reply<wire::Stats> {
-        Ok(Response::new(stats::of(&self.stager.records, request.get_ref()).await?))
+        Ok(Response::new(stats::of(&self.stager, request.get_ref()).await?))
     }
 }

@@ -1,14 +1,17 @@
 //! System calls on mount points. A mount may hang, so whatever enters one has a thread and a deadline.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
-use std::os::fd::RawFd;
-use std::path::Path;
+use std::os::fd::{AsRawFd as _, RawFd};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_client_fuse::{MountEntry, bind_mount, mounted_at, unmount};
+use holdfast_client_fuse::{Device, MountEntry, bind_beneath, bind_mount, mounted_at, mounted_volumes, unmount};
 use nix::errno::Errno;
+use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::MntFlags;
 use nix::sys::statvfs::{Statvfs, statvfs};
 use parking_lot::Mutex;
@@ -32,6 +35,10 @@ pub(super) fn resolve(field: &'static str, text: &str) -> Result<String> {
 /// The topmost Holdfast mount at a resolved path.
 pub(super) fn at(path: &str) -> Result<Option<MountEntry>> {
     mounted_at(path.as_ref()).map_err(Error::at("/proc"))
+}
+
+pub(super) fn all() -> Result<Vec<MountEntry>> {
+    mounted_volumes().map_err(Error::at("/proc"))
 }
 
 fn gate_of(path: &str) -> Gate {
@@ -59,15 +66,27 @@ pub(super) async fn enter<T: Send + 'static>(
 
 /// `None` if the mount has lost its process. Unlike stat(2), this is never answered from the kernel's cache.
 pub(super) async fn space(path: &str) -> Result<Option<Statvfs>> {
-    enter(path, |path| match statvfs(path) {
+    enter(path, |path| match without_descriptors(|| statvfs(path))? {
         Err(Errno::ENOTCONN | Errno::ECONNABORTED) => Ok(None),
         other => Ok(Some(other?)),
     })
     .await
 }
 
+/// A thread that waits for a dead worker's answer survives SIGKILL. If it shared the held FUSE descriptors, it would wait for itself.
+fn without_descriptors<T: Send>(call: impl FnOnce() -> T + Send) -> io::Result<T> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || {
+            // SAFETY: it closes only this new thread's copies, which nothing owns. If it fails, they stay shared.
+            unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
+            call()
+        })?;
+        Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
 pub(super) async fn is_dead(path: &str) -> bool {
-    matches!((space(path).await, at(path)), (Ok(None), Ok(Some(_))))
+    matches!(space(path).await, Ok(None)) && matches!(at(path), Ok(Some(_)))
 }
 
 /// Lazily, because a hung call for statistics would keep the mount busy.
@@ -77,15 +96,63 @@ pub(super) fn detach(path: &str) -> Result<()> {
         .map_err(Error::at(path))
 }
 
-/// The bind mount is made read-only before it is attached. A later remount would not propagate from the plugin's container to the host.
-pub(super) fn bind(source: &str, target: &str, is_read_only: bool) -> io::Result<()> {
+/// A file or directory that is known to be on a staged volume.
+pub(super) struct Source {
+    file: File,
+    device: Device,
+}
+
+impl Source {
+    fn path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
+    }
+}
+
+/// `within` begins with a slash. Pods control it, so a path with a symbolic link counts as missing.
+pub(super) async fn open_within(staging: &str, within: &Path) -> Result<Source> {
+    let not_staged = || Error::NotStaged(staging.to_owned());
+    let device = at(staging)?.ok_or_else(not_staged)?.device;
+    let path = Path::new(staging).join(within.strip_prefix("/").map_err(|_| not_staged())?);
+    let opened = enter(staging, move |_| {
+        let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
+        let file = File::from(match openat2(AT_FDCWD, &path, how) {
+            Err(Errno::ELOOP | Errno::ENOTDIR) => Err(Errno::ENOENT),
+            other => other,
+        }?);
+        Ok(Source { device: file.metadata()?.dev().into(), file })
+    });
+    // If the mount has just ended, this is the directory below it, and the pod would write to the node's disk.
+    let source = opened.await?;
+    if source.device == device { Ok(source) } else { Err(not_staged()) }
+}
+
+pub(super) fn bind(source: &Source, target: &str, is_read_only: bool) -> Result<()> {
+    bind_mount(&source.path(), target.as_ref(), |tree| protect(tree, is_read_only)).map(drop).map_err(Error::at(target))
+}
+
+/// Never uncovers the directory below a dead bind mount. Also finishes the work of a plugin that was killed in between.
+pub(super) fn replace(dead: &MountEntry, source: &Source) -> Result<()> {
+    let point = &dead.point;
+    let has_arrived = || all().map(|table| table.iter().any(|it| it.point == *point && it.device == source.device));
+    if !has_arrived()? {
+        let is_read_only = dead.flags.split(',').any(|flag| flag == "ro");
+        bind_beneath(&source.path(), point, |tree| protect(tree, is_read_only)).map_err(Error::at(point))?;
+    }
+    if dead.device == source.device || !has_arrived()? {
+        return Err(Error::Io(point.clone(), io::Error::other("no new mount is beneath the dead one")));
+    }
+    detach(&point.to_string_lossy())
+}
+
+/// Precedes the attachment. A later remount would not propagate from the plugin's container to the host.
+fn protect(tree: RawFd, is_read_only: bool) -> io::Result<()> {
     use libc::{AT_EMPTY_PATH, SYS_mount_setattr, syscall};
-    let protect = |tree: RawFd| -> io::Result<()> {
+    if is_read_only {
         let set = libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, attr_clr: 0, propagation: 0, userns_fd: 0 };
         // SAFETY: the kernel reads the empty string, and the structure within its size.
         let done =
             unsafe { syscall(SYS_mount_setattr, tree, c"".as_ptr(), AT_EMPTY_PATH, &raw const set, size_of_val(&set)) };
-        Ok(Errno::result(done).map(drop)?)
-    };
-    bind_mount(source.as_ref(), target.as_ref(), |tree| if is_read_only { protect(tree) } else { Ok(()) }).map(drop)
+        Errno::result(done)?;
+    }
+    Ok(())
 }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use nix::sys::statvfs::FsFlags;
 
-use super::mounts;
 use super::staging::Stager;
+use super::{mounts, targets};
 use crate::capability::Capability;
 use crate::error::{Error, Result, optional};
 use crate::names::VolumeHandle;
-use crate::wire::{PublishRequest, VolumePath};
+use crate::wire::{PublishRequest, Staged, VolumePath};
 
 /// Full access for the group, and set-group-ID.
 const GROUP_MODE: u32 = 0o2070;
@@ -22,12 +22,13 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
     let capability = Capability::check(request.volume_capability.as_ref())?;
     let staging = mounts::resolve("staging path", &request.staging_target_path)?;
     let not_staged = || Error::NotStaged(staging.clone());
-    let staged = stager.records.get(&staging)?.filter(|it| it.volume_id == request.volume_id).ok_or_else(not_staged)?;
+    let staged =
+        targets::record(&stager, &staging)?.filter(|it| it.volume_id == request.volume_id).ok_or_else(not_staged)?;
     // The kubelet does not stage again when a mount has died.
-    stager.ensure_mounted(staged, &request.secrets).await?;
+    stager.ensure_mounted(staged.clone(), &request.secrets).await?;
     let is_read_only =
         request.readonly || capability.is_read_only || read_only(&staging).await?.ok_or_else(not_staged)?;
-    if is_published(&stager, &target, &request.volume_id, is_read_only).await? {
+    if is_published(&stager, &staged, &target, is_read_only).await? {
         return Ok(());
     }
     if let Some(group) = capability.group
@@ -37,12 +38,8 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
         mounts::enter(&staging, move |root| share_with(root, group)).await?;
     }
     fs::create_dir_all(&target).map_err(Error::at(&target))?;
-    mounts::bind(&staging, &target, is_read_only).map_err(Error::at(&target))?;
-    // If the mount has just ended, this is the directory below it, and the pod would write to the node's disk.
-    if mounts::at(&target)?.is_none() {
-        return mounts::detach(&target).and(Err(not_staged()));
-    }
-    Ok(())
+    mounts::bind(&mounts::open_within(&staging, "/".as_ref()).await?, &target, is_read_only)?;
+    targets::record(&stager, &staging).map(drop)
 }
 
 /// `None` for a dead mount.
@@ -50,16 +47,16 @@ async fn read_only(path: &str) -> Result<Option<bool>> {
     Ok(mounts::space(path).await?.map(|space| space.flags().contains(FsFlags::ST_RDONLY)))
 }
 
-/// Detaches a dead mount of the volume.
-async fn is_published(stager: &Stager, target: &str, volume_id: &str, is_read_only: bool) -> Result<bool> {
+/// Replaces a dead mount of the volume.
+async fn is_published(stager: &Stager, staged: &Staged, target: &str, is_read_only: bool) -> Result<bool> {
     let Some(mount) = mounts::at(target)? else { return Ok(false) };
-    if !stager.records.shows(&mount, volume_id)? {
+    if !stager.records.shows(&mount, &staged.volume_id)? {
         return Err(Error::Conflict(target.to_owned(), "volume"));
     }
     match read_only(target).await? {
         Some(present) if present == is_read_only => Ok(true),
         Some(_) => Err(Error::Conflict(target.to_owned(), "read-only setting")),
-        None => mounts::detach(target).map(|()| false),
+        None => targets::rebind(stager, staged, &mount).await.map(|()| true),
     }
 }
 

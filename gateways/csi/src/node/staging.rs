@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use holdfast_client_fuse::processes::Holder;
 use holdfast_control::EVENT_TARGET;
 use holdfast_proto::security::Limits;
 use holdfast_security::Credential;
 
+use super::events::{Events, Reason};
 use super::program::Program;
 use super::records::Records;
 use super::{Config, mounts};
@@ -16,9 +18,14 @@ use crate::mounter;
 use crate::names::{VolumeHandle, digest};
 use crate::wire::{MountRequest, StageRequest, Staged, VolumePath};
 
+/// In the mounter's directory.
+const HOLDER_SOCKET: &str = "holder.sock";
+
 pub(super) struct Stager {
     pub(super) config: Config,
     pub(super) records: Records,
+    pub(super) holder: Holder,
+    pub(super) events: Events,
     access: Access,
     program: Program,
 }
@@ -26,20 +33,23 @@ pub(super) struct Stager {
 impl Stager {
     pub(super) fn new(config: Config, access: Access) -> Result<Self> {
         let program = Program::install(&config.mounter_dir).map_err(Error::at(&config.mounter_dir))?;
-        Ok(Self { records: Records::open(&config.run_dir)?, config, access, program })
+        let socket = config.mounter_dir.join(HOLDER_SOCKET);
+        let (holder, events) = (Holder::bind(&socket).map_err(Error::at(&socket))?, Events::new(&config.node_id));
+        Ok(Self { records: Records::open(&config.run_dir)?, config, holder, events, access, program })
     }
 
     pub(super) async fn stage(self: Arc<Self>, request: StageRequest) -> Result<()> {
         let path = mounts::resolve("staging path", &request.staging_target_path)?;
         let options = Capability::check(request.volume_capability.as_ref())?.options;
         let (present, is_mounted) = (self.records.get(&path)?, mounts::at(&path)?.is_some());
-        let staged = Staged { volume_id: request.volume_id, path: path.clone(), options, later_names: Vec::new() };
+        let staged = Staged { volume_id: request.volume_id, path: path.clone(), options, ..Staged::default() };
         if let Some(present) = present.filter(|it| it.volume_id == staged.volume_id) {
             // A restarted kubelet stages again, with the current options. After a final error it would never unstage.
             if is_mounted && present.options != staged.options {
                 tracing::warn!(volume = staged.volume_id, "changed mount options apply only to the next mount");
             }
-            let staged = Staged { later_names: present.later_names, ..staged };
+            let staged =
+                if self.holder.is_orphan(&path) { present } else { Staged { options: staged.options, ..present } };
             return self.ensure_mounted(staged, &request.secrets).await.map_err(|it| Error::StillStaged(it.into()));
         }
         if is_mounted {
@@ -54,11 +64,11 @@ impl Stager {
         outcome
     }
 
-    /// Mounts the volume unless its mount is alive.
+    /// Mounts the volume unless its mount is alive. The new keeper continues an orphan if it can.
     pub(super) async fn ensure_mounted(&self, mut staged: Staged, secrets: &Secrets) -> Result<()> {
         let handle: VolumeHandle = staged.volume_id.parse()?;
         self.update_credential(&staged.path, &handle, secrets).await?;
-        if is_alive(&staged.path).await? {
+        if self.is_alive(&staged.path).await? {
             return Ok(());
         }
         let file = self.records.credential_file(&staged.path);
@@ -73,16 +83,28 @@ impl Stager {
         // With the default key it would fence an earlier mount of this path, which may still be flushing or recovering.
         let key: [u8; 16] = holdfast_common::random_bytes().map_err(Error::at("getrandom"))?;
         options.push(format!("client_key=csi-{}", digest(&key)));
+        options.push(format!("holder={}", self.config.mounter_dir.join(HOLDER_SOCKET).display()));
         let source = format!("{}/{}", self.access.volmgr, handle.path(&name));
         let request = MountRequest { source, target: target.clone(), options };
         // The request of a killed plugin may have won.
         if let Err(error) = mounter::call(&self.config.mounter_dir, request).await
-            && !is_alive(&target).await?
+            && !self.is_alive(&target).await?
         {
             return Err(error);
         }
         tracing::info!(target: EVENT_TARGET, "mounted volume {handle}");
         Ok(())
+    }
+
+    async fn is_alive(&self, path: &str) -> Result<bool> {
+        if mounts::at(path)?.is_none() {
+            return Ok(false);
+        }
+        tokio::select! {
+            biased;
+            () = self.holder.orphaned(path) => Ok(false),
+            space = mounts::space(path) => Ok(space?.is_some()),
+        }
     }
 
     /// A running mount follows the file, and its next worker starts from it. So it is replaced only by a credential that works.
@@ -116,13 +138,19 @@ impl Stager {
         if self.records.get(&path)?.is_some_and(|staged| staged.volume_id != request.volume_id) {
             return Ok(());
         }
+        self.holder.abandon(&path);
         if let Some(mount) = mounts::at(&path)?
             && self.records.shows(&mount, &request.volume_id)?
         {
             // A running check for dead mounts would keep this one busy.
             mounts::enter(&path, |_| Ok(())).await?;
             // Unlike umount(2), it waits until all writes are durable.
-            self.program.run(&["umount", &path]).await?;
+            if let Err(error) = self.program.run(&["umount", &path]).await {
+                if mounts::at(&path)?.is_none() {
+                    self.events.report(Reason::FlushFailed, &request.volume_id, &error.to_string());
+                }
+                return Err(error);
+            }
             tracing::info!(target: EVENT_TARGET, "unmounted volume {}", request.volume_id);
         }
         self.records.remove(&path)
@@ -130,7 +158,7 @@ impl Stager {
 
     /// Hands a mount over to this binary, if another one serves it.
     pub(super) async fn upgrade(self: Arc<Self>, path: String) -> Result<()> {
-        if is_alive(&path).await? {
+        if self.is_alive(&path).await? {
             let outcome = self.program.run(&["upgrade-mount", "--if-changed", &path]).await?;
             tracing::info!(target: EVENT_TARGET, "upgrade-mount: {outcome}");
         }
@@ -140,8 +168,4 @@ impl Stager {
 
 fn restrictions(credential: &Credential) -> (bool, Limits) {
     credential.claims().client().map(|it| (it.read_only, it.limits.unwrap_or_default())).unwrap_or_default()
-}
-
-async fn is_alive(path: &str) -> Result<bool> {
-    Ok(mounts::at(path)?.is_some() && mounts::space(path).await?.is_some())
 }

@@ -1,0 +1,140 @@
+//! Finds mounts that have lost their process, and starts them again. The kubelet does neither (decision 111).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use holdfast_client_fuse::MountEntry;
+use holdfast_client_fuse::processes::Custody;
+use holdfast_common::Pauses;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::events::Reason;
+use super::staging::Stager;
+use super::{mounts, targets};
+use crate::cluster::Secrets;
+use crate::error::Result;
+use crate::mounter;
+use crate::operations::Operations;
+use crate::wire::Staged;
+
+/// For mounts that are not held. The holder reports the loss of all others at once.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// The pauses before this attempt add up to half a minute. The failures of earlier ones are not worth an event.
+const REPORTED_ATTEMPT: u64 = 8;
+
+/// Never returns. Each volume has a task, because its mount may hang.
+pub(super) async fn run(stager: &Arc<Stager>, operations: &Arc<Operations>) {
+    let mut tasks = BTreeMap::<String, JoinHandle<()>>::new();
+    loop {
+        let changed = stager.holder.changed();
+        tasks.retain(|_, task| !task.is_finished());
+        let table: Arc<[MountEntry]> = mounts::all().unwrap_or_default().into();
+        for staged in stager.records.all().unwrap_or_default() {
+            let volume = Volume { stager: Arc::clone(stager), operations: Arc::clone(operations), staged };
+            tasks.entry(volume.staged.path.clone()).or_insert_with(|| tokio::spawn(volume.check(Arc::clone(&table))));
+        }
+        let _ = timeout(SWEEP_INTERVAL, changed).await;
+        sleep(PAUSE_MIN).await;
+    }
+}
+
+struct Volume {
+    stager: Arc<Stager>,
+    operations: Arc<Operations>,
+    staged: Staged,
+}
+
+impl Volume {
+    async fn check(self, table: Arc<[MountEntry]>) {
+        let Staged { volume_id, path, .. } = &self.staged;
+        if targets::current(&self.staged, &table) != self.staged.targets {
+            let (stager, path) = (Arc::clone(&self.stager), path.clone());
+            // The next sweep tries again.
+            let _ = self.operations.run(volume_id, async move { targets::record(&stager, &path) }.boxed()).await;
+        }
+        // This may hang, so it does not take the volume's turn.
+        if !is_broken(&self.stager, &self.staged, &table).await {
+            return;
+        }
+        if self.stager.holder.custody(path) == Some(Custody::Suspended) {
+            self.report(Reason::MountSuspended, "the mounter has flushed it and stopped; calls wait for the next one");
+        } else {
+            self.report(Reason::MountLost, "the mount has lost its process; locks and unsynced writes may be lost");
+        }
+        self.heal().await;
+    }
+
+    async fn heal(&self) {
+        let mut pauses = Pauses::new(PAUSE_MIN, PAUSE_MAX);
+        for attempt in 1.. {
+            let had_mounter = mounter::is_running(&self.stager.config.mounter_dir).await;
+            let repairing = repair(Arc::clone(&self.stager), self.staged.path.clone()).boxed();
+            let Err(status) = self.operations.run(&self.staged.volume_id, repairing).await else { return };
+            if attempt == REPORTED_ATTEMPT {
+                self.report(Reason::RecoveryFailed, &format!("{}; still trying", status.message()));
+            }
+            // A new mounter ends the pause, because locks last only as long as the session's lease.
+            let new_mounter = async {
+                while had_mounter || !mounter::is_running(&self.stager.config.mounter_dir).await {
+                    sleep(PAUSE_MIN).await;
+                }
+            };
+            let _ = timeout(pauses.next_pause(), new_mounter).await;
+        }
+    }
+
+    fn report(&self, reason: Reason, text: &str) {
+        self.stager.events.report(reason, &self.staged.volume_id, text);
+    }
+}
+
+async fn is_broken(stager: &Stager, staged: &Staged, table: &[MountEntry]) -> bool {
+    let has_dead_mount = async {
+        (stager.holder.custody(&staged.path).is_none() && mounts::is_dead(&staged.path).await)
+            || !dead_targets(stager, staged, table).await.is_empty()
+    };
+    tokio::select! {
+        biased;
+        () = stager.holder.orphaned(&staged.path) => true,
+        is_dead = has_dead_mount => is_dead,
+    }
+}
+
+async fn dead_targets(stager: &Stager, staged: &Staged, table: &[MountEntry]) -> Vec<MountEntry> {
+    let mut dead = Vec::new();
+    for target in targets::stale(staged, table) {
+        let is_ours = stager.records.shows(target, &staged.volume_id).unwrap_or(false);
+        if is_ours && mounts::is_dead(&target.point.to_string_lossy()).await {
+            dead.push(target.clone());
+        }
+    }
+    dead
+}
+
+/// Runs in the volume's turn. Meanwhile the volume may have been unstaged or repaired.
+async fn repair(stager: Arc<Stager>, path: String) -> Result<()> {
+    let Some(staged) = targets::record(&stager, &path)? else { return Ok(()) };
+    if !is_broken(&stager, &staged, &mounts::all()?).await {
+        return Ok(());
+    }
+    if let Err(error) = stager.ensure_mounted(staged.clone(), &Secrets::new()).await {
+        // A restarted kubelet fails on a dead staging mount before it calls the plugin, perhaps with a better credential.
+        if stager.holder.custody(&path).is_none() && mounts::is_dead(&path).await {
+            mounts::detach(&path)?;
+        }
+        return Err(error);
+    }
+    let dead = dead_targets(&stager, &staged, &mounts::all()?).await;
+    if dead.is_empty() {
+        stager.events.report(Reason::MountRecovered, &staged.volume_id, "the mount is served again");
+    }
+    for target in &dead {
+        targets::rebind(&stager, &staged, target).await?;
+    }
+    Ok(())
+}

@@ -1,6 +1,7 @@
 //! The CSI driver and its Helm chart. The tests are in `tests/csi/`, in Python, which has an independent gRPC implementation.
 
 use holdfast_tests::variables::short_or_long;
+use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, claims, needing};
 use std::path::Path;
 
@@ -8,6 +9,7 @@ use std::path::Path;
 const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/conda");
 
 const DRIVER: &[Claim] = &claims![
+    1220 => server_pods_found_and_repair_their_cluster,
     420 => volumes_survive_repeated_calls_and_killed_plugins,
     420 => snapshots_are_listed_and_only_complete_copies_are_handed_out,
     420 => mounts_outlive_the_plugin_and_are_upgraded,
@@ -24,6 +26,11 @@ pub(crate) fn claims() -> Vec<Claim> {
 fn pytest(name: &str) {
     let path = format!("{TOOLS}/helm/bin:{TOOLS}/kube-apiserver/bin:{}", std::env::var("PATH").unwrap());
     eprintln!("{}", crate::pytest::command("csi", name).env("PATH", path).ok());
+}
+
+fn server_pods_found_and_repair_their_cluster(_: &mut Room) {
+    let selection = ["-k", short_or_long("founds_itself", "test_")];
+    eprintln!("{}", crate::pytest::command("csi", "servers").args(selection).limit(seconds(1200)).ok());
 }
 
 fn volumes_survive_repeated_calls_and_killed_plugins(_: &mut Room) {

@@ -2,6 +2,8 @@
 volmgrs: []
 # For a secure cluster: a Secret in the release's namespace, with the key "credential".
 secretName: ""
+# Keeps the controller from reading the other Secrets of the release's namespace.
+onlyOwnSecret: false
 # Other namespaces with Secrets that StorageClasses name. The controller may read all their Secrets.
 secretNamespaces: []
 

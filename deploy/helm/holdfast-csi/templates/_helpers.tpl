@@ -39,8 +39,9 @@ spec:
 {{- $image := .Values.image }}
 {{- if not $image.repository }}
 {{- $image = merge dict ((.Values.global).image | default dict) $image }}
-{{- end -}}
-repository: {{ required "set image.repository to the image of deploy/Dockerfile" $image.repository | quote }}
+{{- end }}
+{{- $key := ternary "image" "global.image" (empty (.Values.global).image) -}}
+repository: {{ required (print "set " $key ".repository to the image of deploy/Dockerfile") $image.repository | quote }}
 tag: {{ $image.tag | default .Chart.AppVersion | quote }}
 pullPolicy: {{ $image.pullPolicy }}
 {{- end }}

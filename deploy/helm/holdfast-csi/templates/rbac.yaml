@@ -33,7 +33,11 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: {{ $role }}, namespace: {{ quote . }}, labels: {{ $labels }}}
 rules:
+  {{- if and $.Values.onlyOwnSecret (eq . $.Release.Namespace) }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ tpl $.Values.secretName $ | quote }}], verbs: [get]}
+  {{- else }}
   - {apiGroups: [""], resources: [secrets], verbs: [get]}
+  {{- end }}
   {{- if eq . $.Release.Namespace }}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
   {{- end }}

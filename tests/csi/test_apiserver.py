@@ -12,7 +12,7 @@ import subprocess
 import pytest
 import yaml
 
-from chart import FULL, MINIMAL, helm, pods, render
+from chart import CLUSTER, CLUSTER_FULL, FULL, MINIMAL, helm, pods, render
 from driver import REPOSITORY, run, wait_for
 
 CRDS = os.environ.get("HOLDFAST_TEST_SNAPSHOT_CRDS")
@@ -96,3 +96,34 @@ def test_the_chart_and_the_manual_are_accepted(apiserver):
     pods(objects)["mounter"]["hostPid"] = True
     with pytest.raises(subprocess.CalledProcessError):
         validate(objects)
+
+
+def test_the_cluster_chart_keeps_its_secrets_and_refuses_to_drop_voters_or_disks(apiserver, capfd):
+    def install(*options):
+        helm(CLUSTER_FULL, "upgrade", "--install", *options, "test", chart=CLUSTER)
+
+    def kubectl(*arguments, **options):
+        return run("kubectl", "--namespace=holdfast", *arguments, **options)
+
+    # Without the driver, no pod needs privileges: a violation would be a warning.
+    kubectl("create", "namespace", "holdfast")
+    kubectl("label", "namespace", "holdfast", "pod-security.kubernetes.io/warn=restricted")
+    validate(render(CLUSTER_FULL | {"csi": {"enabled": False}}, CLUSTER))
+
+    install()
+    kubectl("patch", "secret", "test-cluster", "--patch={data: {record: a2VwdA==}}")
+    kubectl("patch", "sts", "test-server", "--subresource=status", "--patch={status: {replicas: 6, readyReplicas: 6}}")
+    claim = yaml.safe_load(kubectl("get", "sts", "test-server", "-ojsonpath={.spec.volumeClaimTemplates[1]}"))
+    kubectl("create", "-f-", input=yaml.safe_dump(claim | {"metadata": {"name": "disk1-test-server-0"}}))
+    for change, message in [
+        ("server.quorum=3,server.replicas=4,s3.code=2+1", "one at a time"),
+        ("server.quorum=3", "server.quorum cannot"),
+        ("server.disks.count=1", "server.disks.count cannot"),
+    ]:
+        with pytest.raises(subprocess.CalledProcessError):
+            install("--set", change)
+        assert message in capfd.readouterr().err
+    install("--set=server.replicas=5,s3.code=2+1")
+    run("helm", "uninstall", "test", "--namespace=holdfast")
+    install()
+    assert kubectl("get", "secret", "test-cluster", "-ojsonpath={.data.record}") == "a2VwdA=="

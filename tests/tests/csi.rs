@@ -15,7 +15,10 @@ const DRIVER: &[Claim] = &claims![
     420 => mounts_outlive_the_plugin_and_are_upgraded,
     420 => pods_outlive_the_mounter,
 ];
-const CHART: &[Claim] = &claims![420 => the_chart_renders_working_command_lines];
+const CHART: &[Claim] = &claims![
+    420 => the_chart_renders_working_command_lines,
+    420 => the_parts_of_the_cluster_chart_fit_together,
+];
 const SERVER: &[Claim] = &claims![420 => an_api_server_accepts_the_chart_and_the_manual];
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -51,6 +54,10 @@ fn pods_outlive_the_mounter(_: &mut Room) {
 
 fn the_chart_renders_working_command_lines(_: &mut Room) {
     pytest("chart");
+}
+
+fn the_parts_of_the_cluster_chart_fit_together(_: &mut Room) {
+    pytest("cluster_chart");
 }
 
 fn an_api_server_accepts_the_chart_and_the_manual(_: &mut Room) {

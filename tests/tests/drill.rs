@@ -146,10 +146,11 @@ fn the_files_of_a_release_match_their_checksums_and_mount_a_volume(_: &mut Room)
     } else {
         pack(&["dist", "tarball"], &host.path("/srv/home/files"));
     }
-    assert_eq!(host.ok("cd files; sha256sum --check SHA256SUMS").lines().count(), if is_long { 4 } else { 1 });
+    assert_eq!(host.ok("cd files; sha256sum --check SHA256SUMS").lines().count(), if is_long { 5 } else { 1 });
     host.ok(
         "mkdir tarball; tar -C tarball --strip-components=1 -xf files/*.tar.gz; ls tarball/deploy/holdfast.service",
     );
+    host.ok("ls tarball/deploy/helm/holdfast/charts/holdfast-csi/Chart.yaml");
     host.ok(&format!("tarball/holdfast install --prefix /usr; {MOUNT_A_VOLUME}"));
     if is_long {
         host.ok(&format!(

@@ -34,7 +34,7 @@ kind: Role
 metadata: {name: {{ $role }}, namespace: {{ quote . }}, labels: {{ $labels }}}
 rules:
   {{- if and $.Values.onlyOwnSecret (eq . $.Release.Namespace) }}
-  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ tpl $.Values.secretName $ | quote }}], verbs: [get]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ tpl (required "onlyOwnSecret needs secretName" $.Values.secretName) $ | quote }}], verbs: [get]}
   {{- else }}
   - {apiGroups: [""], resources: [secrets], verbs: [get]}
   {{- end }}

@@ -27,6 +27,7 @@ use crate::deployment::host::args::{HostFormatArgs, HostServeArgs};
 use crate::deployment::install::InstallArgs;
 use crate::deployment::plan::PlanArgs;
 use crate::deployment::pod::PodCommand;
+use crate::deployment::setup::SetupArgs;
 use crate::gateways::blob::BlobArgs;
 use crate::gateways::csi::CsiArgs;
 use crate::gateways::image::ImageCommand;
@@ -115,6 +116,8 @@ impl Cli {
 pub(crate) enum Command {
     /// Run a complete cluster on this machine and mount a volume
     Up(UpArgs),
+    /// Set up this host as a server or a client
+    Setup(SetupArgs),
     /// Format the directories of all roles in this host's configuration
     Format(HostFormatArgs),
     /// Run all roles and gateways in this host's configuration

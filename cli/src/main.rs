@@ -128,6 +128,7 @@ fn run(mut command: Command) -> Result<ExitCode> {
         Command::UpgradeMount(args) => block_on(volumes::mount::upgrade(args)),
         Command::Plan(args) => deployment::plan::run(&args),
         Command::Install(args) => deployment::install::run(&args, Cli::command()),
+        Command::Setup(args) => block_on(deployment::setup::run(args)),
         Command::Class(args) => block_on(data::class::run(args)),
         Command::Volume(args) => block_on(volumes::volume::run(args)),
         Command::Snapshot(args) => block_on(data::snapshot::run(args)),

@@ -9,13 +9,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::security::enroll;
 use holdfast_admin::{Admin, Error};
-use holdfast_control::retry_while;
+use holdfast_control::{Volmgrs, retry_while};
 use holdfast_node::security::{self, CREDENTIAL_FILE};
 use holdfast_node::superblock::SuperblockError;
 use holdfast_process::identity::ADMIN_FILE;
 use holdfast_proto::control::Role;
+use holdfast_proto::control::volmgrs_client::VolmgrsClient;
 use holdfast_proto::security::claims::Grant;
-use holdfast_proto::security::{AdminGrant, EnableRequest, Mode, NodeGrant, Policy};
+use holdfast_proto::security::{AdminGrant, EnableRequest, FetchKeysRequest, Mode, NodeGrant, Policy};
 use holdfast_security::authority::{CERTIFICATE_LIFETIME_S, Signer};
 use holdfast_security::{Credential, Keyring, Token};
 use holdfast_volmgr::KeyStore;
@@ -34,6 +35,8 @@ pub(crate) const UNFINISHED_FILE: &str = "security-unfinished";
 const FOUNDER: NodeGrant = NodeGrant { role: Role::Volmgr as i32, node: 1 };
 /// Longest wait for a running volume manager to take up its certificate.
 const PICKUP_WAIT: Duration = Duration::from_secs(10);
+/// Longest wait for one volume manager to send the CA keys.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The role and id of the node in a directory.
 pub fn node_in(dir: &Path) -> Result<NodeGrant> {
@@ -101,6 +104,35 @@ impl LocalAuthority {
             let policy = security::policy_in(dir)?;
             Some(Self { dir: dir.clone(), signer: KeyStore::new(dir).signer(&policy.authorities)?, policy })
         })
+    }
+
+    /// For the volume manager in `dir`. A spare one has no key yet, but its certificate entitles it to that of a member.
+    pub async fn obtain(dir: &Path, volmgrs: &str) -> Result<Self> {
+        if let Some(own) = Self::among(&[dir.to_owned()]) {
+            return Ok(own);
+        }
+        let policy = security::policy_in(dir).with_context(|| format!("{} has no security policy", dir.display()))?;
+        let keyring = Keyring::from(Credential::read(&dir.join(CREDENTIAL_FILE))?);
+        for address in volmgrs.parse::<Volmgrs>()?.all() {
+            let peer = address.parse::<Volmgrs>()?.with_keyring(&keyring);
+            let Ok(channel) = peer.connect(FETCH_TIMEOUT).await else { continue };
+            let Ok(response) = VolmgrsClient::new(channel).fetch_keys(FetchKeysRequest {}).await else { continue };
+            let mut keys = response.into_inner().keys.into_iter();
+            if let Some(key) =
+                keys.rfind(|key| key.authority.as_ref().is_some_and(|it| policy.authorities.contains(it)))
+            {
+                return Ok(Self { dir: dir.to_owned(), signer: Signer::load(&key)?, policy });
+            }
+        }
+        bail!("no volume manager with the CA key answers at {volmgrs}")
+    }
+
+    /// Gives this volume manager's host an admin credential of its own, `admin-NODE`, unless it has one.
+    pub async fn ensure_admin(&self, admin: &Admin) -> Result<()> {
+        if !self.admin_file().exists() {
+            self.replace_admin(admin, &format!("{ADMIN}-{}", node_in(&self.dir)?.node)).await?;
+        }
+        Ok(())
     }
 
     /// Creates the first CA, unless an earlier attempt has. The policy has version 0 until the cluster knows it.
@@ -182,11 +214,15 @@ impl LocalAuthority {
 
     /// Creates the credential `admin`, and revokes an earlier one.
     pub async fn reset_admin(&self, admin: &Admin) -> Result<PathBuf> {
-        match admin.revoke_credential(ADMIN).await {
+        self.replace_admin(admin, ADMIN).await
+    }
+
+    async fn replace_admin(&self, admin: &Admin, name: &str) -> Result<PathBuf> {
+        match admin.revoke_credential(name).await {
             Ok(_) | Err(Error::Volmgr(tonic::Code::NotFound, _)) => {}
             Err(error) => return Err(error.into()),
         }
-        let credential = admin.create_credential(ADMIN, Grant::Admin(AdminGrant {}), CERTIFICATE_LIFETIME).await?;
+        let credential = admin.create_credential(name, Grant::Admin(AdminGrant {}), CERTIFICATE_LIFETIME).await?;
         security::store_credential(&self.dir, ADMIN_FILE, &credential)?;
         Ok(self.admin_file())
     }

@@ -17,7 +17,7 @@ use nix::unistd::{AccessFlags, Uid, User, faccessat, getgrouplist, setfsgid, set
 use crate::roles::RoleConfig;
 
 /// The user of deploy/holdfast.service.
-const SERVICE_USER: &str = "holdfast";
+pub const SERVICE_USER: &str = "holdfast";
 /// Subdirectory with the log of a metanode or volume manager.
 const LOG_DIRECTORY: &str = "consensus";
 

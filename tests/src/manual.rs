@@ -16,7 +16,11 @@ pub const INSTALL_PACKAGE: &str = "docs/start/install.md#debian-package";
 /// Installs the binary on every host, and the service on all but host 4.
 pub const INSTALL_BINARY: &str = "docs/start/install.md#install-without-a-package";
 /// Starts a cluster on hosts 1 to 3, and mounts `photos` on host 4.
-pub const THREE_HOSTS: &str = "docs/start/deploy.md#three-hosts";
+pub const THREE_HOSTS: &str = "docs/start/deploy.md#step-by-step";
+/// The same with `holdfast setup`, which needs `systemctl`.
+pub const SETUP: &str = "docs/start/deploy.md#three-hosts";
+/// Restarts hosts 1 to 3 in turn, with `systemctl`.
+pub const RESTART_HOST: &str = "docs/operate/maintenance.md#restart-a-host";
 /// Replaces host 3 with host 5.
 pub const REPLACE_HOST: &str = "docs/operate/maintenance.md#replace-a-host";
 /// Recovers `photos` from the metanode `NODE`.
@@ -36,7 +40,7 @@ pub const VOLMGR_NEW_MEMBERS: &str = "docs/protect/volmgr-recovery.md#add-new-me
 pub const ADOPT_VOLUME: &str = "docs/protect/volmgr-recovery.md#adopt-a-volume";
 
 /// The sections that tests follow on several hosts.
-const PROCEDURES: [&str; 11] = [
+const PROCEDURES: [&str; 13] = [
     VOLMGR_BACKUP,
     VOLMGR_RESTORE,
     VOLMGR_SURVIVOR,
@@ -45,6 +49,8 @@ const PROCEDURES: [&str; 11] = [
     INSTALL_PACKAGE,
     INSTALL_BINARY,
     THREE_HOSTS,
+    SETUP,
+    RESTART_HOST,
     REPLACE_HOST,
     LOST_QUORUM,
     THREE_ZONES,

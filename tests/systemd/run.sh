@@ -92,8 +92,8 @@ stopped_cleanly() {
     done
 }
 
-deploy() {
-    ln -s "$image" base
+create_hosts() {
+    ln -sfn "$image" base
     mkdir share h1 h2 h3
     head -c 1M /dev/urandom > share/sample
     cp "$here/writer.sh" share
@@ -108,8 +108,9 @@ deploy() {
         on $number 'for disk in disk1 disk2; do echo "/disks/$disk /srv/$disk ext4 nofail,noinit_itable,X-mount.mkdir 0 0"; done > /etc/fstab
             systemctl daemon-reload; mount -a'
     done
-    install_package "$previous"
-    follow docs/start/deploy.md#three-hosts
+}
+
+start_writers() {
     on 4 'mkdir /mnt/photos/files'
     for number in 3 4; do
         on $number 'printf "%s\n" [Service] ExecStart=/share/writer.sh KillMode=mixed [Install] WantedBy=multi-user.target > /etc/systemd/system/writer.service
@@ -118,12 +119,33 @@ deploy() {
     verify_files
 }
 
+# On hosts of its own: the other steps begin with the previous release.
+set_up_with_one_command() {
+    create_hosts
+    install_package "$binary"
+    follow docs/start/deploy.md#three-hosts
+    start_writers
+    follow docs/operate/maintenance.md#restart-a-host
+    verify
+    power off 1 2 3 4
+    power boot 1 2 3 4
+    verify
+    stopped_cleanly 1 2 3 4
+    "$here/hosts.sh" clean
+    rm -rf --one-file-system share h[1-4]
+}
+
+deploy() {
+    create_hosts
+    install_package "$previous"
+    follow docs/start/deploy.md#step-by-step
+    start_writers
+}
+
 upgrade() {
     install_package "$binary"
-    for number in 1 2 3; do
-        on $number 'systemctl restart holdfast'
-        eventually is_healthy
-    done
+    follow docs/operate/maintenance.md#restart-a-host
+    eventually is_healthy
     on 1 'holdfast cluster shutdown; holdfast cluster shutdown --cancel'
     verify_files
     on 4 'holdfast upgrade-mount /mnt/photos'
@@ -233,7 +255,7 @@ report_failure() {
 
 image=$1 previous=$2 binary=$3
 trap 'report_failure $LINENO' ERR
-steps=(deploy upgrade reboot_each_host power_off_together power_off_in_turn prepare_and_cut_power cut_power
+steps=(set_up_with_one_command deploy upgrade reboot_each_host power_off_together power_off_in_turn prepare_and_cut_power cut_power
     boot_with_a_late_disk boot_without_a_disk lose_two_volume_managers)
 # Further arguments name the steps, for hosts that still run.
 (($# == 3)) || steps=("${@:4}")

@@ -44,6 +44,7 @@ mod s3;
 mod safety;
 mod scale;
 mod security;
+mod setup;
 mod shares;
 mod sharing;
 mod shutdown;
@@ -106,6 +107,7 @@ const SUITES: &[Suite] = &[
     ("safety", safety::claims),
     ("scale", scale::claims),
     ("security", security::claims),
+    ("setup", setup::claims),
     ("shares", shares::claims),
     ("sharing", sharing::claims),
     ("shutdown", shutdown::claims),

@@ -24,7 +24,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
         ],
     ),
     ("Gateway", &["s3", "blob", "nbd", "image", "csi"]),
-    ("Deployment", &["plan", "install", "format", "serve", "pod"]),
+    ("Deployment", &["plan", "install", "setup", "format", "serve", "pod"]),
     ("Security", &["security", "credential", "key", "audit"]),
     ("Monitoring", &["status", "console", "stats", "profile", "bench", "info", "blockgroup", "debug"]),
     ("Maintenance", &["cluster", "host", "node", "disk", "task"]),

@@ -12,8 +12,9 @@ use holdfast_security::{Credential, Keyring};
 /// The environment variable that names a credential file.
 pub const VARIABLE: &str = "HOLDFAST_CREDENTIAL";
 /// Replaces [`MOUNTS_DIRECTORY`], for users who cannot write there.
-const DIRECTORY_VARIABLE: &str = "HOLDFAST_CREDENTIAL_DIR";
-const MOUNTS_DIRECTORY: &str = "/etc/holdfast/credentials";
+pub const DIRECTORY_VARIABLE: &str = "HOLDFAST_CREDENTIAL_DIR";
+/// Mounts look for `VOLUME.pem` here.
+pub const MOUNTS_DIRECTORY: &str = "/etc/holdfast/credentials";
 const ADMIN_DEFAULT: &str = "/etc/holdfast/admin.pem";
 /// The first admin credential, in the directory of the volume manager that created the CA.
 pub const ADMIN_FILE: &str = "admin.pem";

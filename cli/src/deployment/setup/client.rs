@@ -1,0 +1,137 @@
+//! `holdfast setup client`. The entry in fstab comes last, so that it describes a mount that has worked.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use holdfast_client_fuse::source::parts_of;
+use holdfast_client_fuse::{mount_points, mounted_at};
+use holdfast_control::Volmgrs;
+use holdfast_process::{identity, systemd};
+use holdfast_proto::control::ShowVolumeRequest;
+use holdfast_security::{Credential, Keyring};
+use serde_json::{Value, json};
+
+use super::steps::{Steps, create_file, execute, is_empty, systemctl};
+
+const FSTAB: &str = "/etc/fstab";
+const TYPE: &str = "fuse.holdfast";
+
+#[derive(Args, Debug)]
+pub(super) struct ClientArgs {
+    /// Volume managers, volume name and optional subdirectory
+    #[arg(value_name = "HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]")]
+    source: String,
+    /// Mount point; created if missing
+    #[arg(value_name = "DIR")]
+    target: PathBuf,
+    /// Mount options in addition to _netdev and nofail; see 'holdfast mount --help'
+    #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
+    options: Vec<String>,
+}
+
+pub(super) async fn run(ClientArgs { source, target, options }: ClientArgs, mut steps: Steps) -> Result<()> {
+    let (volmgrs, volume, _) = parts_of(&source).context("invalid source: expected HOST[,HOST...]/VOLUME")?;
+    ensure!(!options.iter().any(|it| it.starts_with("credential=")), "give the credential with --credential");
+    let options = [vec!["_netdev,nofail".to_owned()], options].concat().join(",");
+    let target = target.canonicalize().or_else(|_| std::path::absolute(&target).map(|it| it.components().collect()))?;
+    let point = target.to_str().context("the mount point must be UTF-8")?;
+    let (is_listed, is_mounted) = (is_listed(&source, point, &options)?, is_mounted(&source, &target)?);
+    let installed = Path::new(identity::MOUNTS_DIRECTORY).join(format!("{volume}.pem"));
+    let credential = credential(&installed)?;
+    Box::pin(check_access(volmgrs, volume, credential.clone())).await?;
+
+    if let Some(credential) = credential.filter(|_| !installed.exists())
+        && steps.begin(format!("install the credential as {}", installed.display()))
+    {
+        create_file(&installed, credential.secret_pem(), 0o600)?;
+    }
+    if !is_mounted && steps.begin(format!("mount {source} at {point}")) {
+        std::fs::create_dir_all(&target).with_context(|| format!("cannot create {point}"))?;
+        // As at boot, no variable names a credential.
+        let mut mount = Command::new("mount");
+        mount.env_remove(identity::VARIABLE).env_remove(identity::DIRECTORY_VARIABLE);
+        execute(mount.args(["-t", TYPE, "-o", &options, "--", &source, point]))?;
+    }
+    let line = fstab_line([&source, point, TYPE, &options]);
+    if !is_listed && steps.begin(format!("add to {FSTAB}: {line}")) {
+        append(Path::new(FSTAB), &line).with_context(|| format!("cannot write {FSTAB}"))?;
+    }
+    if systemd::is_booted() && steps.begin("reload systemd") {
+        systemctl(&["daemon-reload"])?;
+    }
+    steps.finish(json!({ "mount": point, "fstab": line }), &format!("{point} is mounted, and will be at every boot"))
+}
+
+/// The given credential, or the installed one. Other mounts may depend on the latter, so it is never replaced.
+fn credential(installed: &Path) -> Result<Option<Credential>> {
+    let present = installed.exists().then(|| Credential::read(installed)).transpose()?;
+    let Some(path) = identity::named().filter(|path| path != Path::new(identity::NONE)) else { return Ok(present) };
+    let given = Credential::read(&path)?;
+    ensure!(
+        given.claims().client().is_some(),
+        "{} is not a client's credential; create one with 'holdfast credential create NAME --volume VOLUME'",
+        path.display()
+    );
+    ensure!(
+        present.is_none_or(|present| present.secret_pem() == given.secret_pem()),
+        "{} is another credential; omit --credential to use it, or remove it first",
+        installed.display()
+    );
+    Ok(Some(given))
+}
+
+async fn check_access(volmgrs: &str, volume: &str, credential: Option<Credential>) -> Result<()> {
+    let volmgrs = volmgrs.parse::<Volmgrs>()?.with_keyring(&credential.map(Keyring::from).unwrap_or_default());
+    let found = volmgrs.look_up(&ShowVolumeRequest { name: volume.to_owned(), volume: 0 }).await;
+    let name = found.map_err(holdfast_admin::Error::from)?.name;
+    ensure!(name == volume, "the credential is for volume '{name}', not '{volume}'");
+    Ok(())
+}
+
+/// Whether fstab has this entry. Fails if it has another for the mount point.
+fn is_listed(source: &str, point: &str, options: &str) -> Result<bool> {
+    let arguments = ["--fstab", "--json", "--output", "SOURCE,OPTIONS", "--mountpoint", point];
+    let listed = Command::new("findmnt").args(arguments).output().context("cannot run findmnt")?.stdout;
+    if listed.is_empty() {
+        return Ok(false);
+    }
+    let listed: Value = serde_json::from_slice(&listed).context("unexpected output of findmnt")?;
+    let is_same = listed["filesystems"] == json!([{ "source": source, "options": options }]);
+    ensure!(is_same, "{FSTAB} has a different entry for {point}; edit or remove it");
+    Ok(true)
+}
+
+/// Whether the source is mounted there. Fails if mounting it would hide something.
+fn is_mounted(source: &str, target: &Path) -> Result<bool> {
+    if mounted_at(target)?.is_some_and(|mount| mount.source.to_str().and_then(parts_of) == parts_of(source)) {
+        return Ok(true);
+    }
+    ensure!(!mount_points()?.iter().any(|point| point == target), "something else is mounted at {}", target.display());
+    ensure!(
+        !target.exists() || is_empty(target)?,
+        "{} is not empty, and a mount would hide its files",
+        target.display()
+    );
+    Ok(false)
+}
+
+fn fstab_line(fields: [&str; 4]) -> String {
+    let escape = |c: char| match c == '\\' || c.is_ascii_whitespace() {
+        true => format!("\\{:03o}", u32::from(c)),
+        false => c.to_string(),
+    };
+    fields.map(|field| field.chars().map(escape).collect::<String>()).join(" ") + " 0 0"
+}
+
+/// One write to the existing file, which keeps its links and labels.
+fn append(path: &Path, line: &str) -> std::io::Result<()> {
+    let (mut file, mut former) = (File::options().read(true).append(true).create(true).open(path)?, Vec::new());
+    file.read_to_end(&mut former)?;
+    let separator = if former.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
+    file.write_all(format!("{separator}{line}\n").as_bytes())?;
+    file.sync_all()
+}

@@ -103,6 +103,10 @@ const MC: (&str, &[&str]) = ("mc", &["minio-client=2025.08.13.08.35.41"]);
 const MINIO: (&str, &[&str]) = ("minio", &["minio-server=2025.01.20.14.49.07"]);
 const KUBERNETES: (&str, &[&str]) =
     ("kube-apiserver", &["kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]);
+const KUBERNETES_NODE: &[&str] = &["kubernetes-node=1.34.3", "coredns=1.8.4"];
+
+/// Debian packages that are only unpacked: installing them would start a service, or replace Docker's.
+const CONTAINER_RUNTIME: [&str; 3] = ["containerd", "containernetworking-plugins", "runc"];
 
 pub(crate) const PYTHON_DIRECTORY: &str = "target/python";
 
@@ -146,6 +150,21 @@ pub(crate) fn tools_of_long() -> Result<()> {
 /// Programs that build the OCI image.
 pub(crate) fn tools_of_image() -> Result<()> {
     debian_packages(&[("mmdebstrap", "mmdebstrap"), ("umoci", "umoci")])
+}
+
+/// Programs of `tests/kube/node.sh`. Returns their directory.
+pub(crate) fn tools_of_pods() -> Result<PathBuf> {
+    tools_of_image()?;
+    debian_packages(&[("pgrep", "procps")])?;
+    let kubelet = conda_program(("kubelet", &[KUBERNETES.1, KUBERNETES_NODE, HELM.1].concat()))?;
+    let tools = kubelet.ancestors().nth(2).context("the kubelet has no directory")?;
+    if !tools.join("debian/usr/sbin/runc").exists() {
+        require(Command::new("apt-get").args(["update", "-qq"]))?;
+        require(Command::new("apt-get").args(["download", "-qq"]).args(CONTAINER_RUNTIME).current_dir(tools))?;
+        let unpack = "for package in *.deb; do dpkg -x $package debian; rm $package; done";
+        require(Command::new("sh").args(["-ec", unpack]).current_dir(tools))?;
+    }
+    Ok(tools.to_owned())
 }
 
 /// Installs a program from conda-forge below `target/`, and returns its path.

@@ -5,7 +5,7 @@ use crate::nextest::{self, Run};
 use crate::selection::Selection;
 use crate::stages::Stages;
 use crate::tally::Tally;
-use crate::{install, sim};
+use crate::{install, pods, sim};
 use anyhow::Result;
 use std::process::ExitCode;
 use std::time::UNIX_EPOCH;
@@ -28,6 +28,8 @@ pub(crate) enum Part {
     Bugs,
     /// The long form of every end-to-end suite, torture and the kernel matrix among them
     E2e,
+    /// The Helm chart with real pods, on a one-node Kubernetes
+    Pods,
     /// The soak, on a release build
     Soak,
     /// Every fuzz target
@@ -67,6 +69,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         stage(Part::Sim, "campaign", &|| sim::campaign(seed, arguments.seeds));
         stage(Part::Bugs, "bugs", &|| sim::find_injected_bugs(seed));
         stage(Part::E2e, "end to end", &|| suites(seed).jobs(selection.jobs).suite_tests(&selection.filters).results());
+        stage(Part::Pods, "pods", &|| pods::run(&selection.filters));
         stage(Part::Soak, "soak", &|| task("soak", &format!("--strict --seed {seed} --minutes {soak}")));
         stage(Part::Fuzz, "fuzz", &|| task("fuzz", &format!("--jobs 2 --minutes {fuzz}")));
     }

@@ -19,6 +19,7 @@ mod long;
 mod nextest;
 mod outline;
 mod paired;
+mod pods;
 mod purity;
 mod rules;
 mod selection;

@@ -14,6 +14,7 @@ const DRIVER: &[Claim] = &claims![
     420 => snapshots_are_listed_and_only_complete_copies_are_handed_out,
     420 => mounts_outlive_the_plugin_and_are_upgraded,
     420 => pods_outlive_the_mounter,
+    420 => claims_get_their_secret_their_group_and_one_node,
 ];
 const CHART: &[Claim] = &claims![
     420 => the_chart_renders_working_command_lines,
@@ -50,6 +51,10 @@ fn mounts_outlive_the_plugin_and_are_upgraded(_: &mut Room) {
 
 fn pods_outlive_the_mounter(_: &mut Room) {
     pytest("recovery");
+}
+
+fn claims_get_their_secret_their_group_and_one_node(_: &mut Room) {
+    pytest("claims");
 }
 
 fn the_chart_renders_working_command_lines(_: &mut Room) {

@@ -6,6 +6,7 @@ mod mounts;
 mod program;
 mod publishing;
 mod records;
+mod republishing;
 mod staging;
 mod stats;
 mod targets;

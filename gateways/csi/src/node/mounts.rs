@@ -41,6 +41,10 @@ pub(super) fn all() -> Result<Vec<MountEntry>> {
     mounted_volumes().map_err(Error::at("/proc"))
 }
 
+pub(super) fn is_read_only(mount: &MountEntry) -> bool {
+    mount.flags.split(',').any(|flag| flag == "ro")
+}
+
 fn gate_of(path: &str) -> Gate {
     let mut gates = GATES.lock();
     gates.retain(|_, gate| Arc::strong_count(gate) > 1);
@@ -135,8 +139,7 @@ pub(super) fn replace(dead: &MountEntry, source: &Source) -> Result<()> {
     let point = &dead.point;
     let has_arrived = || all().map(|table| table.iter().any(|it| it.point == *point && it.device == source.device));
     if !has_arrived()? {
-        let is_read_only = dead.flags.split(',').any(|flag| flag == "ro");
-        bind_beneath(&source.path(), point, |tree| protect(tree, is_read_only)).map_err(Error::at(point))?;
+        bind_beneath(&source.path(), point, |tree| protect(tree, is_read_only(dead))).map_err(Error::at(point))?;
     }
     if dead.device == source.device || !has_arrived()? {
         return Err(Error::Io(point.clone(), io::Error::other("no new mount is beneath the dead one")));

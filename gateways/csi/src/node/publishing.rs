@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use nix::sys::statvfs::FsFlags;
 
+use super::republishing::republish;
 use super::staging::Stager;
 use super::{mounts, targets};
 use crate::capability::Capability;
 use crate::error::{Error, Result, optional};
 use crate::names::VolumeHandle;
-use crate::wire::{PublishRequest, Staged, VolumePath};
+use crate::wire::{PublishRequest, VolumePath};
 
 /// Full access for the group, and set-group-ID.
 const GROUP_MODE: u32 = 0o2070;
@@ -21,16 +22,16 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
     let target = mounts::resolve("target path", &request.target_path)?;
     let capability = Capability::check(request.volume_capability.as_ref())?;
     let staging = mounts::resolve("staging path", &request.staging_target_path)?;
+    let wants_read_only = request.readonly || capability.is_read_only;
+    if let Some(mount) = mounts::at(&target)? {
+        return republish(&stager, &request, &staging, &mount, wants_read_only).await;
+    }
     let not_staged = || Error::NotStaged(staging.clone());
     let staged =
         targets::record(&stager, &staging)?.filter(|it| it.volume_id == request.volume_id).ok_or_else(not_staged)?;
     // The kubelet does not stage again when a mount has died.
-    stager.ensure_mounted(staged.clone(), &request.secrets).await?;
-    let is_read_only =
-        request.readonly || capability.is_read_only || read_only(&staging).await?.ok_or_else(not_staged)?;
-    if is_published(&stager, &staged, &target, is_read_only).await? {
-        return Ok(());
-    }
+    stager.ensure_mounted(staged, &request.secrets).await?;
+    let is_read_only = wants_read_only || read_only(&staging).await?.ok_or_else(not_staged)?;
     if let Some(group) = capability.group
         && !is_read_only
         && request.volume_id.parse::<VolumeHandle>()?.is_provisioned()
@@ -45,19 +46,6 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
 /// `None` for a dead mount.
 async fn read_only(path: &str) -> Result<Option<bool>> {
     Ok(mounts::space(path).await?.map(|space| space.flags().contains(FsFlags::ST_RDONLY)))
-}
-
-/// Replaces a dead mount of the volume.
-async fn is_published(stager: &Stager, staged: &Staged, target: &str, is_read_only: bool) -> Result<bool> {
-    let Some(mount) = mounts::at(target)? else { return Ok(false) };
-    if !stager.records.shows(&mount, &staged.volume_id)? {
-        return Err(Error::Conflict(target.to_owned(), "volume"));
-    }
-    match read_only(target).await? {
-        Some(present) if present == is_read_only => Ok(true),
-        Some(_) => Err(Error::Conflict(target.to_owned(), "read-only setting")),
-        None => targets::rebind(stager, staged, &mount).await.map(|()| true),
-    }
 }
 
 /// Applies `fsGroup` to the top directory only. New files inherit the group.

@@ -108,7 +108,7 @@ impl Stager {
     }
 
     /// A running mount follows the file, and its next worker starts from it. So it is replaced only by a credential that works.
-    async fn update_credential(&self, path: &str, handle: &VolumeHandle, secrets: &Secrets) -> Result<()> {
+    pub(super) async fn update_credential(&self, path: &str, handle: &VolumeHandle, secrets: &Secrets) -> Result<()> {
         let Some(offered) = self.access.credential(secrets)? else { return Ok(()) };
         if let Some(present) = self.records.credential_file(path).as_deref().map(Credential::read).transpose()? {
             // Only a renewal has the same ID.
@@ -120,8 +120,10 @@ impl Stager {
             if restrictions(&offered) != restrictions(&present) {
                 return Err(Error::OtherRestrictions);
             }
+            // Another pod's Secret may not be renewed yet.
+            let is_older = offered.claims().issued_s < present.claims().issued_s;
             // The session belongs to the present credential for as long as that is valid.
-            if is_other && !self.is_denied(present, handle).await? {
+            if (is_other || is_older) && !self.is_denied(present, handle).await? {
                 return Ok(());
             }
         }

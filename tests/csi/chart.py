@@ -17,7 +17,7 @@ FULL = MINIMAL | {
     "imagePullSecrets": [{"name": "pull"}],
     "storageClass": {"name": "second", "parameters": {"code": "2+1", "asyncdirs": True, "rootMode": "0777"}},
     "snapshots": {"enabled": True},
-    "node": {"upgradeMounts": False},
+    "node": {"upgradeMounts": False, "fsGroup": "Always"},
     "mounter": {"cacheDir": "/var/cache/holdfast"},
 }
 

@@ -65,6 +65,9 @@ pub(crate) enum CsiCommand {
         /// Do not upgrade existing mounts to this binary
         #[arg(long)]
         no_upgrade: bool,
+        /// Which files get a pod's fsGroup: RootOnly, OnRootMismatch or Always
+        #[arg(long, value_name = "POLICY", default_value = "RootOnly")]
+        fs_group: node::FsGroup,
     },
     /// Run this node's mount processes; they pause while it restarts
     Mounter {
@@ -103,12 +106,12 @@ pub(crate) async fn run(CsiArgs { command, json }: CsiArgs) -> Result<()> {
             let serving = controller::serve(listener, plugin.driver_name, access, volume_name_prefix, job::unlimited);
             tokio::select! { () = Box::pin(serving) => {}, () = signals.next() => {} }
         }
-        CsiCommand::Node { plugin, node_id, mounter_dir, run_dir, no_upgrade } => {
+        CsiCommand::Node { plugin, node_id, mounter_dir, run_dir, no_upgrade, fs_group } => {
             let (access, socket) = (access_of(&plugin)?, socket_of(&plugin)?);
             let (mounter_dir, run_dir) = (absolute(mounter_dir)?, absolute(run_dir)?);
             // First, so that a second plugin fails before it replaces the mounter's binary.
             let listener = listen(&socket).await?;
-            let config = node::Config { node_id, mounter_dir, run_dir, upgrades_mounts: !no_upgrade };
+            let config = node::Config { node_id, mounter_dir, run_dir, upgrades_mounts: !no_upgrade, fs_group };
             let serving = node::Plugin::new(config, access)?.serve(listener, plugin.driver_name, signals.next());
             announce("csi-node", &socket, json)?;
             Box::pin(serving).await;

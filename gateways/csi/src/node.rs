@@ -1,6 +1,7 @@
 //! The Node service. Staging mounts a volume once per node, and publishing binds that mount into a pod.
 
 mod events;
+mod fs_group;
 mod healing;
 mod mounts;
 mod program;
@@ -20,6 +21,7 @@ use tokio::net::UnixListener;
 use tonic::codegen::Service as _;
 use tonic::{Request, Response};
 
+pub use self::fs_group::FsGroup;
 use self::staging::Stager;
 use crate::cluster::Access;
 use crate::error::{Result, required};
@@ -47,6 +49,8 @@ pub struct Config {
     pub run_dir: PathBuf,
     /// Whether existing mounts are handed over to this binary.
     pub upgrades_mounts: bool,
+    /// Which files get a pod's `fsGroup`.
+    pub fs_group: FsGroup,
 }
 
 /// A node plugin.

@@ -78,7 +78,7 @@ pub(super) async fn space(path: &str) -> Result<Option<Statvfs>> {
 }
 
 /// A thread that waits for a dead worker's answer survives SIGKILL. If it shared the held FUSE descriptors, it would wait for itself.
-fn without_descriptors<T: Send>(call: impl FnOnce() -> T + Send) -> io::Result<T> {
+pub(super) fn without_descriptors<T: Send>(call: impl FnOnce() -> T + Send) -> io::Result<T> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, || {
             // SAFETY: it closes only this new thread's copies, which nothing owns. If it fails, they stay shared.

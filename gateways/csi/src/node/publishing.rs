@@ -1,8 +1,6 @@
 //! Binds a staged volume into a pod's directory.
 
-use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::fs;
 use std::sync::Arc;
 
 use nix::sys::statvfs::FsFlags;
@@ -14,9 +12,6 @@ use crate::capability::Capability;
 use crate::error::{Error, Result, optional};
 use crate::names::VolumeHandle;
 use crate::wire::{PublishRequest, VolumePath};
-
-/// Full access for the group, and set-group-ID.
-const GROUP_MODE: u32 = 0o2070;
 
 pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Result<()> {
     let target = mounts::resolve("target path", &request.target_path)?;
@@ -36,7 +31,11 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
         && !is_read_only
         && request.volume_id.parse::<VolumeHandle>()?.is_provisioned()
     {
-        mounts::enter(&staging, move |root| share_with(root, group)).await?;
+        tokio::select! {
+            applied = stager.config.fs_group.apply(&staging, group) => applied?,
+            // The recovery needs the volume's turn.
+            () = stager.holder.orphaned(&staging) => return Err(Error::TimedOut("the mount")),
+        }
     }
     fs::create_dir_all(&target).map_err(Error::at(&target))?;
     mounts::bind(&mounts::open_within(&staging, "/".as_ref()).await?, &target, is_read_only)?;
@@ -46,23 +45,6 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
 /// `None` for a dead mount.
 async fn read_only(path: &str) -> Result<Option<bool>> {
     Ok(mounts::space(path).await?.map(|space| space.flags().contains(FsFlags::ST_RDONLY)))
-}
-
-/// Applies `fsGroup` to the top directory only. New files inherit the group.
-fn share_with(root: &str, group: u32) -> io::Result<()> {
-    let present = fs::metadata(root)?;
-    if present.gid() == group && present.mode() & GROUP_MODE == GROUP_MODE {
-        return Ok(());
-    }
-    let mode = Permissions::from_mode(present.mode() | GROUP_MODE);
-    match chown(root, None, Some(group)).and_then(|()| fs::set_permissions(root, mode)) {
-        // Root squash or the volume's mode forbids it. The pod may have access anyway.
-        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) => {
-            tracing::warn!(root, group, %error, "cannot apply fsGroup");
-            Ok(())
-        }
-        outcome => outcome,
-    }
 }
 
 pub(super) async fn unpublish(stager: Arc<Stager>, request: VolumePath) -> Result<()> {

@@ -1,6 +1,14 @@
 """Republishing, fsGroup, and ReadWriteOnce across two nodes."""
 
-from driver import capability, frozen
+import errno
+import os
+import signal
+
+import pytest
+
+from driver import Node, capability, fails, frozen, wait_for
+
+ONCE, ENFORCED = capability(1), {"enforceReadWriteOnce": "true"}
 
 
 def test_republishing_succeeds_with_a_bad_secret_a_hung_mount_or_no_mounter(cluster, controller, node):
@@ -48,3 +56,98 @@ def test_fs_group_covers_existing_files_on_request_and_follows_no_link(controlle
     file.chmod(0o600)
     node.publish(volume, target, volume_capability=wanted)
     assert access(file) == (77, 0o600)
+
+
+@pytest.fixture
+def other(cluster):
+    with Node(cluster) as node:
+        yield node.start()
+
+
+def claim(node, volume):
+    node.stage(volume, volume_capability=ONCE, volume_context=ENFORCED)
+    return node.publish(volume, volume_capability=ONCE)
+
+
+def clients(cluster, volume):
+    return cluster.admin("client", "list", volume.split(":")[0])
+
+
+def append(target, text):
+    with (target / "file").open("ab", buffering=0) as file:
+        file.write(text)
+        os.fsync(file)
+
+
+def is_fenced(target):
+    try:
+        append(target, b" stale")
+    except OSError as error:
+        return error.errno in (errno.ESTALE, errno.ENOTCONN)
+    pytest.fail("a fenced node has written")
+
+
+def test_only_claims_for_one_node_are_enforced(controller):
+    def attributes(parameters, *modes):
+        created = controller.call("CreateVolume", name="pvc-modes", parameters=parameters, volume_capabilities=modes)
+        return dict(created.volume.volume_context)
+
+    assert attributes(ENFORCED, ONCE) == ENFORCED
+    assert attributes(ENFORCED, ONCE, capability()) == attributes({}, ONCE) == {}
+    with fails("INVALID_ARGUMENT", "true or false"):
+        attributes({"enforceReadWriteOnce": "maybe"}, ONCE)
+
+
+def test_a_healthy_node_keeps_its_volume_until_it_leaves_or_is_evicted(cluster, controller, node, other):
+    volume = controller.create()
+    first = claim(node, volume)
+    node.plugin.restart()
+    second = claim(node, volume)
+    with fails("FAILED_PRECONDITION", node.staging(volume)):
+        claim(other, volume)
+    other.assert_clean()
+    append(first, b"first")
+    node.unmount(volume, first, second)
+    evicted = claim(other, volume)
+    append(evicted, b" moved")
+
+    (client,) = clients(cluster, volume)
+    cluster.admin("client", "evict", volume.split(":")[0], str(client["id"]))
+    wait_for(lambda: is_fenced(evicted))
+    other.publish(volume, evicted, volume_capability=ONCE)
+    assert other.stats(volume, evicted).volume_condition.abnormal
+    target = claim(node, volume)
+    # It looks for fenced mounts at its start.
+    other.plugin.restart()
+    wait_for(lambda: "MountFenced" in cluster.log.read_text())
+    with fails("FAILED_PRECONDITION", "in use"):
+        other.publish(volume, volume_capability=ONCE)
+    assert (target / "file").read_text() == "first moved"
+    other.unmount(volume, evicted)
+    other.assert_clean()
+
+
+def test_a_silent_node_returns_only_if_no_other_has_taken_over(cluster, controller, node, other):
+    # All three share one wait for the expiry.
+    volumes = kept, taken, suspended = [controller.create() for _ in range(3)]
+    with Node(cluster) as third:
+        targets = {kept: claim(node, kept), taken: claim(node, taken), suspended: claim(third.start(), suspended)}
+        for target in targets.values():
+            append(target, b"old")
+        third.mounter.stop(signal.SIGTERM)
+        with frozen(node.workers()):
+            wait_for(lambda: not any(clients(cluster, it) for it in volumes))
+            for volume in (taken, suspended):
+                target = claim(other, volume)
+                append(target, b" new")
+                other.unmount(volume, target)
+        third.mounter.start()
+        wait_for(lambda: is_fenced(targets[taken]) and is_fenced(targets[suspended]))
+        wait_for(lambda: clients(cluster, kept))
+        append(targets[kept], b" again")
+        # A new pod may take a free volume back.
+        for owner, volume in ((node, taken), (third, suspended)):
+            assert (owner.publish(volume, volume_capability=ONCE) / "file").read_text() == "old new"
+        for volume in volumes:
+            with fails("FAILED_PRECONDITION", "in use"):
+                claim(other, volume)

@@ -6,8 +6,9 @@ use crate::wire::VolumeCapability;
 /// Access modes: one node, and many nodes.
 const READER_MODES: [i32; 2] = [2, 3];
 /// One node, one of many nodes, and many nodes. Kubernetes enforces ReadWriteOncePod itself, and sends the first.
-const WRITER_MODES: [i32; 3] = [1, 4, 5];
-const RESERVED_OPTIONS: [&str; 3] = ["credential", "client_key", "remount"];
+const WRITER_MODES: [i32; 3] = [ONE_NODE_WRITER, 4, 5];
+const ONE_NODE_WRITER: i32 = 1;
+const RESERVED_OPTIONS: [&str; 4] = ["credential", "client_key", "remount", "tenure"];
 
 pub(crate) struct Capability {
     pub(crate) options: Vec<String>,
@@ -42,6 +43,10 @@ impl Capability {
         wanted.first().ok_or(Error::Missing("volume capability"))?;
         wanted.iter().try_for_each(|it| Self::check(Some(it)).map(drop))
     }
+}
+
+pub(crate) fn is_read_write_once(wanted: &VolumeCapability) -> bool {
+    wanted.access_mode.is_some_and(|it| it.mode == ONE_NODE_WRITER)
 }
 
 /// `holdfast mount` checks the rest.

@@ -13,7 +13,7 @@ use holdfast_client::FileSystem;
 use holdfast_control::Volmgrs;
 use holdfast_proto::control::{DeleteVolumeRequest, ShowVolumeRequest, Volume};
 use holdfast_security::{Credential, Keyring};
-use holdfast_volume::{MountIdentity, Opener, SessionKind, close};
+use holdfast_volume::{MountIdentity, Opener, SessionKind, Tenure, close};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use parking_lot::Mutex;
 
@@ -98,10 +98,20 @@ impl Cluster {
 
     /// Opens a session, which lasts until [`Self::close_sessions`].
     pub(crate) async fn open(&self, volume: &Volume) -> Result<FileSystem> {
+        self.open_as(volume, "the CSI controller".to_owned(), None).await
+    }
+
+    pub(crate) async fn open_as(
+        &self,
+        volume: &Volume,
+        description: String,
+        tenure: Option<Tenure>,
+    ) -> Result<FileSystem> {
         let path = self.file.as_ref().map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()).into());
         let identity = path.map_or(MountIdentity::Plaintext, MountIdentity::File);
         let opener = Opener {
-            description: "the CSI controller".to_owned(),
+            description,
+            tenure,
             memory_bytes: SESSION_MEMORY_BYTES,
             ..Opener::new(SessionKind::Csi, &self.volmgr, &volume.name, identity)
         };

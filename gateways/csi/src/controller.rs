@@ -74,12 +74,14 @@ impl Controller for Service {
     async fn create_volume(&self, request: Request<wire::CreateVolumeRequest>) -> Reply<wire::CreatedVolume> {
         let (request, provisioner) = (request.into_inner(), Arc::clone(&self.provisioner));
         let order = Order::check(&self.prefix, &request)?;
+        let volume_context = parameters::attributes(&request.parameters, &request.volume_capabilities)?;
         let created =
             self.run(order.name.clone(), request.secrets, |cluster| provisioner.provide(cluster, order).boxed());
         let volume = created.await?.into_inner();
         let volume = wire::Volume {
             capacity_bytes: parameters::signed(volume.quota_bytes),
             volume_id: VolumeHandle::provisioned(volume.name, volume.volume).to_string(),
+            volume_context,
             content_source: request.volume_content_source,
         };
         Ok(Response::new(wire::CreatedVolume { volume: Some(volume) }))

@@ -33,6 +33,10 @@ pub enum Error {
     HasSnapshot(String),
     #[error("the volume cannot be deleted while it is used by {0}")]
     InUse(String),
+    #[error("the ReadWriteOnce volume is in use by {0}; stop its pods, or evict it with 'holdfast client evict'")]
+    Held(String),
+    #[error("the volume's metanodes cannot enforce ReadWriteOnce; upgrade the Holdfast servers")]
+    NoTenures,
     #[error("the volume is not staged at {0}")]
     NotStaged(String),
     #[error("an operation on '{name}' is in progress{progress}")]
@@ -79,9 +83,12 @@ impl Error {
             Self::NotFound(..) => Code::NotFound,
             Self::Conflict(..) => Code::AlreadyExists,
             Self::TooSmall | Self::Shrinking(_) => Code::OutOfRange,
-            Self::HasSnapshot(_) | Self::InUse(_) | Self::NotStaged(_) | Self::OtherRestrictions => {
-                Code::FailedPrecondition
-            }
+            Self::HasSnapshot(_)
+            | Self::InUse(_)
+            | Self::Held(_)
+            | Self::NoTenures
+            | Self::NotStaged(_)
+            | Self::OtherRestrictions => Code::FailedPrecondition,
             Self::Pending { .. } | Self::Replaced | Self::BadToken => Code::Aborted,
             Self::Program(_) | Self::Io(..) => Code::Internal,
             Self::Admin(Volmgr(code @ (Code::InvalidArgument | Code::FailedPrecondition), _)) => *code,

@@ -11,6 +11,7 @@ mod republishing;
 mod staging;
 mod stats;
 mod targets;
+mod tenure;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -76,8 +77,9 @@ impl Plugin {
         };
         let serving = server::serve(listener, with_identity(driver, move |request| service.clone().call(request)));
         let (holder, healing) = (&self.stager.holder, healing::run(&self.stager, &self.operations));
+        let fencing = tenure::end_fenced_mounts(&self.stager, &self.operations);
         tokio::select! {
-            _ = futures::future::join4(serving, upgrading, holder.serve(), healing) => {}
+            _ = futures::future::join5(serving, upgrading, holder.serve(), healing, fencing) => {}
             () = stop.then(|()| holder.close(LINGER_MAX)) => {}
         }
     }

@@ -7,14 +7,33 @@ use holdfast_erasure::CodeMode;
 use holdfast_proto::control::{CreateVolumeRequest, FailureDomain, Volume};
 use holdfast_proto::storage::Compression;
 
+use crate::capability::is_read_write_once;
 use crate::error::{Error, Result};
-use crate::wire::CapacityRange;
+use crate::wire::{CapacityRange, VolumeCapability};
 
-const NAMES: &str = "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs or rootMode";
+const NAMES: &str =
+    "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs, rootMode or enforceReadWriteOnce";
+/// A parameter, and an attribute of the PersistentVolumes to which it applies.
+const ENFORCE: &str = "enforceReadWriteOnce";
 
 /// Without those that the sidecars add, such as the claim's name.
 pub(crate) fn own(parameters: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
     parameters.iter().filter(|(name, _)| !name.starts_with("csi.storage.k8s.io/"))
+}
+
+/// Whether parameters or attributes limit a volume with these access modes to one node.
+pub(crate) fn is_exclusive(settings: &BTreeMap<String, String>, modes: &[VolumeCapability]) -> Result<bool> {
+    let Some(value) = settings.get(ENFORCE) else { return Ok(false) };
+    let is_on = boolean(&value.trim().to_uppercase()).ok_or_else(|| Error::invalid(ENFORCE, value, "true or false"))?;
+    Ok(is_on && modes.iter().all(is_read_write_once))
+}
+
+/// The attributes of a new PersistentVolume. A node learns only its first access mode, so all of them are checked here.
+pub(crate) fn attributes(
+    parameters: &BTreeMap<String, String>,
+    modes: &[VolumeCapability],
+) -> Result<BTreeMap<String, String>> {
+    Ok(is_exclusive(parameters, modes)?.then(|| (ENFORCE.to_owned(), "true".to_owned())).into_iter().collect())
 }
 
 pub(crate) struct Parameters {
@@ -27,7 +46,9 @@ impl Parameters {
     pub(crate) fn parse(parameters: &BTreeMap<String, String>) -> Result<Self> {
         let creation = CreateVolumeRequest { data_shards: 4, parity_shards: 2, ..Default::default() };
         let mut parsed = Self { creation, root_mode: None };
-        own(parameters).try_for_each(|(name, value)| parsed.set(name, value.trim()))?;
+        own(parameters)
+            .filter(|(name, _)| *name != ENFORCE)
+            .try_for_each(|(name, value)| parsed.set(name, value.trim()))?;
         Ok(parsed)
     }
 

@@ -18,6 +18,7 @@ const POSTS_MAX: usize = 256;
 pub(super) enum Reason {
     MountSuspended,
     MountLost,
+    MountFenced,
     MountRecovered,
     MountReplaced,
     RecoveryFailed,

@@ -100,6 +100,12 @@ pub(super) fn detach(path: &str) -> Result<()> {
         .map_err(Error::at(path))
 }
 
+/// Detaches a mount, and makes all calls on its bind mounts fail.
+pub(super) fn abort(path: &str) -> Result<()> {
+    let flags = MntFlags::MNT_FORCE | MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW;
+    unmount(path.as_ref(), flags).map_err(io::Error::from).map_err(Error::at(path))
+}
+
 /// A file or directory that is known to be on a staged volume.
 pub(super) struct Source {
     file: File,

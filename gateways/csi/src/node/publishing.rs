@@ -25,7 +25,7 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
     let staged =
         targets::record(&stager, &staging)?.filter(|it| it.volume_id == request.volume_id).ok_or_else(not_staged)?;
     // The kubelet does not stage again when a mount has died.
-    stager.ensure_mounted(staged, &request.secrets).await?;
+    stager.mount_for_pod(staged, &request.secrets).await?;
     let is_read_only = wants_read_only || read_only(&staging).await?.ok_or_else(not_staged)?;
     if let Some(group) = capability.group
         && !is_read_only

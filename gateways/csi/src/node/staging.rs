@@ -12,10 +12,11 @@ use super::program::Program;
 use super::records::Records;
 use super::{Config, mounts};
 use crate::capability::Capability;
-use crate::cluster::{Access, Secrets};
+use crate::cluster::{Access, Cluster, Secrets};
 use crate::error::{Error, Result};
 use crate::mounter;
 use crate::names::{VolumeHandle, digest};
+use crate::parameters::is_exclusive;
 use crate::wire::{MountRequest, StageRequest, Staged, VolumePath};
 
 /// In the mounter's directory.
@@ -42,7 +43,8 @@ impl Stager {
         let path = mounts::resolve("staging path", &request.staging_target_path)?;
         let options = Capability::check(request.volume_capability.as_ref())?.options;
         let (present, is_mounted) = (self.records.get(&path)?, mounts::at(&path)?.is_some());
-        let staged = Staged { volume_id: request.volume_id, path: path.clone(), options, ..Staged::default() };
+        let tenure = is_exclusive(&request.volume_context, request.volume_capability.as_slice())?.then_some(0);
+        let staged = Staged { volume_id: request.volume_id, path: path.clone(), options, tenure, ..Staged::default() };
         if let Some(present) = present.filter(|it| it.volume_id == staged.volume_id) {
             // A restarted kubelet stages again, with the current options. After a final error it would never unstage.
             if is_mounted && present.options != staged.options {
@@ -50,13 +52,13 @@ impl Stager {
             }
             let staged =
                 if self.holder.is_orphan(&path) { present } else { Staged { options: staged.options, ..present } };
-            return self.ensure_mounted(staged, &request.secrets).await.map_err(|it| Error::StillStaged(it.into()));
+            return self.mount_for_pod(staged, &request.secrets).await.map_err(|it| Error::StillStaged(it.into()));
         }
         if is_mounted {
             return Err(Error::Conflict(path, "volume"));
         }
         self.records.remove(&path)?;
-        let outcome = self.ensure_mounted(staged, &request.secrets).await;
+        let outcome = self.mount_for_pod(staged, &request.secrets).await;
         // After a timeout, the mount may still appear.
         if !matches!(outcome, Ok(()) | Err(Error::TimedOut(_))) && mounts::at(&path)?.is_none() {
             self.records.remove(&path)?;
@@ -73,12 +75,13 @@ impl Stager {
         }
         let file = self.records.credential_file(&staged.path);
         // A mount finds its volume by name, so the ID is checked here.
-        let name = self.access.cluster(file.as_deref().map(Credential::read).transpose()?)?.find(&handle).await?.name;
+        let name = self.cluster_of(&staged.path)?.find(&handle).await?.name;
         if name != handle.name && !staged.later_names.contains(&name) {
             staged.later_names.push(name.clone());
         }
         self.records.put(&staged)?;
-        let Staged { path: target, mut options, .. } = staged;
+        let Staged { path: target, mut options, tenure, .. } = staged;
+        options.extend(tenure.map(|token| format!("tenure={token}")));
         options.push(format!("credential={}", file.unwrap_or_else(|| "none".into()).display()));
         // With the default key it would fence an earlier mount of this path, which may still be flushing or recovering.
         let key: [u8; 16] = holdfast_common::random_bytes().map_err(Error::at("getrandom"))?;
@@ -94,6 +97,11 @@ impl Stager {
         }
         tracing::info!(target: EVENT_TARGET, "mounted volume {handle}");
         Ok(())
+    }
+
+    /// With the credential of the mount at this path.
+    pub(super) fn cluster_of(&self, path: &str) -> Result<Cluster> {
+        self.access.cluster(self.records.credential_file(path).as_deref().map(Credential::read).transpose()?)
     }
 
     async fn is_alive(&self, path: &str) -> Result<bool> {

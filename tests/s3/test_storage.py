@@ -1,6 +1,7 @@
 """Storage classes, lifecycle transitions and the disk cache."""
 
 import os
+import signal
 
 from support import MIB, Bucket, refused, until
 
@@ -35,6 +36,27 @@ def test_a_small_object_goes_inline_unless_that_is_turned_off(cluster, demo):
     assert parity_of(cluster, "small") == {2}
     demo.delete_object(Key="small")
     direct.process.terminate()
+
+
+def test_an_inline_object_is_read_without_the_gateway_that_wrote_it(cluster, demo):
+    def sessions():
+        return {client["id"] for client in cluster.ask("client", "list", demo.name)}
+
+    before, gateway = sessions(), cluster.serve()
+    writer = Bucket(gateway.client(), demo.name)
+    # The release of the second object's write lease carries all earlier releases to the leader.
+    until(lambda: writer.put("first", b"1") and writer.put("second", b"2") and parity_of(cluster, "second") == {0})
+    assert (cluster.mount / "second").read_bytes() == b"2"
+    opened = sessions() - before
+    gateway.process.send_signal(signal.SIGSTOP)
+    try:
+        assert (cluster.mount / "first").read_bytes() == b"1"
+        assert opened and opened <= sessions(), "the reader waited for the end of the writer's session"
+    finally:
+        gateway.process.send_signal(signal.SIGCONT)
+    for key in ("first", "second"):
+        writer.delete_object(Key=key)
+    gateway.process.terminate()
 
 
 def test_fsck_counts_an_inline_object(cluster, bucket):

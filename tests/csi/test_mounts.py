@@ -43,7 +43,7 @@ def test_a_new_plugin_upgrades_mounts_with_open_files_and_locks(cluster, control
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM])
-def test_new_pods_get_a_new_mount_after_the_mounter_is_lost(controller, node, how):
+def test_new_pods_get_a_new_mount_after_the_mounter_is_lost(cluster, controller, node, how):
     volume, abandoned = controller.create(), controller.create()
     old, republished, unused = node.mount(volume), node.publish(volume), node.mount(abandoned)
     with (old / "file").open("wb", buffering=0) as file:
@@ -55,6 +55,7 @@ def test_new_pods_get_a_new_mount_after_the_mounter_is_lost(controller, node, ho
     with fails("UNAVAILABLE", "mounter"):
         node.publish(volume)
     node.unmount(abandoned, unused)
+    assert ("FlushFailed" in cluster.log.read_text()) == (how == signal.SIGKILL)
 
     node.plugin.restart()
     wait_for(lambda: Path(node.staging(volume)) not in mounts_below(node.root))

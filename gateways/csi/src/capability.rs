@@ -8,7 +8,7 @@ const READER_MODES: [i32; 2] = [2, 3];
 /// One node, one of many nodes, and many nodes. Kubernetes enforces ReadWriteOncePod itself, and sends the first.
 const WRITER_MODES: [i32; 3] = [ONE_NODE_WRITER, 4, 5];
 const ONE_NODE_WRITER: i32 = 1;
-const RESERVED_OPTIONS: [&str; 4] = ["credential", "client_key", "remount", "tenure"];
+const RESERVED_OPTIONS: [&str; 5] = ["credential", "client_key", "holder", "remount", "tenure"];
 
 pub(crate) struct Capability {
     pub(crate) options: Vec<String>,

@@ -129,11 +129,12 @@ pub(super) async fn open_within(staging: &str, within: &Path) -> Result<Source> 
             Err(Errno::ELOOP | Errno::ENOTDIR) => Err(Errno::ENOENT),
             other => other,
         }?);
-        Ok(Source { device: file.metadata()?.dev().into(), file })
+        let source = Source { file, device };
+        let found = without_descriptors(|| source.path().metadata())??;
+        // If the mount has just ended, this is the directory below it, and the pod would write to the node's disk.
+        Ok((Device::from(found.dev()) == device).then_some(source))
     });
-    // If the mount has just ended, this is the directory below it, and the pod would write to the node's disk.
-    let source = opened.await?;
-    if source.device == device { Ok(source) } else { Err(not_staged()) }
+    opened.await?.ok_or_else(not_staged)
 }
 
 pub(super) fn bind(source: &Source, target: &str, is_read_only: bool) -> Result<()> {

@@ -26,19 +26,23 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
         targets::record(&stager, &staging)?.filter(|it| it.volume_id == request.volume_id).ok_or_else(not_staged)?;
     // The kubelet does not stage again when a mount has died.
     stager.mount_for_pod(staged, &request.secrets).await?;
-    let is_read_only = wants_read_only || read_only(&staging).await?.ok_or_else(not_staged)?;
-    if let Some(group) = capability.group
-        && !is_read_only
-        && request.volume_id.parse::<VolumeHandle>()?.is_provisioned()
-    {
-        tokio::select! {
-            applied = stager.config.fs_group.apply(&staging, group) => applied?,
-            // The recovery needs the volume's turn.
-            () = stager.holder.orphaned(&staging) => return Err(Error::TimedOut("the mount")),
+    let preparing = async {
+        let is_read_only = wants_read_only || read_only(&staging).await?.ok_or_else(not_staged)?;
+        if let Some(group) = capability.group
+            && !is_read_only
+            && request.volume_id.parse::<VolumeHandle>()?.is_provisioned()
+        {
+            stager.config.fs_group.apply(&staging, group).await?;
         }
-    }
+        Ok::<_, Error>((mounts::open_within(&staging, "/".as_ref()).await?, is_read_only))
+    };
+    let (source, is_read_only) = tokio::select! {
+        prepared = preparing => prepared?,
+        // The recovery needs the volume's turn.
+        () = stager.holder.orphaned(&staging) => return Err(Error::TimedOut("the mount")),
+    };
     fs::create_dir_all(&target).map_err(Error::at(&target))?;
-    mounts::bind(&mounts::open_within(&staging, "/".as_ref()).await?, &target, is_read_only)?;
+    mounts::bind(&source, &target, is_read_only)?;
     targets::record(&stager, &staging).map(drop)
 }
 

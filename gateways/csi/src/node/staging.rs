@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_client_fuse::processes::Holder;
+use holdfast_client_fuse::processes::{Custody, Holder};
 use holdfast_control::EVENT_TARGET;
 use holdfast_proto::security::Limits;
 use holdfast_security::Credential;
@@ -147,6 +147,10 @@ impl Stager {
         let path = mounts::resolve("staging path", &request.path)?;
         if self.records.get(&path)?.is_some_and(|staged| staged.volume_id != request.volume_id) {
             return Ok(());
+        }
+        if self.holder.custody(&path) == Some(Custody::Crashed) {
+            let text = "it was unmounted before its recovery; recent writes may be lost";
+            self.events.report(Reason::FlushFailed, &request.volume_id, text);
         }
         self.holder.abandon(&path);
         if let Some(mount) = mounts::at(&path)?

@@ -108,6 +108,34 @@ def test_every_claim_can_be_lost_in_turn(pods):
     assert pods.admin("status")
 
 
+def test_data_returns_with_claims_that_were_missing(pods):
+    write(mount(pods, "first") / "file")
+    claims = [pods.directory / f"disk{pod}" for pod in (0, 2)]
+    pods.kill(0, 2)
+    for claim in claims:
+        claim.rename(f"{claim}.away")
+    pods.start(0, 2)
+    wait_for(lambda: all("may need it" in pods.log(pod) for pod in (0, 2)))
+    pods.kill(0, 2)
+    for claim in claims:
+        shutil.rmtree(claim)
+        Path(f"{claim}.away").rename(claim)
+    pods.start(0, 2)
+    pods.wait_until_ready()
+    assert (mount(pods, "second") / "file").read_bytes() == DATA
+
+
+def test_a_removed_pod_can_return_on_its_claims(pods):
+    pods.start(3)
+    pods.wait_until_ready()
+    pods.kill(3)
+    wait_for(lambda: not all(it["alive"] for it in pods.admin("node list")))
+    pods.admin("host remove node3")
+    pods.start(3)
+    pods.wait_until_ready()
+    assert hosts(pods)["node3"] == 1
+
+
 def test_the_first_pod_founds_nothing_after_losing_its_disks_and_the_secrets(pods):
     cluster, key = pods.record()["cluster"], pods.secret("key", "AWS_SECRET_ACCESS_KEY")
     pods.kill(0, 1, 2)

@@ -27,7 +27,9 @@ impl Disks {
     pub(super) fn read(roles: &[RoleConfig]) -> Result<Self> {
         let mut disks = Self::default();
         for role in roles {
-            disks.add(role).with_context(|| format!("cannot read {}", role.title()))?;
+            disks.add(role).with_context(|| {
+                format!("cannot read {}; if its disk is broken, delete that claim and this pod", role.title())
+            })?;
         }
         Ok(Self { is_complete: disks.nodes.len() == roles.len(), ..disks })
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::Admin;
 use holdfast_admin::cluster::{member_volmgrs, nodes_of, spare_volmgrs};
 use holdfast_proto::control::{
@@ -56,6 +56,11 @@ pub(super) async fn retire(admin: &Admin, cluster: &Cluster, id: u64) -> Result<
     }
     if node.role() == Role::Metanode {
         admin.replace_metanode(ReplaceMetanodeRequest { node: id, ..Default::default() }).await?;
+    }
+    if !node.member_disks.is_empty()
+        && let Some(volume) = admin.volumes().await?.iter().find(|volume| volume.unreadable_groups > 0)
+    {
+        bail!("volume '{}' may need it; bring its claim back, or run 'holdfast node remove {id}'", volume.name);
     }
     admin.remove_node(RemoveNodeRequest { node: id, disk: 0 }).await?;
     Ok(false)

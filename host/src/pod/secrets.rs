@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use holdfast_admin::Admin;
 use holdfast_console::{Role, User};
 use holdfast_control::EVENT_TARGET;
@@ -81,7 +81,10 @@ impl<'a> Secrets<'a> {
             Need::Create => self.admin.create_credential(name, grant.clone(), valid).await?,
             Need::Renew => self.admin.renew_credential(name, Some(valid)).await?,
             Need::OtherRights => {
-                bail!("its credential has other rights; 'holdfast credential revoke {name}' replaces it")
+                tracing::warn!(
+                    "the credential {name} has other rights than configured, and is not renewed; revoke it to replace it"
+                );
+                return Ok(());
             }
         };
         secret.set(CREDENTIAL_KEY, credential.secret_pem());
@@ -93,10 +96,13 @@ impl<'a> Secrets<'a> {
         let stored = self.site.api.secret(name).await?;
         let rights = AccessKey { name: name.to_owned(), buckets: buckets.to_owned(), ..AccessKey::default() };
         let key = match self.admin.keys(false).await?.keys.into_iter().find(|key| key.name == name) {
-            Some(key) if key.buckets == buckets => key,
-            Some(_) => bail!("its S3 key has other rights; revoke the key to replace it"),
+            Some(key) => key,
             None => self.admin.create_key(rights).await?,
         };
+        if key.buckets != buckets {
+            tracing::warn!("the S3 key {name} has other rights than configured; revoke it to replace it");
+            return Ok(());
+        }
         let mut secret = stored.clone();
         secret.set("AWS_ACCESS_KEY_ID", key.id.as_bytes());
         secret.set("AWS_SECRET_ACCESS_KEY", key.secret.as_bytes());

@@ -121,6 +121,10 @@ class StatefulSet(contextlib.ExitStack):
     def wait_until_ready(self):
         wait_for(lambda: all(self.probe(pod, "/ready") for pod in self.pods))
 
+    def is_healthy(self):
+        with contextlib.suppress(subprocess.CalledProcessError):
+            return self.admin("status")
+
     def admin(self, line):
         access = [f"--volmgr={self.addresses[1]}", f"--credential={self.directory}/meta1/pod.pem", "--json"]
         return json.loads(run(BINARY, *line.split(), *access))

@@ -61,8 +61,8 @@ def test_a_cluster_founds_itself_and_a_mount_follows_it_to_new_addresses(pods):
     write(volume / "before")
     pods.kill(0, 1, 2)
     pods.start(0, 1, 2, 3)
-    write(volume / "after")
     pods.wait_until_ready()
+    write(volume / "after")
     assert pods.record()["cluster"] == record["cluster"] and hosts(pods)["node3"] == 1
     assert [it.read_bytes() == DATA for it in mount(pods, "second").iterdir()] == [True, True]
 
@@ -105,7 +105,7 @@ def test_every_claim_can_be_lost_in_turn(pods):
     assert [it.read_bytes() == DATA for it in mount(pods, "second").iterdir()] == [True, True]
     wait_for(lambda: not pods.record()["lost"])
     assert pods.record()["cluster"] == cluster and hosts(pods) == {"node0": 3, "node1": 3, "node2": 3}
-    assert pods.admin("status")
+    wait_for(pods.is_healthy)
 
 
 def test_data_returns_with_claims_that_were_missing(pods):

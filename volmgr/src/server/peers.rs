@@ -150,6 +150,8 @@ impl Peers {
 
     /// All at once: after the volume managers have moved, most addresses are silent.
     async fn greet_as(&self, sender: &Sender, mut addresses: Vec<String>) {
+        addresses.sort_unstable();
+        addresses.dedup();
         addresses.retain(|address| *address != self.me.address);
         let greet = |address: String| async move {
             let Some(mut client) = sender.client(&address) else { return };

@@ -147,6 +147,10 @@ def test_the_first_pod_founds_nothing_after_losing_its_disks_and_the_secrets(pod
     wait_for(lambda: "hf-1 has not reported" in pods.log(0))
     assert pods.probe(0, "/live") and not pods.probe(0, "/ready")
     pods.start(1, 2)
+    wait_for(lambda: "is not safe to stop" in pods.log(0))
+    # Only the record knew the former nodes.
+    for command in [f"volmgr replace 1 --by {pods.record()['pods']['0'][0]}", "metanode replace 2", "node remove 3"]:
+        pods.admin(command)
     pods.wait_until_ready()
     assert (pods.record()["cluster"], pods.secret("key", "AWS_SECRET_ACCESS_KEY")) == (cluster, key)
 

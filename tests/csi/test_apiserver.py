@@ -111,8 +111,8 @@ def test_the_cluster_chart_keeps_its_secrets_and_refuses_to_drop_voters_or_disks
     validate(render(CLUSTER_FULL | {"csi": {"enabled": False}}, CLUSTER))
 
     install()
-    kubectl("patch", "secret", "test-cluster", "--patch={data: {record: a2VwdA==}}")
-    kubectl("patch", "sts", "test-server", "--subresource=status", "--patch={status: {replicas: 6, readyReplicas: 6}}")
+    kubectl("patch", "secret", "test-cluster", "--patch=data: {record: a2VwdA==}")
+    kubectl("patch", "sts", "test-server", "--subresource=status", "--patch=status: {replicas: 6, readyReplicas: 6}")
     claim = yaml.safe_load(kubectl("get", "sts", "test-server", "-ojsonpath={.spec.volumeClaimTemplates[1]}"))
     kubectl("create", "-f-", input=yaml.safe_dump(claim | {"metadata": {"name": "disk1-test-server-0"}}))
     for change, message in [

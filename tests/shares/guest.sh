@@ -109,6 +109,6 @@ fail_over ganesha /share /share
 ip address add 10.0.0.1/32 dev lo
 mount_share
 start_samba
-mount -t cifs //10.0.0.1/share /mnt/smb -o user=alice,password=secret,actimeo=0
+mount -t cifs //10.0.0.1/share /mnt/smb -o username=alice,password=secret,actimeo=0
 exchange /mnt/smb/smb /mnt/other/smb
 umount /mnt/smb

@@ -24,7 +24,7 @@ pub(super) enum Message {
     Release,
 }
 
-/// What a keeper needs to continue the mount of another.
+/// The state with which a keeper continues the mount of another.
 pub(super) struct Deposit {
     pub(super) connection: Connection,
     pub(super) descriptors: Descriptors,

@@ -1,4 +1,4 @@
-//! What a pod finds in its directories.
+//! The state of a pod's directories.
 
 use std::collections::BTreeSet;
 

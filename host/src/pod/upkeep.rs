@@ -1,4 +1,4 @@
-//! What an administrator would do for a running pod. The pod is ready after the first round that leaves nothing to wait for.
+//! Periodic administration of a running pod. The pod is ready after the first round that leaves nothing to wait for.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -48,7 +48,7 @@ pub(super) struct ServerArgs {
     address: Option<IpAddr>,
 }
 
-/// What is left to do elsewhere.
+/// The remaining steps on other hosts.
 #[derive(Default)]
 struct Outlook {
     /// Listed hosts whose volume managers are not online.

@@ -71,7 +71,7 @@ impl Launcher {
         })
     }
 
-    /// What the next keeper of this mount needs to start workers.
+    /// The descriptors with which the next keeper of this mount starts workers.
     pub(super) fn inheritance(&self) -> io::Result<Descriptors> {
         let (mut all, (Channel(watcher), _)) = (Descriptors::one(Descriptors::LEDGER, &self.ledger)?, &self.workers);
         all.add(Descriptors::GENERATIONS, [&self.generations])?;

@@ -1,4 +1,4 @@
-//! What would remain of a volume if some nodes stopped (decision 110). It visits each block group once, and no chunk.
+//! A volume's redundancy without some nodes (decision 110). It visits each block group once, and no chunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 

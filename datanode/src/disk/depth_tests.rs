@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, PipeWriter, Read as _, Write as _};
 use std::os::fd::OwnedFd;
 
+use futures::FutureExt as _;
 use holdfast_common::Nonce;
 use holdfast_storage::{DiskFile, HUNG_TICKS, IoMonitor, PendingRead, Responsiveness};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -100,8 +101,18 @@ impl Rig {
             file
         };
         let disk = Disk::start(DISK, store, ReadOptions { queue_depth: Some(DEPTH), io_uring }, None, None).unwrap();
-        let reads = (0..DEPTH + 10).map(|_| read_last_page(disk.clone())).collect();
-        let expected = if io_uring && disk.ring().is_some() { [0, DEPTH] } else { [DEPTH, 0] };
+        let uses_ring = io_uring && disk.ring().is_some();
+        let (mut reads, deadline) = (JoinSet::new(), Instant::now() + PATIENCE);
+        while reads.len() < usize::from(DEPTH + 10) {
+            let mut short = Box::pin(read_short(disk.clone()));
+            // A read that finds the index locked by maintenance would go to a thread, so it is started again.
+            if uses_ring && short.as_mut().now_or_never().is_some() {
+                assert!(Instant::now() < deadline, "no read reaches the ring");
+                continue;
+            }
+            reads.spawn(finish_read(disk.clone(), short));
+        }
+        let expected = if uses_ring { [0, DEPTH] } else { [DEPTH, 0] };
         let mut begun = file.begun.subscribe();
         drop(tokio::time::timeout(PATIENCE, begun.wait_for(|begun| begun[0] + begun[1] >= DEPTH)).await.unwrap());
         // The runtime's only thread and the writer are not held up.
@@ -115,11 +126,18 @@ impl Rig {
     }
 }
 
-async fn read_last_page(disk: Arc<Disk>) -> Result<ReadData, ShardError> {
-    let range = ReadRange { key: key(1), nonce: Nonce(1), offset: 124 << 10, length_bytes: 4096 };
-    match disk.read_short(&range, || false).await {
+fn last_page() -> ReadRange {
+    ReadRange { key: key(1), nonce: Nonce(1), offset: 124 << 10, length_bytes: 4096 }
+}
+
+async fn read_short(disk: Arc<Disk>) -> Option<ReadData> {
+    disk.read_short(&last_page(), || false).await
+}
+
+async fn finish_read(disk: Arc<Disk>, short: impl Future<Output = Option<ReadData>>) -> Result<ReadData, ShardError> {
+    match short.await {
         Some(data) => Ok(data),
-        None => disk.run(move |reader| reader.read(&range)).await?,
+        None => disk.run(|reader| reader.read(&last_page())).await?,
     }
 }
 

@@ -15,7 +15,9 @@ ldd bin/* "${plugins[@]}" | awk '$2 == "=>" { print $3 }' | sort -u | add
 
 release=$(ls "$KERNEL/lib/modules")
 [ -e "$KERNEL/lib/modules/$release/modules.dep" ] || depmod --basedir "$KERNEL" "$release"
-modprobe --dirname "$KERNEL" --set-version "$release" --show-depends --ignore-install --all veth nfsd nfsv3 nfsv4 cifs nls_utf8 ctr ghash |
+# The guest loads no module on demand, and SMB needs these algorithms.
+modules=(veth nfsd nfsv3 nfsv4 cifs nls_utf8 aes ccm cmac ctr ecb gcm ghash hmac md5 sha256 sha512)
+modprobe --dirname "$KERNEL" --set-version "$release" --show-depends --ignore-install --all "${modules[@]}" |
     awk '$1 == "insmod" && !seen[$2]++ { print $2 }' > srv/home/modules
 xargs cp -t srv/home < srv/home/modules
 sed -i 's|.*/||' srv/home/modules

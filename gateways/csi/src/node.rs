@@ -77,9 +77,8 @@ impl Plugin {
         };
         let serving = server::serve(listener, with_identity(driver, move |request| service.clone().call(request)));
         let (holder, healing) = (&self.stager.holder, healing::run(&self.stager, &self.operations));
-        let fencing = tenure::end_fenced_mounts(&self.stager, &self.operations);
         tokio::select! {
-            _ = futures::future::join5(serving, upgrading, holder.serve(), healing, fencing) => {}
+            _ = futures::future::join4(serving, upgrading, holder.serve(), healing) => {}
             () = stop.then(|()| holder.close(LINGER_MAX)) => {}
         }
     }

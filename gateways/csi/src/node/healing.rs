@@ -1,4 +1,4 @@
-//! Finds mounts that have lost their process, and starts them again. The kubelet does neither (decision 111).
+//! Starts mounts again that have lost their process, and ends fenced ones. The kubelet does neither (decision 111).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::mounter;
 use crate::operations::Operations;
 use crate::wire::Staged;
 
-/// For mounts that are not held. The holder reports the loss of all others at once.
+/// For fenced mounts, and those that are not held. The holder reports the loss of all others at once.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -34,7 +34,7 @@ pub(super) async fn run(stager: &Arc<Stager>, operations: &Arc<Operations>) {
         let changed = stager.holder.changed();
         tasks.retain(|_, task| !task.is_finished());
         let table: Arc<[MountEntry]> = mounts::all().unwrap_or_default().into();
-        for staged in stager.records.all().unwrap_or_default() {
+        for staged in stager.records.readable() {
             let volume = Volume { stager: Arc::clone(stager), operations: Arc::clone(operations), staged };
             tasks.entry(volume.staged.path.clone()).or_insert_with(|| tokio::spawn(volume.check(Arc::clone(&table))));
         }
@@ -57,7 +57,10 @@ impl Volume {
             // The next sweep tries again.
             let _ = self.operations.run(volume_id, async move { targets::record(&stager, &path) }.boxed()).await;
         }
-        // This may hang, so it does not take the volume's turn.
+        // Both checks may hang, so they do not take the volume's turn.
+        if self.stager.is_fenced(&self.staged).await {
+            return self.end_fenced().await;
+        }
         if !is_broken(&self.stager, &self.staged, &table).await {
             return;
         }
@@ -67,6 +70,17 @@ impl Volume {
             self.report(Reason::MountLost, "the mount has lost its process; locks and unsynced writes may be lost");
         }
         self.heal().await;
+    }
+
+    /// A restarted kubelet would fail on a fenced staging mount before it calls the plugin.
+    async fn end_fenced(self) {
+        let Self { stager, operations, staged } = self;
+        let volume_id = staged.volume_id.clone();
+        if let Err(status) =
+            operations.run(&volume_id, async move { stager.end_if_still_fenced(&staged) }.boxed()).await
+        {
+            tracing::warn!(volume_id, error = status.message(), "cannot end a fenced mount");
+        }
     }
 
     async fn heal(&self) {

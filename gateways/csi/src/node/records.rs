@@ -33,9 +33,19 @@ impl Records {
         read(&self.file(path, RECORD))
     }
 
-    pub(super) fn all(&self) -> Result<Vec<Staged>> {
+    fn each(&self) -> Result<impl Iterator<Item = Result<Staged>>> {
         let files = fs::read_dir(&self.0).map_err(Error::at(&self.0))?.flatten().map(|entry| entry.path());
-        files.filter(|file| file.extension() == Some(RECORD.as_ref())).filter_map(|it| read(&it).transpose()).collect()
+        Ok(files.filter(|file| file.extension() == Some(RECORD.as_ref())).filter_map(|it| read(&it).transpose()))
+    }
+
+    pub(super) fn all(&self) -> Result<Vec<Staged>> {
+        self.each()?.collect()
+    }
+
+    /// Logs and skips a record that cannot be read, so that other volumes still recover.
+    pub(super) fn readable(&self) -> Vec<Staged> {
+        let warn = |error: &Error| tracing::warn!(%error, "cannot read the record of a staged volume");
+        self.each().inspect_err(warn).into_iter().flatten().filter_map(|it| it.inspect_err(warn).ok()).collect()
     }
 
     /// Whether a mount is of this volume. Ignores the volume managers' addresses, which may have changed since it was mounted.
@@ -69,4 +79,19 @@ impl Records {
 
 fn read(file: &Path) -> Result<Option<Staged>> {
     optional(fs::read(file).and_then(|bytes| Ok(Staged::decode(&bytes[..])?)).map_err(Error::at(file)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_record_does_not_hide_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = Records::open(directory.path()).unwrap();
+        records.put(&Staged { path: "/good".to_owned(), ..Staged::default() }).unwrap();
+        fs::write(records.file("/damaged", RECORD), [0xff]).unwrap();
+        assert!(records.all().is_err());
+        assert_eq!(records.readable().into_iter().map(|it| it.path).collect::<Vec<_>>(), ["/good"]);
+    }
 }

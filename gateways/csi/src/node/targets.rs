@@ -2,7 +2,7 @@
 //!
 //! The targets are recorded, because neither the source nor a reused device number says to which staging path a dead mount belonged.
 
-use holdfast_client_fuse::MountEntry;
+use holdfast_client_fuse::{Device, MountEntry};
 
 use super::events::Reason;
 use super::mounts;
@@ -12,10 +12,14 @@ use crate::wire::Staged;
 
 /// The recorded targets that are still mounted, and all bind mounts of the staging path, including those of earlier releases.
 pub(super) fn current(staged: &Staged, table: &[MountEntry]) -> Vec<String> {
-    let device = table.iter().rfind(|it| it.point == staged.path).map(|it| it.device);
+    let device = staging_device(staged, table);
     let is_target = |it: &&MountEntry| is_recorded(staged, it) || (it.is_whole && Some(it.device) == device);
     let points = table.iter().filter(is_target).filter_map(|it| it.point.to_str());
     points.filter(|point| *point != staged.path).map(str::to_owned).collect()
+}
+
+fn staging_device(staged: &Staged, table: &[MountEntry]) -> Option<Device> {
+    table.iter().rfind(|it| it.point == staged.path).map(|it| it.device)
 }
 
 fn is_recorded(staged: &Staged, mount: &MountEntry) -> bool {
@@ -24,7 +28,7 @@ fn is_recorded(staged: &Staged, mount: &MountEntry) -> bool {
 
 /// The mounts at recorded targets that are not of the staging path's present mount.
 pub(super) fn stale<'a>(staged: &Staged, table: &'a [MountEntry]) -> Vec<&'a MountEntry> {
-    let device = table.iter().rfind(|it| it.point == staged.path).map(|it| it.device);
+    let device = staging_device(staged, table);
     table.iter().filter(|it| is_recorded(staged, it) && Some(it.device) != device).collect()
 }
 

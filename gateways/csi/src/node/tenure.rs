@@ -1,10 +1,7 @@
 //! Enforces ReadWriteOnce (decision 112). Only a starting pod begins a tenure; mounts and their recoveries can only continue it.
 
 use std::io::ErrorKind;
-use std::sync::Arc;
-use std::time::Duration;
 
-use futures::FutureExt as _;
 use holdfast_client::Error::Refused;
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::{Code, Tenure};
@@ -15,10 +12,7 @@ use super::staging::Stager;
 use crate::cluster::{Cluster, Secrets};
 use crate::error::{Error, Result};
 use crate::names::VolumeHandle;
-use crate::operations::Operations;
 use crate::wire::Staged;
-
-const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
 
 impl Stager {
     /// Like [`Self::ensure_mounted`], but it takes over an exclusive volume that no other node uses.
@@ -67,29 +61,24 @@ impl Stager {
         }
         Ok(())
     }
-}
 
-/// Never returns. A restarted kubelet would fail on a fenced staging mount before it calls the plugin.
-pub(super) async fn end_fenced_mounts(stager: &Arc<Stager>, operations: &Arc<Operations>) {
-    loop {
-        for staged in stager.records.all().unwrap_or_default() {
-            // This may hang, so it does not take the volume's turn.
-            if staged.tenure.is_none() || stager.holder.is_orphan(&staged.path) || !is_fenced(&staged.path).await {
-                continue;
-            }
-            let (stager, Staged { volume_id, path, tenure, .. }) = (Arc::clone(stager), staged);
-            let ending = async move {
-                let unchanged = stager.records.get(&path)?.filter(|it| it.tenure == tenure);
-                unchanged.map_or(Ok(()), |mut it| stager.end_fenced(&mut it))
-            };
-            if let Err(status) = operations.run(&volume_id, ending.boxed()).await {
-                tracing::warn!(volume_id, error = status.message(), "cannot end a fenced mount");
+    /// Ends a mount that was `seen` to be fenced, unless a pod has begun a new tenure since.
+    pub(super) fn end_if_still_fenced(&self, seen: &Staged) -> Result<()> {
+        let unchanged = self.records.get(&seen.path)?.filter(|it| it.tenure == seen.tenure);
+        unchanged.map_or(Ok(()), |mut it| self.end_fenced(&mut it))
+    }
+
+    /// Hangs with the mount, but not beyond the loss of its process.
+    pub(super) async fn is_fenced(&self, staged: &Staged) -> bool {
+        if staged.tenure.is_none() {
+            return false;
+        }
+        tokio::select! {
+            biased;
+            () = self.holder.orphaned(&staged.path) => false,
+            space = mounts::space(&staged.path) => {
+                matches!(space, Err(Error::Io(_, cause)) if cause.kind() == ErrorKind::StaleNetworkFileHandle)
             }
         }
-        tokio::time::sleep(SWEEP_INTERVAL).await;
     }
-}
-
-async fn is_fenced(path: &str) -> bool {
-    matches!(mounts::space(path).await, Err(Error::Io(_, cause)) if cause.kind() == ErrorKind::StaleNetworkFileHandle)
 }

@@ -237,6 +237,10 @@ impl Volmgrs {
 
     /// An address at which another kind of server listens, provided that every other address is like it or refuses connections.
     async fn other_service(&self) -> Option<String> {
+        // The handshake has checked the server's role. A plaintext probe would appear in its audit log as a denied access.
+        if self.keyring.mode() >= self.tls_from {
+            return None;
+        }
         let mut found = None;
         for address in self.all() {
             match self.resolver.connect(&address, 0).await {
@@ -309,6 +313,9 @@ impl Service<Uri> for Connector {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_proto::security::AdminGrant;
+    use holdfast_proto::security::claims::Grant;
+    use holdfast_security::authority::Signer;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
@@ -354,5 +361,13 @@ mod tests {
         assert_eq!(found(&speaks_http1).await.as_ref(), Some(&speaks_http1));
         assert_eq!(found(&format!("{closes},{speaks_http2}")).await, None);
         assert_eq!(found(&format!("{closes},{silent}")).await, None);
+    }
+
+    #[tokio::test]
+    async fn a_client_with_a_credential_sends_no_plaintext_probe() {
+        let signer = Signer::generate(1, None).unwrap();
+        let credential = signer.issue("admin", Grant::Admin(AdminGrant {}), 60, &[signer.authority().clone()]).unwrap();
+        let volmgrs = server(b"").await.parse::<Volmgrs>().unwrap().with_keyring(&credential.into());
+        assert_eq!(volmgrs.other_service().await, None);
     }
 }

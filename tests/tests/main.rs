@@ -138,6 +138,7 @@ fn download(suite: &str) {
         "kernels" => kernels::prepare(),
         "shares" => shares::prepare(),
         "systemd" => systemd::prepare(),
+        "upgrade" => upgrade::previous::prepare(),
         _ => {}
     }
 }

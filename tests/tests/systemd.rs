@@ -8,7 +8,6 @@ use holdfast_tests::{Claim, Room, Run, claims, manual, variables};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-// It may have to build the previous release.
 const CLAIMS: &[Claim] = &claims![
     4500 => writers_lose_nothing_through_an_upgrade_reboots_a_missing_disk_and_lost_volume_managers,
 ];
@@ -25,8 +24,9 @@ fn image() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("systemd-image")
 }
 
-/// Builds the hosts' root file system. It must run before the suite leaves the machine's network.
+/// Builds the hosts' root file system and the previous release. It must run before the suite leaves the machine's network.
 pub(crate) fn prepare() {
+    previous::binary();
     assert!(std::process::Command::new(script("image.sh")).arg(image()).status().unwrap().success());
 }
 

@@ -17,7 +17,6 @@ use mixed::{Mixed, ROLES, admin};
 use serde_json::{Value, json};
 use std::path::Path;
 
-// Each may have to build the previous release.
 const CLAIMS: &[Claim] = &claims![
     2400 => the_previous_release_is_upgraded_host_by_host_under_mounts_of_both_releases,
     2400 => large_tables_and_disks_are_converted_node_by_node_and_survive_kills,

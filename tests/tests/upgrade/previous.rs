@@ -1,22 +1,31 @@
 //! The binaries of earlier releases.
 
-use holdfast_tests::Run;
-use holdfast_tests::wait::seconds;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const PREVIOUS: &str = "0a5a01f3d2c2bd0811dff5c2425395c2e1f32a69";
 const BEFORE_LEVELS: &str = "0c5b4da78a15cf00cc902555251db75247b6181b";
 
-/// Extracts the commit and builds it. Both stay for the next run. A tree gets its name only when it is complete.
+/// Builds a commit, unless its binary exists. The releases share their compiled dependencies, so each tree needs new modification times.
 const BUILD: &str = r#"
-if [ ! -d "$PLACE/tree" ]; then
-    mkdir -p "$PLACE/partial"
-    git archive "$COMMIT" | tar -x -C "$PLACE/partial"
-    mv "$PLACE/partial" "$PLACE/tree"
-fi
+mkdir -p "$PLACE"
+exec 3> "$PLACE/lock"
+flock 3
+[ ! -e "$PLACE/$COMMIT/holdfast" ] || exit 0
+rm -rf "$PLACE/tree"
+mkdir -p "$PLACE/tree" "$PLACE/$COMMIT"
+git archive "$COMMIT" | tar -x --touch -C "$PLACE/tree"
 cd "$PLACE/tree"
-CARGO_TARGET_DIR="$PLACE/target" "${CARGO:-cargo}" build --release --locked --quiet --package holdfast
+CARGO_INCREMENTAL=0 CARGO_TARGET_DIR=../target "${CARGO:-cargo}" build --profile tests --locked --quiet --package holdfast
+cp ../target/tests/holdfast .
+mv holdfast "../$COMMIT"
 "#;
+
+/// Builds both releases. That downloads crates, so it must run before the suite leaves the machine's network.
+pub(crate) fn prepare() {
+    binary();
+    before_levels();
+}
 
 /// The previous release.
 pub(crate) fn binary() -> PathBuf {
@@ -34,7 +43,13 @@ fn named_or_built(variable: &str, commit: &str) -> PathBuf {
         return named.into();
     }
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join(commit);
-    Run::shell(BUILD).within(repository).env("PLACE", &place).env("COMMIT", commit).limit(seconds(1800)).ok();
-    place.join("target/release/holdfast")
+    let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join("releases");
+    let binary = place.join(commit).join("holdfast");
+    // Another suite may hold the lock while it builds the other release.
+    if !binary.exists() {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", BUILD]).current_dir(repository).env("PLACE", &place).env("COMMIT", commit);
+        assert!(shell.status().unwrap().success(), "cannot build the release {commit}");
+    }
+    binary
 }

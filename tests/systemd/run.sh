@@ -59,8 +59,10 @@ install_package() {
 # logind ends the session's scope with SIGTERM and SIGHUP.
 mount_in_session() {
     on 3 'mkdir -p /mnt/photos; rm -f session
+        credential=/etc/holdfast/admin.pem
+        test -e $credential || credential=/var/lib/holdfast/volmgr/admin.pem
         systemd-run --quiet --wait -p User=root -p PAMName=login -p WorkingDirectory=/root sh -ec "
-            holdfast mount 10.0.0.1,10.0.0.2,10.0.0.3/photos /mnt/photos -o retry=2m,credential=/etc/holdfast/admin.pem
+            holdfast mount 10.0.0.1,10.0.0.2,10.0.0.3/photos /mnt/photos -o retry=2m,credential=$credential
             grep -o session-.*scope /proc/self/cgroup | head -1 > session"
         test -s session
         systemctl stop "$(cat session)" 2> /dev/null || true

@@ -34,6 +34,13 @@ def test_two_pods_share_a_claim(data):
         assert first.run("cat /data/answer").strip() == second.name
 
 
+def test_each_pod_chooses_whether_its_group_gets_existing_files():
+    name = claim("private")
+    Pod(name).run("install -m 600 /dev/null /data/key")
+    assert Pod(name, fsGroupChangePolicy="OnRootMismatch").run("stat -c %a /data/key") == "600\n"
+    assert Pod(name).run("stat -c %a /data/key") == "660\n"
+
+
 def test_a_pod_uses_s3_with_the_key_of_the_chart(data):
     pod = Pod()
     pod.s3(f"{data.bucket}/greeting", "-X PUT -H 'content-type: text/plain' -d hello")

@@ -65,7 +65,7 @@ pub(crate) enum CsiCommand {
         /// Do not upgrade existing mounts to this binary
         #[arg(long)]
         no_upgrade: bool,
-        /// Which files get a pod's fsGroup: RootOnly, OnRootMismatch or Always
+        /// Which files get a pod's fsGroup: RootOnly, OnRootMismatch, Always or FromPod
         #[arg(long, value_name = "POLICY", default_value = "RootOnly")]
         fs_group: node::FsGroup,
     },

@@ -49,6 +49,7 @@ node:
   # Hand existing mounts over to a new image's binary.
   upgradeMounts: true
   # Which files get a pod's fsGroup: RootOnly (the top directory), OnRootMismatch (all, if that lacks it) or Always (all).
+  # FromPod follows each pod's fsGroupChangePolicy, and lets the node plugin read pods.
   fsGroup: RootOnly
   # These three also apply to the mounter. Drain a node before you exclude it.
   nodeSelector: {kubernetes.io/os: linux}

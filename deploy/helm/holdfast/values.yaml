@@ -96,8 +96,7 @@ csi:
   storageClass:
     parameters: {code: "2+1", failureDomain: host, enforceReadWriteOnce: "true"}
   node:
-    # OnRootMismatch starts pods sooner on volumes with many files.
-    fsGroup: Always
+    fsGroup: FromPod
   # These connect the driver to this release's servers.
   volmgrs: '{{ include "holdfast.seeds" . }}'
   secretName: "{{ .Release.Name }}-csi"

@@ -17,3 +17,18 @@ kind: RoleBinding
 metadata: {name: {{ $role }}, namespace: default, labels: {{ $labels }}}
 subjects: [{{ toJson $account }}]
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $role }}}
+{{- if eq (toString .Values.node.fsGroup) "FromPod" }}
+---
+# The kubelet does not pass a pod's fsGroupChangePolicy on.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: {{ $role }}, labels: {{ $labels }}}
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: {{ $role }}, labels: {{ $labels }}}
+subjects: [{{ toJson $account }}]
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $role }}}
+{{- end }}

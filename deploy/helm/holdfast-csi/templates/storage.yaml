@@ -6,6 +6,9 @@ metadata:
 spec:
   attachRequired: false
   fsGroupPolicy: File
+  {{- if eq (toString .Values.node.fsGroup) "FromPod" }}
+  podInfoOnMount: true
+  {{- end }}
   # Delivers renewed Secrets to running mounts.
   requiresRepublish: true
   volumeLifecycleModes: [Persistent]

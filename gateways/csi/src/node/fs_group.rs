@@ -9,11 +9,14 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use holdfast_kube::Client;
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
+use serde_json::Value;
 
 use super::mounts;
 use crate::error::{Error, Result};
+use crate::wire::PublishRequest;
 
 /// Full access for the group, and set-group-ID, so that new files inherit it.
 const DIRECTORY_MODE: u32 = 0o2070;
@@ -30,6 +33,8 @@ pub enum FsGroup {
     OnRootMismatch,
     /// All.
     Always,
+    /// As the pod's `fsGroupChangePolicy` says.
+    FromPod,
 }
 
 impl FromStr for FsGroup {
@@ -40,12 +45,30 @@ impl FromStr for FsGroup {
             "RootOnly" => Ok(Self::RootOnly),
             "OnRootMismatch" => Ok(Self::OnRootMismatch),
             "Always" => Ok(Self::Always),
-            _ => Err("expected RootOnly, OnRootMismatch or Always"),
+            "FromPod" => Ok(Self::FromPod),
+            _ => Err("expected RootOnly, OnRootMismatch, Always or FromPod"),
         }
     }
 }
 
 impl FsGroup {
+    /// Resolves [`Self::FromPod`]. If the pod cannot be read, it chooses the policy that changes fewer files.
+    pub(super) async fn for_pod(self, request: &PublishRequest) -> Self {
+        if self != Self::FromPod {
+            return self;
+        }
+        match read_pod(request).await {
+            Ok(pod) if pod["spec"]["securityContext"]["fsGroupChangePolicy"] == "OnRootMismatch" => {
+                Self::OnRootMismatch
+            }
+            Ok(_) => Self::Always,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the pod's fsGroupChangePolicy; assuming OnRootMismatch");
+                Self::OnRootMismatch
+            }
+        }
+    }
+
     pub(super) async fn apply(self, root: &str, group: u32) -> Result<()> {
         let share = move |root: &str| mounts::without_descriptors(|| self.share_volume(root, group)).flatten();
         let files = if self == Self::RootOnly {
@@ -70,6 +93,12 @@ impl FsGroup {
         }
         Ok(walk.skipped_count)
     }
+}
+
+async fn read_pod(request: &PublishRequest) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
+    let field = |key: &str| request.volume_context.get(key).ok_or("the CSIDriver object lacks podInfoOnMount");
+    let (namespace, name) = (field("csi.storage.k8s.io/pod.namespace")?, field("csi.storage.k8s.io/pod.name")?);
+    Ok(Client::in_cluster()?.get(&format!("/api/v1/namespaces/{namespace}/pods/{name}")).await?)
 }
 
 fn shared_mode(present: &Metadata) -> u32 {

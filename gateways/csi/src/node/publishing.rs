@@ -32,7 +32,7 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
             && !is_read_only
             && request.volume_id.parse::<VolumeHandle>()?.is_provisioned()
         {
-            stager.config.fs_group.apply(&staging, group).await?;
+            stager.config.fs_group.for_pod(&request).await.apply(&staging, group).await?;
         }
         Ok::<_, Error>((mounts::open_within(&staging, "/".as_ref()).await?, is_read_only))
     };

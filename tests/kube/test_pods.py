@@ -108,12 +108,30 @@ def test_an_upgrade_stops_one_server_at_a_time_and_pgbench_sees_no_error():
     assert deltas == balances
 
 
+def events(reason):
+    return len(get("events", "--namespace=default", f"--field-selector=source=holdfast-csi,reason={reason}"))
+
+
+@pytest.mark.parametrize("components", ["mounter", "mounter,node"])
 @pytest.mark.skipif(KERNEL < (6, 9), reason="the kernel cannot resend FUSE requests")
-def test_a_writer_keeps_its_open_files_when_the_mounter_is_deleted(data):
+def test_a_writer_keeps_its_open_files_when_the_mounter_is_deleted(data, components):
     with data.writing():
-        (old,) = workers()
-        kubectl("delete", "pods", selector("mounter"))
+        (old,), recoveries = workers(), events("MountRecovered")
+        kubectl("delete", "pods", f"--selector=app.kubernetes.io/component in ({components})")
         assert old not in wait_for("a new worker", workers)
+        wait_for("the event", lambda: events("MountRecovered") > recoveries)
+
+
+def test_an_evicted_mount_is_fenced_and_a_new_pod_takes_the_claim_back():
+    name, fences = claim("exclusive", "ReadWriteOnce"), events("MountFenced")
+    old, volume = Pod(name), get("pvc", name)["spec"]["volumeName"]
+    old.run("echo synced > /data/file; sync /data/file /data")
+    (client,) = json.loads(holdfast("client", "list", volume, "--json"))
+    holdfast("client", "evict", volume, str(client["id"]))
+    wait_for("the event", lambda: events("MountFenced") > fences)
+    new = Pod(name)
+    old.run("! echo late > /data/file")
+    assert new.run("cat /data/file") == "synced\n"
 
 
 def test_the_first_server_loses_its_disks_and_joins_the_same_cluster(data, before):

@@ -81,6 +81,7 @@ impl Plugin {
             _ = futures::future::join4(serving, upgrading, holder.serve(), healing) => {}
             () = stop.then(|()| holder.close(LINGER_MAX)) => {}
         }
+        self.stager.events.flush().await;
     }
 
     /// One at a time, because a handover briefly needs memory for two workers. Returns whether all have succeeded.

@@ -1,17 +1,18 @@
 //! Reports what happens to mounts, in the log and as Kubernetes events of the node.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use holdfast_control::EVENT_TARGET;
 use holdfast_kube::Client;
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 /// Events about objects without a namespace belong in this one.
 const COLLECTION: &str = "/api/v1/namespaces/default/events";
 /// Further events are only logged.
 const POSTS_MAX: usize = 256;
+const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// The names are documented.
 #[derive(Clone, Copy, Debug)]
@@ -30,11 +31,24 @@ pub(super) struct Events {
     client: Option<Client>,
     node: String,
     posts: Arc<Semaphore>,
+    /// Has a receiver for each event that is expected or being posted.
+    pending: watch::Sender<()>,
 }
 
 impl Events {
     pub(super) fn new(node: &str) -> Self {
-        Self { client: Client::in_cluster().ok(), node: node.to_owned(), posts: Arc::new(Semaphore::new(POSTS_MAX)) }
+        let (posts, pending) = (Arc::new(Semaphore::new(POSTS_MAX)), watch::Sender::new(()));
+        Self { client: Client::in_cluster().ok(), node: node.to_owned(), posts, pending }
+    }
+
+    /// Delays [`Self::flush`] until the result is dropped.
+    pub(super) fn expect_one(&self) -> watch::Receiver<()> {
+        self.pending.subscribe()
+    }
+
+    /// Precedes the exit, which can follow a recovery at once.
+    pub(super) async fn flush(&self) {
+        let _ = tokio::time::timeout(FLUSH_MAX, self.pending.closed()).await;
     }
 
     /// Does not wait for the API server.
@@ -63,11 +77,12 @@ impl Events {
             "lastTimestamp": now,
             "count": 1,
         });
+        let pending = self.expect_one();
         tokio::spawn(async move {
             if let Err(error) = client.post(COLLECTION, &event).await {
                 tracing::warn!(%error, "cannot post an event");
             }
-            drop(permit);
+            drop((permit, pending));
         });
     }
 }

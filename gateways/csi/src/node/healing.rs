@@ -69,6 +69,7 @@ impl Volume {
         } else {
             self.report(Reason::MountLost, "the mount has lost its process; locks and unsynced writes may be lost");
         }
+        let _outcome = self.stager.events.expect_one();
         self.heal().await;
     }
 
@@ -133,7 +134,13 @@ async fn dead_targets(stager: &Stager, staged: &Staged, table: &[MountEntry]) ->
 /// Runs in the volume's turn. Meanwhile the volume may have been unstaged or repaired.
 async fn repair(stager: Arc<Stager>, path: String) -> Result<()> {
     let Some(staged) = targets::record(&stager, &path)? else { return Ok(()) };
+    let report_recovery =
+        || stager.events.report(Reason::MountRecovered, &staged.volume_id, "the mount is served again");
     if !is_broken(&stager, &staged, &mounts::all()?).await {
+        // An upgrade or a new pod has repaired it.
+        if stager.holder.custody(&path) == Some(Custody::Kept) {
+            report_recovery();
+        }
         return Ok(());
     }
     if let Err(error) = stager.ensure_mounted(staged.clone(), &Secrets::new()).await {
@@ -145,7 +152,7 @@ async fn repair(stager: Arc<Stager>, path: String) -> Result<()> {
     }
     let dead = dead_targets(&stager, &staged, &mounts::all()?).await;
     if dead.is_empty() {
-        stager.events.report(Reason::MountRecovered, &staged.volume_id, "the mount is served again");
+        report_recovery();
     }
     for target in &dead {
         targets::rebind(&stager, &staged, target).await?;

@@ -17,13 +17,17 @@ from workloads import BATCH, PGBENCH, START_POSTGRESQL, Pod, claim, delete_pods
 KERNEL = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
 
 
+def restarted():
+    return [it for pod in get("pods") for it in pod["status"]["containerStatuses"] if it["restartCount"]]
+
+
 def test_one_install_gives_a_secure_cluster_and_a_claim_binds(before):
     assert before["security"]["mode"] == "required"
     assert len(disks(before)) == len(servers())
     name = get("pvc", claim("data"))["spec"]["volumeName"]
     volume = json.loads(holdfast("volume", "show", name, "--json"))
     assert (volume["quota_bytes"], volume["replicas"], volume["failure_domain"]) == (1 << 30, 3, "host")
-    assert [it for pod in get("pods") for it in pod["status"]["containerStatuses"] if it["restartCount"]] == []
+    assert restarted() == []
 
 
 def test_two_pods_share_a_claim(data):
@@ -170,5 +174,6 @@ def test_uninstalling_and_installing_again_keeps_the_data_and_the_key(data, befo
     release.helm("uninstall")
     wait_for("the end of all pods", lambda: not get("pods"))
     release.install(values)
+    assert restarted() == []
     with data.writing():
         assert (healthy()["cluster"], secret("holdfast-s3-key")) == (before["cluster"], key)

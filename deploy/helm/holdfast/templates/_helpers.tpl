@@ -74,7 +74,6 @@ template:
 {{- $values := get $root.Values (last .) }}
 {{- $image := $root.Values.global.image }}
 {{- $repository := required "set global.image.repository to the image of deploy/Dockerfile" $image.repository -}}
-name: holdfast
 image: "{{ $repository }}:{{ $image.tag | default $root.Chart.AppVersion }}"
 imagePullPolicy: {{ $image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
@@ -89,12 +88,27 @@ env:
   {{- end }}
 {{- end }}
 
-{{/* The container of the gateway or the console. Ends inside its arguments. */}}
-{{- define "holdfast.client" -}}
-{{- $values := get (first .).Values (last .) -}}
+{{/* A container that can reach the servers. */}}
+{{- define "holdfast.connected" -}}
 {{ include "holdfast.container" . }}
   - {name: HOLDFAST_VOLMGR, value: {{ include "holdfast.seeds" (first .) | quote }}}
   - {name: HOLDFAST_CREDENTIAL, value: /secrets/credential}
+{{- end }}
+
+{{/* A gateway that starts before the servers would exit, and the kubelet would delay its restart by up to five minutes. Both credentials may list keys. */}}
+{{- define "holdfast.waitForServers" -}}
+name: wait-for-servers
+{{ include "holdfast.connected" . }}
+command: [sh, -c, "trap 'exit 1' TERM; until holdfast s3 key list > /dev/null; do sleep 2; done"]
+volumeMounts:
+  - {name: secrets, mountPath: /secrets}
+{{- end }}
+
+{{/* The container of the gateway or the console. Ends inside its arguments. */}}
+{{- define "holdfast.client" -}}
+{{- $values := get (first .).Values (last .) -}}
+name: holdfast
+{{ include "holdfast.connected" . }}
 args:
   {{- range ternary (list "s3" "serve") (list "console") (eq (last .) "s3") }}
   - {{ . }}

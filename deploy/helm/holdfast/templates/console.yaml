@@ -9,6 +9,8 @@ spec:
   # Logins are kept in the pod's memory.
   replicas: 1
   {{- include "holdfast.pod" $it | nindent 2 }}
+      initContainers:
+        - {{- include "holdfast.waitForServers" $it | nindent 10 }}
       containers:
         - {{- include "holdfast.client" $it | nindent 10 }}
             - --listen=0.0.0.0:7480

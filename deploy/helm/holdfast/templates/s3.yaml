@@ -12,6 +12,8 @@ spec:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - {weight: 100, podAffinityTerm: {{ include "holdfast.sameNode" $it }}}
+      initContainers:
+        - {{- include "holdfast.waitForServers" $it | nindent 10 }}
       containers:
         - {{- include "holdfast.client" $it | nindent 10 }}
             - --listen=0.0.0.0:9000

@@ -23,7 +23,8 @@ spec:
             - {{ include "holdfast.sameNode" $it }}
       {{- end }}
       containers:
-        - {{- include "holdfast.container" $it | nindent 10 }}
+        - name: holdfast
+          {{- include "holdfast.container" $it | nindent 10 }}
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}

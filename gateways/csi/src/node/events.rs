@@ -8,6 +8,8 @@ use holdfast_kube::Client;
 use serde_json::json;
 use tokio::sync::{Semaphore, watch};
 
+use crate::names::VolumeHandle;
+
 /// Events about objects without a namespace belong in this one.
 const COLLECTION: &str = "/api/v1/namespaces/default/events";
 /// Further events are only logged.
@@ -53,7 +55,9 @@ impl Events {
 
     /// Does not wait for the API server.
     pub(super) fn report(&self, reason: Reason, volume_id: &str, text: &str) {
-        let message = format!("volume {volume_id}: {text}");
+        // Commands and the PersistentVolume use the name without the ID.
+        let name = volume_id.parse::<VolumeHandle>().map_or_else(|_| volume_id.to_owned(), |it| it.path(&it.name));
+        let message = format!("volume {name}: {text}");
         let kind = if matches!(reason, Reason::MountSuspended | Reason::MountRecovered) {
             tracing::info!(target: EVENT_TARGET, ?reason, "{message}");
             "Normal"

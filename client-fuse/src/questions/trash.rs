@@ -30,6 +30,8 @@ fn mark_name() -> io::Result<CString> {
 }
 
 impl Store for Channel {
+    const IS_PERSONAL: bool = true;
+
     fn top(&self) -> InodeId {
         self.inode
     }

@@ -152,6 +152,10 @@ impl<'a, S: Store> Rebuild<'a, S> {
         Ok(match self.store.find(path).await? {
             Some(found) if found.is_directory => Outcome::Found(found.inode),
             Some(_) => Outcome::Skipped("it is not a directory"),
+            // A substitute would take the name from the real one, and so block the restores of all other users.
+            None if S::IS_PERSONAL && !self.is_moved => {
+                Outcome::Skipped("the directory is another user's; its owner or an administrator must restore it first")
+            }
             None => Outcome::Created(self.store.create_private(parent, path).await?),
         })
     }

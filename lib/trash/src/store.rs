@@ -29,6 +29,9 @@ pub struct Found {
 /// A tree and its trash. All paths start at its top. A refusal is an error of the client library, or an I/O error.
 #[allow(async_fn_in_trait, reason = "a restore runs in one task")]
 pub trait Store {
+    /// It shows only one user's entries, and only those whose directories all exist or are in the trash.
+    const IS_PERSONAL: bool = false;
+
     /// The top directory.
     fn top(&self) -> InodeId;
     /// At least the retention and `purged_ns`.

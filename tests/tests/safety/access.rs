@@ -92,6 +92,17 @@ fn users_restore_their_own_files_through_a_limited_mount(room: &mut Room) {
         "Read-only",
     );
     volume.ok("holdfast trash restore --mine ./team/foreign");
+
+    volume.ok(
+        "cd a/team; mkdir -m 777 shared; touch shared/f shared/g shared/h; chown 7 shared/f shared/g; rm -r shared",
+    );
+    for path in ["./shared", "./shared/f"] {
+        volume.ok(&as_user(&format!("$H trash restore {path} | grep \"must restore it first\"; test ! -e shared")));
+    }
+    volume.ok(&as_user("$H trash restore ./shared/g --to ./g"));
+    volume.ok("holdfast trash restore --mine ./team/shared");
+    let shared = volume.ok(&as_user("$H trash restore ./shared --yes >&2; stat -c %u:%a shared; ls shared"));
+    assert_eq!(shared, "0:777\nf\nh\n");
     volume.unmount();
 }
 

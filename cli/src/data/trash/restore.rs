@@ -116,11 +116,12 @@ fn lines_of(left: &Left, verb: &str) -> impl Iterator<Item = String> {
 fn conclude(scope: &Scope<'_, impl Store>, top: &Path, report: &Report, left: &Left, json: bool) -> Result<()> {
     let mut lines =
         Vec::from_iter(report.skipped.iter().map(|(path, reason)| format!("skipped {}: {reason}", scope.show(path))));
+    let whose = if scope.is_own() { "your" } else { "the" };
     lines.extend(
         report
             .created
             .iter()
-            .map(|path| format!("created {} with mode 0700, because it is not in the trash", scope.show(path))),
+            .map(|path| format!("created {} with mode 0700, because it is not in {whose} trash", scope.show(path))),
     );
     lines.push(format!("restored {} to {}", counted(report.restored_count, "item"), scope.show(top)));
     lines.extend(lines_of(left, "left"));

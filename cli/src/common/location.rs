@@ -94,6 +94,16 @@ impl Location {
         Self { short: ShortForm::LocalPath, ..self.clone() }.address()
     }
 
+    /// Advice for a short address that may be meant as a relative path. It does not touch the mount, which may hang.
+    pub(super) fn relative_hint(&self) -> Option<String> {
+        let is_short =
+            matches!(self.address().ok()?, Address::Volume(it) if it.volmgr.is_none()) && !is_full(&self.text);
+        let (here, mounts) = (std::env::current_dir().ok()?, holdfast_client_fuse::mounted_volumes().ok()?);
+        (is_short && mounts.iter().any(|it| here.starts_with(&it.point))).then(|| {
+            format!("'{0}' was read as VOLUME[/PATH]; for a path on this mount, write './{0}'", self.text.display())
+        })
+    }
+
     /// A mount names its own volume managers.
     pub(crate) async fn route(&self, default: &str) -> Result<Route> {
         match self.address()? {

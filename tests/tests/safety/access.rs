@@ -78,6 +78,9 @@ fn users_restore_their_own_files_through_a_limited_mount(room: &mut Room) {
     for command in ["trash list", "quota list", "trash restore note"] {
         volume.fails(&as_user(&format!("$H {command}")), "use --mine");
     }
+    for command in ["trash restore", "snapshot list"] {
+        volume.fails(&as_user(&format!("$H {command} note")), "write './note'");
+    }
     assert_eq!(
         volume.ok(&as_user("echo x > note; rm note; $H trash restore --mine note --to old >&2; cat old")),
         "x\n"

@@ -120,7 +120,11 @@ impl Sessions {
             Err(error) if mounted.is_none() && error.reason() == Reason::NoVolume => {
                 bail!("{error}; a path on a mount must start with '/' or './'")
             }
-            opened => opened?,
+            Err(error) => match location.relative_hint() {
+                Some(hint) => bail!("{}\n{hint}", explain(error.into())),
+                None => return Err(error.into()),
+            },
+            Ok(fs) => fs,
         };
         let other = || OtherVolume(volume.clone());
         let above = path_of(&fs, start).await?.with_context(other)?;

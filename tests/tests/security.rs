@@ -95,6 +95,15 @@ fn invalid_credentials_are_refused_with_the_cause(room: &mut Room) {
     wait_for_audit(cluster, "admin", false, "gone");
     wait_for_audit(cluster, "(unauthenticated)", true, "'gone' was revoked");
     cluster.admin_ok(&words("credential revoke brief"));
+
+    cluster.admin_ok(&words("volume create former --code 2+1"));
+    let orphaned = credential(cluster, "orphaned", "--volume former");
+    cluster.admin_ok(&words("volume delete former --yes --force"));
+    refused(&try_mount(cluster, &orphaned, "demo"), "is for a deleted volume");
+    let source = format!("{}/demo", cluster.ready().volmgr);
+    let setup = Run::holdfast().args(["setup", "client", "--dry-run", "--credential", &orphaned, &source]);
+    refused(&setup.arg(cluster.root().join("refused")).end(), "credential 'orphaned' is for a deleted volume");
+    cluster.admin_ok(&words("credential revoke orphaned"));
 }
 
 fn a_join_token_works_once_and_no_secret_is_exposed(room: &mut Room) {

@@ -120,7 +120,7 @@ impl MountIdentity {
         }
     }
 
-    /// Adds the file to a denial.
+    /// Adds the file to an error that it has caused.
     pub fn explain(&self, error: Error) -> Error {
         match (self, &error) {
             (Self::File(path) | Self::Expected(path), Error::Mount(detail) | Error::Refused { detail, .. })
@@ -128,6 +128,13 @@ impl MountIdentity {
             {
                 let state = if path.exists() { "using" } else { "cannot find" };
                 Error::Mount(format!("{detail} ({state} {})", path.display()))
+            }
+            // A client credential finds its volume by id, so the name may well exist.
+            (Self::File(path) | Self::Expected(path), Error::Mount(detail))
+                if error.reason() == Reason::NoVolume
+                    && Credential::read(path).is_ok_and(|it| it.claims().client().is_some()) =>
+            {
+                Error::Mount(format!("{detail} for this credential: {} is for a deleted volume", path.display()))
             }
             _ => error,
         }

@@ -104,10 +104,10 @@ impl Manager {
     }
 
     pub(super) fn volume(&self, now: Now, state: &ClusterState, request: ShowVolumeRequest) -> Result<Volume, Denial> {
-        let ShowVolumeRequest { name, volume } = request;
-        let by_id = state.volumes().get_key_value(&VolumeId(volume)).map(|(id, info)| (*id, info));
-        let found = by_id.filter(|(_, info)| info.state != VolumeState::Deleting).or_else(|| state.volume_named(&name));
-        let (id, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
+        let by_id = state.volumes().get_key_value(&VolumeId(request.volume)).map(|(id, info)| (*id, info));
+        let found =
+            by_id.filter(|(_, info)| info.state != VolumeState::Deleting).or_else(|| state.volume_named(&request.name));
+        let (id, info) = found.ok_or_else(|| not_found(request))?;
         Ok(View::new(self, state, now.ms()).volume(id, info))
     }
 
@@ -119,10 +119,13 @@ impl Manager {
         state: &ClusterState,
         request: ShowVolumeRequest,
     ) -> Result<Volume, Denial> {
-        let volume = self.volume(now, state, request.clone())?;
+        let volume = self.volume(now, state, request.clone()).map_err(|denial| {
+            let client = peer.claims().filter(|claims| claims.client().is_some_and(|it| it.volume == request.volume));
+            client.map_or(denial, |claims| Refusal::VolumeOfCredentialDeleted(claims.name.clone()).into())
+        })?;
         match peer.claims().and_then(|claims| claims.grant.as_ref()) {
             Some(Grant::Service(service)) if !pattern_covers(&service.volumes, &volume.name) => {
-                Err(Refusal::NoSuchVolume(request.name).into())
+                Err(not_found(request).into())
             }
             _ => Ok(volume),
         }
@@ -162,6 +165,10 @@ impl Manager {
         let remainders = view.remainders(&volumes, &request.without);
         ListVolumesResponse { volumes: view.volumes(volumes), next, remainders }
     }
+}
+
+fn not_found(ShowVolumeRequest { name, volume }: ShowVolumeRequest) -> Refusal {
+    if name.is_empty() && volume != 0 { Refusal::NoSuchVolumeId(VolumeId(volume)) } else { Refusal::NoSuchVolume(name) }
 }
 
 /// The first `limit` entries, or with 0 all, and the id of the next one, or 0.

@@ -121,6 +121,9 @@ pub enum Refusal {
     /// No volume of this name.
     #[error("no volume '{0}' in this cluster")]
     NoSuchVolume(String),
+    /// The volume of this client credential is gone.
+    #[error("credential '{0}' is for a deleted volume; a new volume needs a new credential, even under the same name")]
+    VolumeOfCredentialDeleted(String),
     /// No volume of this id and incarnation, or it is being deleted.
     #[error("no volume with id {0} in this incarnation")]
     NoSuchVolumeId(VolumeId),
@@ -215,6 +218,7 @@ impl Refusal {
             | Self::BadStorage => RefusalKind::Invalid,
             Self::UnknownNode(_)
             | Self::NoSuchVolume(_)
+            | Self::VolumeOfCredentialDeleted(_)
             | Self::NoSuchVolumeId(_)
             | Self::NoSuchGroup(_)
             | Self::NoSuchLayout(_)

@@ -97,6 +97,8 @@ fn invalid_credentials_are_refused_with_the_cause(room: &mut Room) {
     cluster.admin_ok(&words("credential revoke brief"));
 
     cluster.admin_ok(&words("volume create former --code 2+1"));
+    cluster.admin_ok(&words("volume set former --trash 7d"));
+    assert!(!cluster.admin_ok(&words("audit --json")).contains("change volume 'former':\""));
     let orphaned = credential(cluster, "orphaned", "--volume former");
     cluster.admin_ok(&words("volume delete former --yes --force"));
     refused(&try_mount(cluster, &orphaned, "demo"), "is for a deleted volume");

@@ -156,6 +156,9 @@ async fn set(args: &AdminArgs, asked: SetVolumeArgs) -> Result<()> {
             .change_storage(ChangeStorageRequest { name: name.clone(), compression, set_class, remove_class: None })
             .await?;
     }
+    if rename.is_none() && quota.is_none() && failure_domain.is_none() && asyncdirs.is_none() {
+        return show(&admin, &admin.volume(&name).await?, args.json).await;
+    }
     let failure_domain = failure_domain.map(Into::into);
     let request = SetVolumeRequest {
         name,

@@ -21,6 +21,8 @@ const START: Duty = Duty::new("gateway_start", "starting the gateway").toleratin
 const START_REMEDY: &str = "correct that, or change its configuration and run 'systemctl restart holdfast'";
 const STOPPED: Duty = Duty::new("gateway_stopped", "the gateway").tolerating_ms(30_000);
 const STOPPED_REMEDY: &str = "if it is still needed, run 'systemctl start holdfast' on that host";
+const DIED_REMEDY: &str = "if it is still needed, run 'systemctl start holdfast' on that host; \
+    otherwise this counts as a problem for an hour, or until its credential is revoked";
 const RETRY_PAUSES: Pauses = Pauses::from_ms(500, 10_000);
 /// A gateway that has failed while serving must last this long before its restart counts as a success.
 const PROBATION: Duration = Duration::from_secs(60);
@@ -59,7 +61,7 @@ impl Service for Supervised {
 impl Supervised {
     /// Fails only if the gateway's stop does.
     async fn keep_running(&self, Context { stop, json, .. }: &Context, duties: &Duties) -> Result<()> {
-        duties.fail_if_silent(STOPPED, "its process has died or cannot reach the volume managers", STOPPED_REMEDY);
+        duties.fail_if_silent(STOPPED, "its process has died or cannot reach the volume managers", DIED_REMEDY);
         // The stop must not cancel a round, which has to flush.
         let mut periodic = Periodic::new(duties, Duration::ZERO).retrying(RETRY_PAUSES);
         let (mut has_served, mut stopped) = (false, Ok(()));

@@ -55,10 +55,10 @@ struct Process {
 }
 
 impl Process {
-    fn silence(&self, now_ms: u64) -> Option<Report> {
+    fn silence(&self, now_ms: u64, is_retired: bool) -> Option<Report> {
         let silent_ms = now_ms.saturating_sub(self.received.at_ms);
         let mut report = self.if_silent.clone().filter(|_| silent_ms < SILENCE_LISTED_MS)?.aged(silent_ms);
-        if silent_ms >= SILENCE_GRADED_MS {
+        if is_retired || silent_ms >= SILENCE_GRADED_MS {
             report.failure.as_mut()?.set_severity(Severity::Note);
         }
         Some(report)
@@ -155,7 +155,7 @@ impl DutyBoard {
         let has_room = self.processes.len() < PROCESSES_MAX;
         // A process that has changed its credential is not silent.
         self.processes.retain(|(name, _), it| {
-            it.received.is_recent(now_ms) || (has_room && *name != key.0 && it.silence(now_ms).is_some())
+            it.received.is_recent(now_ms) || (has_room && *name != key.0 && it.silence(now_ms, false).is_some())
         });
         if self.processes.len() >= PROCESSES_MAX {
             return Err(Denial::invalid(format!("at most {PROCESSES_MAX} processes can report duties")));
@@ -166,11 +166,19 @@ impl DutyBoard {
     }
 
     /// Once a cluster is secure, a process that had no credential may have lost the right to report.
-    fn list_processes(&self, now_ms: u64, is_secure: bool) -> impl Iterator<Item = Reporter> {
+    fn list_processes(
+        &self,
+        now_ms: u64,
+        is_secure: bool,
+        is_revoked: impl Fn(&str) -> bool,
+    ) -> impl Iterator<Item = Reporter> {
         self.processes.iter().map(move |((name, credential), it)| {
             let reports = match it.received.is_recent(now_ms) {
                 true => it.received.at(now_ms).collect(),
-                false => Vec::from_iter(it.silence(now_ms).filter(|_| credential.is_some() || !is_secure)),
+                false => {
+                    let silence = it.silence(now_ms, credential.as_deref().is_some_and(&is_revoked));
+                    Vec::from_iter(silence.filter(|_| credential.is_some() || !is_secure))
+                }
             };
             let credential = credential.as_ref().map(|it| format!(" with credential '{it}'")).unwrap_or_default();
             Reporter { node: 0, process: format!("{name}{credential}"), reports }
@@ -202,7 +210,8 @@ impl Manager {
         let nodes = board.nodes.iter().filter(|(node, _)| self.liveness.is_heard(now_ms, **node));
         let nodes =
             nodes.map(|(node, it)| Reporter { node: node.0, reports: it.at(now_ms).collect(), ..Reporter::default() });
-        let processes = board.list_processes(now_ms, state.security().mode() != Mode::Open);
+        let is_revoked = |name: &str| state.security().named(name).is_none();
+        let processes = board.list_processes(now_ms, state.security().mode() != Mode::Open, is_revoked);
         let (tables, next) = page(board.tables.range(VolumeId(request.from)..), request.limit);
         let tables = tables.into_iter().filter_map(|(volume, it)| {
             let info = state.volumes().get(volume).filter(|info| info.state != VolumeState::Deleting)?;
@@ -248,7 +257,7 @@ mod tests {
         };
         let problem = |board: &DutyBoard, now_ms, is_secure| {
             board
-                .list_processes(now_ms, is_secure)
+                .list_processes(now_ms, is_secure, |name| name == "revoked")
                 .flat_map(|it| it.reports)
                 .find_map(|it| it.problem().map(Failure::severity))
         };
@@ -260,6 +269,8 @@ mod tests {
         assert_eq!(problem(&board, 20_000, true), None);
         board.note_named(30_000, Some("s3".into()), sent("gateway", log.reports(0).pop())).unwrap();
         assert_eq!([31_000, 50_000].map(|now_ms| problem(&board, now_ms, false)), [None, Some(Severity::Degraded)]);
+        board.note_named(60_000, Some("revoked".into()), sent("gateway", log.reports(0).pop())).unwrap();
+        assert_eq!(problem(&board, 80_000, true), Some(Severity::Note));
     }
 
     #[test]

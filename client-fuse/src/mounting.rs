@@ -68,8 +68,8 @@ pub struct MountRequest {
     pub client_key: Option<String>,
     /// The token of a tenure that the CSI driver has begun.
     pub tenure: Option<u64>,
-    /// The process that lists of clients name.
-    pub pid: u32,
+    /// The process that lists of clients name. `None` if the session, whose description is fixed, can outlive it.
+    pub pid: Option<u32>,
 }
 
 impl MountRequest {
@@ -89,7 +89,7 @@ impl MountRequest {
             identity,
             client_key: None,
             tenure: None,
-            pid: std::process::id(),
+            pid: Some(std::process::id()),
         }
     }
 
@@ -99,10 +99,11 @@ impl MountRequest {
 
     /// The session is writable even for a read-only mount, which the kernel enforces and may lift later.
     fn opener(&self, point: &MountPoint) -> Result<Opener> {
+        let pid = self.pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
         Ok(Opener {
             client_key: Some(self.key(point)?),
             tenure: self.tenure.map(|token| Tenure { token, begins: false }),
-            description: format!("{}:{} (pid {})", host_name(), point.path().display(), self.pid),
+            description: format!("{}:{}{pid}", host_name(), point.path().display()),
             memory_bytes: self.memory_bytes,
             inlines: self.inlines,
             disk_cache: self.cache.open()?,

@@ -62,7 +62,7 @@ def lose_a_write(node, pod):
 
 
 @pytest.mark.parametrize("plugin_stops", ["never", "before", "together", "after"])
-def test_a_stopped_mounter_loses_neither_writes_nor_locks(controller, node, plugin_stops):
+def test_a_stopped_mounter_loses_neither_writes_nor_locks(cluster, controller, node, plugin_stops):
     volume = controller.create()
     target = node.mount(volume)
     pod = Pod(node, target)
@@ -89,6 +89,8 @@ def test_a_stopped_mounter_loses_neither_writes_nor_locks(controller, node, plug
 
     assert pod("file.write(b', later'); os.fsync(file)") == "ok"
     assert pod("fcntl.flock(open('file'), fcntl.LOCK_EX | fcntl.LOCK_NB)") == "EAGAIN"
+    clients = cluster.admin("client", "list", volume.split(":")[0])
+    assert any(it["mount"].endswith(f":{node.staging(volume)}") for it in clients), "it names the dead keeper's PID"
     assert (target / "file").read_text() == "synced, unsynced, later"
     pod.exit()
     node.unmount(volume, target)

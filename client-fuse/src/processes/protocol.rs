@@ -40,6 +40,9 @@ pub(super) struct Start {
     /// Earlier keepers send [`Order::Stop`] for every signal, also for the SIGHUP that accompanies a SIGTERM.
     #[serde(default)]
     pub(super) filters_hangups: bool,
+    /// Another keeper may continue the mount and its session (decision 111).
+    #[serde(default)]
+    pub(super) has_holder: bool,
 }
 
 #[derive(Deserialize, Serialize)]

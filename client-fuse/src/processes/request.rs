@@ -113,7 +113,6 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
             subdirectory: subdirectory.to_owned(),
             options: MountOptions::parse(&options.join(","))?,
             cache: cache_of(args)?,
-            pid: std::os::unix::process::parent_id(),
             ..mount
         },
         target: std::path::absolute(located(args, &args.target))

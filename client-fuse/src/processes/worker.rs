@@ -32,7 +32,8 @@ pub(super) async fn run(request: Result<Request>) -> Result<()> {
     holdfast_metrics::set_mount_history(start.history.upgrades_count, start.history.crashes_count);
     let work = Box::pin(async {
         wakefulness::start(false)?;
-        let (request, mut endpoint) = (request?, JoinSet::new());
+        let (mut request, mut endpoint) = (request?, JoinSet::new());
+        request.mount.pid = (!start.has_holder).then(std::os::unix::process::parent_id);
         let mounted = start::start(&request, start, &ledger, &link, &mut endpoint).await?;
         check.get_or_init(|| Box::new(mounted.handover.liveness_check()));
         tokio::spawn(holdfast_process::systemd::report_shutdown(mounted.file_system.clone()));

@@ -118,7 +118,8 @@ impl Launcher {
         let mut attached = Descriptors::one(Descriptors::HEARTBEAT, &heartbeat)?;
         attached.add(Descriptors::LEDGER, [&self.ledger])?;
         attached.add(Descriptors::WORKERS, [&self.workers.1])?;
-        channel.send_with(Order::Start(Start { task, generation, history, filters_hangups: true }), &attached)?;
+        let start = Start { task, generation, history, filters_hangups: true, has_holder: self.holder.is_some() };
+        channel.send_with(Order::Start(start), &attached)?;
         let (mut command, keeper) = (Command::new(format!("/proc/self/fd/{binary}")), Pid::this());
         command.arg0("holdfast").args(&self.arguments).current_dir("/").stdin(theirs).stdout(Stdio::null());
         command.envs(self.log_directory.iter().map(|directory| (LOG_DIRECTORY_VARIABLE, directory)));

@@ -39,6 +39,9 @@ fn one_command_sets_up_each_host_and_a_restart_waits_until_it_is_safe(_: &mut Ro
     run(hosts, "repeating_changes_nothing; a_client_refuses_mistakes");
     hosts.follow(manual::RESTART_HOST);
     run(hosts, "no_second_host_can_stop; a_host_without_its_state_founds_no_cluster");
+    if variables::short_or_long(false, true) {
+        run(hosts, "a_reinstalled_host_replaces_its_former_nodes");
+    }
 }
 
 fn a_setup_that_is_killed_again_and_again_ends_in_one_cluster(_: &mut Room) {

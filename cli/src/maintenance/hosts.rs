@@ -37,7 +37,7 @@ pub(crate) enum HostCommand {
         #[arg(long)]
         cancel: bool,
     },
-    /// Remove a host that is drained and stopped, or permanently lost
+    /// Remove a host that is drained and stopped, or permanently lost; or the former nodes of a reinstalled host
     #[command(alias = "delete")]
     Remove {
         /// Host name; see 'holdfast host list'
@@ -66,8 +66,16 @@ pub(crate) async fn run(args: Administer<HostCommand>) -> Result<()> {
             )
         }
         HostCommand::Remove { host } => {
-            let nodes = hosts::remove(&admin.await?, &host, &mut observer(json)).await?;
+            let admin = admin.await?;
+            let nodes = hosts::remove(&admin, &host, &mut observer(json)).await?;
+            let is_reinstalled = admin
+                .cluster()
+                .await
+                .is_ok_and(|now| now.nodes.iter().any(|it| it.host == host && it.alive && !it.removed));
             let text = match nodes.iter().all(|node| node.member_disks.is_empty()) {
+                _ if is_reinstalled => {
+                    format!("removed the former nodes of host {host}; 'holdfast status' shows any rebuild")
+                }
                 true => format!("removed host {host} ({})", counted(nodes.len() as u64, "node")),
                 false => {
                     format!("removed host {host}; it stays listed until its data is rebuilt (see 'holdfast status')")

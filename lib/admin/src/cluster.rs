@@ -64,3 +64,14 @@ pub fn volmgr_list(cluster: &Cluster) -> String {
 pub fn name_of(node: &Node) -> String {
     format!("{} {} at {}", node.role().title(), node.node, node.address)
 }
+
+/// The newer node that runs in the place of an offline one, as after a reinstallation. Pods reuse addresses, so the host must match too.
+pub fn successor_of<'a>(node: &Node, nodes: &'a [Node]) -> Option<&'a Node> {
+    let mut newer = nodes.iter().filter(|it| !node.alive && it.alive && !it.unheard && it.node > node.node);
+    newer.find(|it| it.role == node.role && it.address == node.address && it.host == node.host)
+}
+
+/// The nodes that have a [successor](successor_of).
+pub fn superseded(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+    cluster.nodes.iter().filter(|node| successor_of(node, &cluster.nodes).is_some())
+}

@@ -8,7 +8,7 @@ use holdfast_proto::control::{
 };
 
 use crate::client::Admin;
-use crate::cluster::{member_volmgrs, nodes_of, spare_volmgrs};
+use crate::cluster::{member_volmgrs, nodes_of, spare_volmgrs, superseded};
 use crate::error::{Error, Result};
 use crate::event::{Event, Observer};
 use crate::tasks;
@@ -21,7 +21,8 @@ const OFFLINE_WAIT: Duration = Duration::from_secs(6);
 /// Moves all state, metadata and data off a host, and waits until nothing depends on it.
 pub async fn drain(admin: &Admin, host: &str, observer: Observer<'_>) -> Result<()> {
     let cluster = cluster_with(admin, host).await?;
-    let metanodes = replace_roles(admin, &cluster, host, observer).await?;
+    let leaving = ids_on(host, cluster.nodes.iter());
+    let metanodes = replace_roles(admin, &cluster, host, &leaving, observer).await?;
     let nodes = ids_on(host, nodes_of(&cluster, Role::Datanode));
     if !nodes.is_empty() {
         let task = admin.drain(DrainRequest { nodes, ..Default::default() }).await?;
@@ -45,13 +46,20 @@ pub async fn cancel_drain(admin: &Admin, host: &str) -> Result<()> {
     Ok(())
 }
 
-/// Removes an offline host, and returns its nodes. Data on their `member_disks` is still to be rebuilt.
+/// Removes an offline host, or the former nodes of a reinstalled one, and returns the nodes. Data on their `member_disks` is still
+/// to be rebuilt.
 pub async fn remove(admin: &Admin, host: &str, observer: Observer<'_>) -> Result<Vec<Node>> {
-    let cluster = wait_until_offline(admin, host).await?;
-    let metanodes = replace_roles(admin, &cluster, host, observer).await?;
+    // A service that was stopped a moment ago still counts as online.
+    admin.await_cluster(OFFLINE_WAIT, |cluster| is_offline(cluster, host)).await?;
+    let cluster = cluster_with(admin, host).await?;
+    let leaving = removable(&cluster, host);
+    if leaving.is_empty() {
+        return Err(Error::HostOnline(host.to_owned()));
+    }
+    let metanodes = replace_roles(admin, &cluster, host, &leaving, observer).await?;
     wait_for_replicas(admin, &metanodes).await?;
     let mut removed = Vec::new();
-    for node in ids_on(host, cluster.nodes.iter()) {
+    for node in leaving {
         removed.push(admin.remove_node(RemoveNodeRequest { node, disk: 0 }).await?);
     }
     Ok(removed)
@@ -88,20 +96,31 @@ fn ids_on<'a>(host: &str, nodes: impl Iterator<Item = &'a Node>) -> Vec<u64> {
     nodes.filter(|node| node.host == host).map(|node| node.node).collect()
 }
 
-/// Replaces the host's volume managers, starts to replace its metanodes, and returns the latter.
-async fn replace_roles(admin: &Admin, cluster: &Cluster, host: &str, observer: Observer<'_>) -> Result<Vec<u64>> {
-    let remove = ids_on(host, member_volmgrs(cluster));
+/// Replaces the host's volume managers that are `leaving`, starts to replace such metanodes, and returns the latter.
+async fn replace_roles(
+    admin: &Admin,
+    cluster: &Cluster,
+    host: &str,
+    leaving: &[u64],
+    observer: Observer<'_>,
+) -> Result<Vec<u64>> {
+    let remove = ids_on(host, member_volmgrs(cluster).filter(|node| leaving.contains(&node.node)));
     let cluster = if remove.is_empty() { cluster } else { &wait_for_spares(admin).await? };
-    let spares = spare_volmgrs(cluster).filter(|node| node.host != host);
-    let add: Vec<u64> = spares.map(|node| node.node).take(remove.len()).collect();
+    let mut spares: Vec<&Node> = spare_volmgrs(cluster).filter(|node| !leaving.contains(&node.node)).collect();
+    // With a successor on the same host, the lists of volume managers stay valid.
+    spares.sort_by_key(|node| node.host != host);
+    spares.truncate(remove.len());
+    let add: Vec<u64> = spares.iter().map(|node| node.node).collect();
     if add.len() < remove.len() {
         return Err(Error::NoSpareVolmgr(host.to_owned()));
     }
     if !remove.is_empty() {
         let changed = admin.change_volmgrs(ChangeVolmgrsRequest { add, remove }).await?;
-        observer(Event::VolmgrRemoved(&changed));
+        if spares.iter().any(|node| node.host != host) {
+            observer(Event::VolmgrRemoved(&changed));
+        }
     }
-    let metanodes = ids_on(host, nodes_of(cluster, Role::Metanode));
+    let metanodes = ids_on(host, nodes_of(cluster, Role::Metanode).filter(|node| leaving.contains(&node.node)));
     for node in &metanodes {
         admin.replace_metanode(ReplaceMetanodeRequest { node: *node, ..Default::default() }).await?;
     }
@@ -119,9 +138,35 @@ async fn wait_for_replicas(admin: &Admin, metanodes: &[u64]) -> Result<()> {
     Ok(())
 }
 
-/// A service that was stopped a moment ago still counts as online.
-async fn wait_until_offline(admin: &Admin, host: &str) -> Result<Cluster> {
-    let is_offline = |cluster: &Cluster| !cluster.nodes.iter().any(|node| node.host == host && node.alive);
-    admin.await_cluster(OFFLINE_WAIT, is_offline).await?;
-    Some(cluster_with(admin, host).await?).filter(is_offline).ok_or_else(|| Error::HostOnline(host.to_owned()))
+fn is_offline(cluster: &Cluster, host: &str) -> bool {
+    !cluster.nodes.iter().any(|node| node.host == host && node.alive)
+}
+
+fn removable(cluster: &Cluster, host: &str) -> Vec<u64> {
+    if is_offline(cluster, host) { ids_on(host, cluster.nodes.iter()) } else { ids_on(host, superseded(cluster)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_running_host_loses_only_the_nodes_that_newer_ones_have_superseded() {
+        let node = |node, address: &str, alive| Node {
+            node,
+            address: address.into(),
+            host: "a".into(),
+            alive,
+            ..Node::default()
+        };
+        let beside = |third| {
+            let nodes = vec![node(2, "a:1", false), node(3, "a:2", false), third];
+            removable(&Cluster { nodes, ..Cluster::default() }, "a")
+        };
+        assert_eq!(beside(node(4, "a:1", true)), [2]);
+        assert_eq!(beside(node(4, "a:1", false)), [2, 3, 4]);
+        for other in [node(4, "a:3", true), node(1, "a:1", true), Node { unheard: true, ..node(4, "a:1", true) }] {
+            assert!(beside(other).is_empty());
+        }
+    }
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use holdfast_admin::cluster::{member_volmgrs, nodes_of};
+use holdfast_admin::cluster::{member_volmgrs, nodes_of, superseded};
 use holdfast_admin::hosts::{grow_quorum, wait_for_spares};
 use holdfast_host::config::CONFIG_DEFAULT;
 use holdfast_host::enrollment::{LocalAuthority, TOKEN_VARIABLE, invite};
@@ -54,6 +54,8 @@ struct Outlook {
     /// Listed hosts whose volume managers are not online.
     awaited: Vec<String>,
     token: Option<Token>,
+    /// This host's label, if the cluster still has its nodes from before a reinstallation.
+    reinstalled: Option<String>,
     is_spare: bool,
     lacks_volume: bool,
 }
@@ -138,11 +140,16 @@ async fn complete(layout: &Layout, is_new: bool) -> Result<Outlook> {
         false => None,
     };
     let is_spare = !member_volmgrs(&cluster).any(|node| node.alive && node.address.parse().ok() == layout.volmgr());
-    Ok(Outlook { awaited, token, is_spare, lacks_volume: cluster.volumes_count == 0 })
+    let reinstalled =
+        superseded(&cluster).find(|node| node.address.parse().ok() == layout.volmgr()).map(|node| node.host.clone());
+    Ok(Outlook { awaited, token, reinstalled, is_spare, lacks_volume: cluster.volumes_count == 0 })
 }
 
 impl Outlook {
     fn advice(&self, layout: &Layout) -> String {
+        if let Some(host) = &self.reinstalled {
+            return format!("next, replace this host's former nodes:\n  holdfast host remove {host}");
+        }
         let hosts = self.awaited.join(" and ");
         match &self.token {
             Some(token) => format!(

@@ -9,7 +9,7 @@ use holdfast_proto::control::{
 use super::disks::{self, rebuild_outlook};
 use super::problem::Grade::{AtRisk, Degraded, Note, Unavailable};
 use super::problem::Problem;
-use crate::cluster::{disks_of, name_of};
+use crate::cluster::{disks_of, name_of, successor_of};
 use crate::tasks::{progress, sentence};
 use crate::text::{counted, rate_and_eta, show_ms, show_size};
 use crate::volume::{domain_name, has_replica_on, is_leaderless, rebuild_prospect, spare_shards, state_name};
@@ -275,6 +275,17 @@ fn of_offline_node(node: &Node, nodes: &[Node], volumes: &[Volume], prospect: &s
         true => format!("{name} has been offline for at least {time}"),
         false => format!("{name} has been offline for {time}"),
     };
+    let silent = of_silence(&offline, node, nodes, volumes, prospect);
+    let Some(successor) = successor_of(node, nodes) else { return silent };
+    let text = format!(
+        "{offline}, and node {} now has its address; if the host was reinstalled, remove its former nodes with 'holdfast host remove {}'",
+        successor.node, node.host
+    );
+    Problem { text, ..silent }
+}
+
+/// What depends on an offline node, and the remedy.
+fn of_silence(offline: &str, node: &Node, nodes: &[Node], volumes: &[Volume], prospect: &str) -> Problem {
     if node.role() == Role::Metanode && volumes.iter().any(|volume| has_replica_on(volume, node.node)) {
         let outlook = match node.lost_in_ms {
             None => String::new(),

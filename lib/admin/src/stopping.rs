@@ -93,6 +93,11 @@ fn is_ready(node: &Node) -> bool {
     node.alive && !node.unready && node.protocol_level.is_some()
 }
 
+/// A new leader cannot tell yet whether this node runs.
+fn is_unreported(node: &Node) -> bool {
+    node.alive && (node.unheard || node.protocol_level.is_none())
+}
+
 struct Stop<'a> {
     nodes: BTreeMap<u64, &'a Node>,
     /// Without those that are offline already.
@@ -109,9 +114,10 @@ impl<'a> Stop<'a> {
         let stopping: BTreeSet<u64> =
             ids.iter().copied().filter(|id| nodes.get(id).is_some_and(|it| it.alive)).collect();
         let holders = || nodes_of(cluster, Role::Datanode).filter(|node| !node.member_disks.is_empty());
-        let impaired = holders().filter(|node| !stopping.contains(&node.node)).find(|node| {
+        let impaired = holders().filter(|node| !stopping.contains(&node.node)).filter(|node| {
             !is_ready(node) || node.disks.iter().any(|disk| !disk.healthy && node.member_disks.contains(&disk.disk))
         });
+        let impaired = impaired.min_by_key(|node| (is_unreported(node), node.alive));
         let is_moving = cluster.healing.as_ref().is_some_and(|healing| healing.balancing)
             || holders().any(|node| node.leaving_disks.iter().any(|disk| node.member_disks.contains(disk)));
         let meets_moves = is_moving && holders().any(|node| stopping.contains(&node.node));
@@ -130,7 +136,11 @@ impl<'a> Stop<'a> {
         }
         let mut text = format!("{group} would have no quorum, with {} of {} left", ready.len(), members.len());
         for node in unready {
-            let state = if node.alive { "starting, stopping or catching up" } else { "offline" };
+            let state = match node.alive {
+                true if is_unreported(node) => "yet to report to the volume manager",
+                true => "starting, stopping or catching up",
+                false => "offline",
+            };
             text += &format!("; {} is {state}", name_of(node));
         }
         Some(Obstacle { is_permanent: 2 * staying.len() <= members.len(), ..Obstacle::passing(code, text) })
@@ -155,6 +165,7 @@ impl<'a> Stop<'a> {
             _ => return self.of_chunks(volume, remainder),
         };
         let cause = match self.impaired {
+            Some(node) if is_unreported(node) => "some datanodes are yet to report to the volume manager".to_owned(),
             Some(node) => format!("{} or one of its disks is not in service", name_of(node)),
             None => format!("its layout needs these disks: see 'holdfast volume show {}'", volume.name),
         };

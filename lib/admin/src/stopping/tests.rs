@@ -98,3 +98,16 @@ fn an_older_volume_manager_is_judged_by_the_layout() {
     assert_eq!(older("1", |it| it.volume.data_shards = 1), "UNWRITABLE");
     assert_eq!(older("1", |it| it.cluster.nodes.iter_mut().for_each(|node| node.alive = node.host == "3")), "");
 }
+
+#[test]
+fn a_datanode_that_is_yet_to_report_to_a_new_leader_is_not_blamed() {
+    let unheard = |id| Node { unheard: true, unready: true, ..node(id) };
+    let cause = |third| {
+        let cluster = Cluster { nodes: vec![unheard(21), node(22), third], ..Cluster::default() };
+        let remainder = Remainder { unreadable: true, ..Remainder::default() };
+        Stop::new(&cluster, &[22]).of_data(&Volume::default(), &remainder).unwrap().text
+    };
+    assert!(cause(unheard(23)).contains("some datanodes are yet to report"));
+    assert!(cause(Node { alive: false, ..unheard(23) }).contains("datanode 23"));
+    assert!(cause(Node { unready: true, ..node(23) }).contains("datanode 23"));
+}

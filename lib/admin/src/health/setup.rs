@@ -1,5 +1,7 @@
 //! Problems that come from an incomplete or mistaken setup of the volume managers. Pure.
 
+use std::net::SocketAddr;
+
 use holdfast_proto::control::{Cluster, Node, Role};
 
 use super::problem::{Grade, Problem};
@@ -24,7 +26,7 @@ fn of_waiting(cluster: &Cluster) -> Option<Problem> {
             ids[..2].join(" ")
         ),
         ([_], [spare]) => format!(
-            "{} has no replica of the cluster state; start a third one, then run 'holdfast volmgr add'",
+            "{} has no replica of the cluster state; start a third one, then run 'holdfast volmgr add' ('holdfast setup server' does both)",
             name_of(spare)
         ),
         _ => format!(
@@ -49,9 +51,15 @@ pub(super) fn of_list(cluster: &Cluster, survey: &Survey) -> Vec<Problem> {
     let of_other = |(address, other): &(String, Cluster)| {
         Grade::Degraded.of("second_cluster", two_clusters((&members, cluster), (address, other)))
     };
-    let text = format!(
-        "the list of volume managers includes {unknown}, where none of this cluster responds; the current ones are {members}: update 'volmgrs', $HOLDFAST_VOLMGR and fstab"
-    );
+    let update = "update 'volmgrs', $HOLDFAST_VOLMGR and fstab";
+    let advice = if member_volmgrs(cluster).count() == 1 {
+        format!("the only member so far is {members}: set up the other hosts or, if none is to join, {update}")
+    } else if survey.unknown.iter().all(|entry| entry.parse::<SocketAddr>().is_err()) {
+        format!("DNS can lag behind a restart; if this lasts, check that each listed name resolves to one of {members}")
+    } else {
+        format!("the current ones are {members}: {update}")
+    };
+    let text = format!("the list of volume managers includes {unknown}, where none of this cluster responds; {advice}");
     let outdated = (!unknown.is_empty()).then(|| Grade::Note.of("outdated_list", text));
     let denying = survey.denying.iter().map(|address| Grade::Degraded.of("second_cluster", foreign_volmgr(address)));
     survey.others.iter().map(of_other).chain(denying).chain(outdated).collect()
@@ -81,11 +89,22 @@ mod tests {
     }
 
     #[test]
+    fn an_unfinished_setup_or_a_late_dns_record_is_no_reason_to_change_the_list() {
+        let advice = |parts: &[VolmgrPart], entry: &str| {
+            of_list(&cluster(parts), &Survey { unknown: vec![entry.to_owned()], ..Survey::default() }).remove(0).text
+        };
+        assert!(advice(&[Leader, Waiting], "10.0.0.3:7400").contains("set up the other hosts"));
+        let named = advice(&[Leader, Member, Member], "server-0.svc:7400");
+        assert!(named.contains("DNS can lag") && !named.contains("update"), "{named}");
+    }
+
+    #[test]
     fn an_outdated_list_is_answered_with_the_current_members() {
         let survey = Survey { unknown: vec!["10.0.0.9:7400".to_owned()], ..Survey::default() };
-        let problems = of_list(&cluster(&[Leader, Waiting]), &survey);
+        let problems = of_list(&cluster(&[Leader, Member, Member, Waiting]), &survey);
         assert!(
-            problems[0].text.contains("includes 10.0.0.9:7400,") && problems[0].text.contains("are 10.0.0.1:7400:")
+            problems[0].text.contains("includes 10.0.0.9:7400,")
+                && problems[0].text.contains("are 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400:")
         );
         assert_eq!(of_list(&cluster(&[Leader]), &Survey::default()), []);
     }

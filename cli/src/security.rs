@@ -23,7 +23,7 @@ use serde_json::json;
 
 use self::args::{LocalNodes, SecurityCommand};
 use self::report::{json_of, text_of};
-use crate::common::admin::{AdminArgs, Administer, print, print_only_copy, volmgr_address};
+use crate::common::admin::{AdminArgs, Administer, print, print_only_copy, shell_list, volmgr_address};
 
 /// Time for mounts and gateways to take up credential files that were replaced just before a rotation is finished.
 const SWITCH_GRACE: Duration = Duration::from_secs(3);
@@ -38,8 +38,14 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Security
             let token =
                 args.connect().await?.create_token(&roles, hosts, valid_for, certificate_lifetime).await?.reveal();
             let (hosts, valid) = (counted(hosts.into(), "host"), show_duration(valid_for));
-            let text =
+            let mut text =
                 format!("within {valid}, run this on {hosts}:\n  {TOKEN_VARIABLE}={token} holdfast format --join");
+            if roles.contains(&Role::Metanode) && roles.contains(&Role::Datanode) {
+                text += &format!(
+                    "\nor, on a host without a configuration file:\n  {TOKEN_VARIABLE}={token} holdfast setup server --volmgr {} DISK...",
+                    shell_list(&args.volmgr())
+                );
+            }
             return print_only_copy(args.json, json!({ "token": token }), text);
         }
         SecurityCommand::Join { nodes, token } => {

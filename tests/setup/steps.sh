@@ -52,6 +52,7 @@ repeating_changes_nothing() {
     on 2 "${server[@]}"
     refused 'with other nodes, disks' holdfast setup server --new --volmgr $list /srv/disk1
     on 3 holdfast credential list | diff credentials -
+    holdfast security token | grep -F "setup server --volmgr $list DISK"
     grep edited /etc/holdfast/holdfast.toml
     on 4 "${client[@]}" /mnt/photos/ --credential web.pem
     [ "$(on 4 grep -h /mnt/photos /etc/fstab /proc/mounts | wc -l)" = 2 ]
@@ -139,7 +140,10 @@ interrupted_setups_complete() {
 }
 
 an_unlisted_host_adds_disks() {
-    on 5 HOLDFAST_JOIN_TOKEN="$(query .token security token)" "${server[@]}"
+    on 5 HOLDFAST_JOIN_TOKEN="$(query .token security token)" "${server[@]}" | grep -e --viewer
+    holdfast credential create fifth --viewer
+    cp -p fifth.pem "${roots[5]}/etc/holdfast/admin.pem"
+    on 5 holdfast host can-stop --wait=2m
     query 'map(.nodes | length) == [3, 3, 3, 2]' host list
 }
 

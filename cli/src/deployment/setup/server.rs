@@ -158,6 +158,10 @@ impl Outlook {
                 layout.join_command()
             ),
             None if !hosts.is_empty() => format!("next, set up {hosts}"),
+            None if layout.volmgr().is_none() => format!(
+                "setup installs no credential for commands here. For 'holdfast status' and 'holdfast host can-stop', run this on {}:\n  holdfast credential create NAME --viewer\nand copy NAME.pem to /etc/holdfast/admin.pem on this host",
+                layout.quorum[0].ip()
+            ),
             None if self.is_spare => "its volume manager is a spare; see 'holdfast volmgr replace --help'".to_owned(),
             None if self.lacks_volume => format!(
                 "the cluster is ready. Create a volume and a credential here:\n  holdfast volume create NAME --code 2+1\n  holdfast credential create CLIENT --volume NAME\ncopy CLIENT.pem to the client, and run there:\n  holdfast setup client {}/NAME /mnt/NAME --credential CLIENT.pem",

@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod confirm;
+pub(crate) mod disks;
 pub(crate) mod job;
 pub(crate) mod layout;
 pub(crate) mod lists;

@@ -73,6 +73,12 @@ a_client_refuses_mistakes() {
     on 4 umount '/mnt/read only'
 }
 
+a_new_disk_is_to_be_mounted_and_configured() {
+    on 2 holdfast disk add --dir /var/lib/holdfast/datanode1 --disk /var/lib/bare &> added
+    grep 'is it mounted' added
+    grep "'disks' in /etc/holdfast/holdfast.toml" added
+}
+
 no_second_host_can_stop() {
     refused "no host 'typo'" holdfast host can-stop typo --wait
     holdfast host can-stop --wait=2m

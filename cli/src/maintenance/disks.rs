@@ -1,6 +1,6 @@
 //! `holdfast disk ...`: lists, adds, drains, replaces and removes the disks of datanodes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::builder::TypedValueParser;
@@ -10,6 +10,7 @@ use holdfast_admin::health::DiskState;
 use holdfast_admin::text::{show_size, word};
 use holdfast_admin::{Admin, Error};
 use holdfast_datanode::NODE_KIND;
+use holdfast_host::config::{CONFIG_DEFAULT, Config};
 use holdfast_host::ownership::give_to_node;
 use holdfast_node::NodeSuperblock;
 use holdfast_proto::control::{Disk, DrainRequest, LabelDisksRequest, Node, RemoveNodeRequest, TaskState};
@@ -19,6 +20,7 @@ use super::inventory::{disk_json, disks_text, is_measured};
 use super::nodes::removal_of;
 use super::tasks::{self, DRAIN_HELP, DrainArgs};
 use crate::common::admin::{Administer, print};
+use crate::common::disks::warn_if_unmounted;
 use crate::common::layout::name_or_none;
 
 const DISK_EXAMPLES: &str = "\
@@ -164,6 +166,9 @@ async fn add(new: &NewDisk) -> Result<()> {
              If that is a mistake, drain it with 'holdfast disk drain' before you mount a drive there",
             last.path, last.disk, last.device
         );
+    } else {
+        // The datanode's other disks may hang, so they are not compared.
+        warn_if_unmounted(&new.disk, std::slice::from_ref(&new.dir))?;
     }
     Ok(())
 }
@@ -212,7 +217,21 @@ fn text_of(node: &Node, disk: &Disk) -> String {
 fn formatted(node: u64, new: &NewDisk, how: &str) -> String {
     let start = if node == 0 { "start the datanode".to_owned() } else { format!("restart datanode {node}") };
     let unless = if node == 0 { "" } else { " (no restart is needed if it already runs with that path)" };
+    let path = std::path::absolute(&new.disk).unwrap_or_else(|_| new.disk.clone());
+    if is_configured(&new.dir) {
+        return format!(
+            "formatted {0}; the cluster does not list or use it until you put \"{0}\" into the datanode's 'disks' in {CONFIG_DEFAULT}, {how}, and run 'systemctl restart holdfast'{unless}",
+            path.display()
+        );
+    }
     format!("formatted {0}; {start} with '--disk {0}' {how}{unless}", new.disk.display())
+}
+
+/// Whether the service's configuration has the node in this directory.
+fn is_configured(dir: &Path) -> bool {
+    let roles =
+        Config::read(Path::new(CONFIG_DEFAULT)).and_then(|config| config.roles(None, None, false)).unwrap_or_default();
+    std::path::absolute(dir).is_ok_and(|dir| roles.iter().any(|role| role.dir == dir))
 }
 
 /// Returns whether the disk held data, and a message.

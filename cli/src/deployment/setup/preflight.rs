@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use holdfast_security::{Keyring, Token};
 
 use super::layout::{DATANODE_DIR, Layout, METANODE_DIR, STATE_DIR, VOLMGR_DIR};
 use super::steps::is_empty;
+use crate::common::disks::warn_if_unmounted;
 
 /// deploy/holdfast.service hides these from the service.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
@@ -85,14 +85,8 @@ pub(super) fn is_resumed(layout: &Layout) -> Result<bool> {
     }
     let bind = |address| TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"));
     layout.listeners().map(bind).collect::<Result<Vec<_>>>()?;
-    let mut devices = BTreeSet::from([Path::new("/").metadata()?.dev()]);
-    for disk in &layout.disks {
-        if !devices.insert(disk.metadata()?.dev()) {
-            eprintln!(
-                "holdfast: warning: {} shares its file system with / or another disk; is it mounted?",
-                disk.display()
-            );
-        }
+    for (index, disk) in layout.disks.iter().enumerate() {
+        warn_if_unmounted(disk, &layout.disks[..index])?;
     }
     Ok(false)
 }

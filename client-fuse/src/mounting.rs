@@ -126,7 +126,11 @@ impl MountRequest {
 
     /// A replacement shows the same directory as the former mount, even if that was renamed.
     async fn root(&self, file_system: &FileSystem, former: Option<InodeId>) -> Result<InodeId> {
-        let Some(root) = former else { return directory_at(file_system, &self.volume, &self.subdirectory).await };
+        let Some(root) = former else {
+            let directory = directory_at(file_system, &self.volume, &self.subdirectory).await?;
+            Box::pin(pinning::pin(file_system, directory)).await;
+            return Ok(directory);
+        };
         match file_system.get_attributes(root).await {
             Err(error) if [ENOENT, ESTALE].contains(&error.errno()) => {
                 Err(Unrecoverable("the mounted directory was deleted".to_owned()).into())
@@ -378,7 +382,7 @@ impl Mounted {
 }
 
 /// The directory at a path from the volume's root; without a path, the top one that the credential allows. Symbolic links are not followed.
-async fn directory_at(file_system: &FileSystem, volume: &str, path: &str) -> Result<InodeId> {
+pub async fn directory_at(file_system: &FileSystem, volume: &str, path: &str) -> Result<InodeId> {
     let (mut directory, allowed) = file_system.root();
     let names = names_within_grant(file_system, path)
         .with_context(|| format!("access denied: the credential allows only {allowed} in volume '{volume}'"))?;
@@ -399,6 +403,5 @@ async fn directory_at(file_system: &FileSystem, volume: &str, path: &str) -> Res
         ensure!(found.kind == NodeKind::Directory, "{}: '{name}' is not a directory", missing());
         directory = found.inode;
     }
-    Box::pin(pinning::pin(file_system, directory)).await;
     Ok(directory)
 }

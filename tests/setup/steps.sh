@@ -64,6 +64,8 @@ a_client_refuses_mistakes() {
     refused "is for volume 'photos'" on 4 holdfast setup client $list/other /mnt/other --credential web.pem
     refused "not a client's credential" "${client[@]}" /mnt/other --credential /var/lib/holdfast/volmgr/admin.pem
     refused 'mount failed' on 4 "${client[@]}" /mnt/other -o nonsense
+    refused nonsense on 4 "${client[@]}" /mnt/other -o nonsense --dry-run
+    refused "no directory 'absent'" on 4 holdfast setup client $list/photos/absent /mnt/other --dry-run
     on 4 "${client[@]}" /mnt/other --dry-run
     on 4 sh -c '! grep /mnt/other /etc/fstab /proc/mounts && printf "# no newline" >> /etc/fstab'
     on 4 "${client[@]}" '/mnt/read only' -o ro
@@ -71,6 +73,15 @@ a_client_refuses_mistakes() {
     on 4 mount '/mnt/read only'
     refused Read-only on 4 touch '/mnt/read only/file'
     on 4 umount '/mnt/read only'
+}
+
+a_second_credential_serves_only_its_own_mount() {
+    holdfast credential create reader --volume photos --read-only
+    cp -p reader.pem "${roots[4]}/srv/home"
+    for _ in first again; do on 4 "${client[@]}" /mnt/reader --credential reader.pem; done
+    on 4 sh -ec 'rm reader.pem; umount /mnt/reader; mount /mnt/reader; cmp web.pem /etc/holdfast/credentials/photos.pem'
+    refused Read-only on 4 touch /mnt/reader/file
+    on 4 umount /mnt/reader
 }
 
 a_new_disk_is_to_be_mounted_and_configured() {

@@ -37,7 +37,7 @@ fn one_command_sets_up_each_host_and_a_restart_waits_until_it_is_safe(_: &mut Ro
     run(hosts, "refusals_and_a_dry_run_change_nothing");
     hosts.follow(manual::SETUP);
     run(hosts, "repeating_changes_nothing; a_client_refuses_mistakes");
-    run(hosts, "a_new_disk_is_to_be_mounted_and_configured");
+    run(hosts, "a_second_credential_serves_only_its_own_mount; a_new_disk_is_to_be_mounted_and_configured");
     hosts.follow(manual::RESTART_HOST);
     run(hosts, "no_second_host_can_stop; a_host_without_its_state_founds_no_cluster");
     if variables::short_or_long(false, true) {

@@ -7,12 +7,15 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use holdfast_client_fuse::mounting::directory_at;
 use holdfast_client_fuse::source::parts_of;
 use holdfast_client_fuse::{mount_points, mounted_at};
 use holdfast_control::Volmgrs;
-use holdfast_process::{identity, systemd};
+use holdfast_process::identity::{self, MountIdentity};
+use holdfast_process::systemd;
 use holdfast_proto::control::ShowVolumeRequest;
-use holdfast_security::{Credential, Keyring};
+use holdfast_security::Credential;
+use holdfast_volume::{Opener, SessionKind};
 use serde_json::{Value, json};
 
 use super::steps::{Steps, create_file, execute, is_empty, systemctl};
@@ -34,15 +37,21 @@ pub(super) struct ClientArgs {
 }
 
 pub(super) async fn run(ClientArgs { source, target, options }: ClientArgs, mut steps: Steps) -> Result<()> {
-    let (volmgrs, volume, _) = parts_of(&source).context("invalid source: expected HOST[,HOST...]/VOLUME")?;
+    let (volmgrs, volume, directory) = parts_of(&source).context("invalid source: expected HOST[,HOST...]/VOLUME")?;
     ensure!(!options.iter().any(|it| it.starts_with("credential=")), "give the credential with --credential");
-    let options = [vec!["_netdev,nofail".to_owned()], options].concat().join(",");
+    let default = Path::new(identity::MOUNTS_DIRECTORY).join(format!("{volume}.pem"));
+    let given = identity::named().filter(|path| path != Path::new(identity::NONE));
+    let credential = given.as_deref().map(read_client_credential).transpose()?;
+    let installed = credential.as_ref().map_or_else(|| Ok(default.clone()), |it| place_of(it, &default, volume))?;
+    let named = (installed != default).then(|| format!("credential={}", installed.display()));
+    let options = [vec!["_netdev,nofail".to_owned()], options, Vec::from_iter(named)].concat().join(",");
     let target = target.canonicalize().or_else(|_| std::path::absolute(&target).map(|it| it.components().collect()))?;
     let point = target.to_str().context("the mount point must be UTF-8")?;
     let (is_listed, is_mounted) = (is_listed(&source, point, &options)?, is_mounted(&source, &target)?);
-    let installed = Path::new(identity::MOUNTS_DIRECTORY).join(format!("{volume}.pem"));
-    let credential = credential(&installed)?;
-    Box::pin(check_access(volmgrs, volume, credential.clone())).await?;
+    let identity = given.map_or(MountIdentity::Expected(default), MountIdentity::File);
+    Box::pin(check_access(volmgrs, volume, directory, identity)).await?;
+    let arguments = ["-t", TYPE, "-o", &options, "--", &source, point];
+    execute(mount().args(["--fake", "--no-mtab"]).args(arguments))?;
 
     if let Some(credential) = credential.filter(|_| !installed.exists())
         && steps.begin(format!("install the credential as {}", installed.display()))
@@ -51,10 +60,7 @@ pub(super) async fn run(ClientArgs { source, target, options }: ClientArgs, mut 
     }
     if !is_mounted && steps.begin(format!("mount {source} at {point}")) {
         std::fs::create_dir_all(&target).with_context(|| format!("cannot create {point}"))?;
-        // As at boot, no variable names a credential.
-        let mut mount = Command::new("mount");
-        mount.env_remove(identity::VARIABLE).env_remove(identity::DIRECTORY_VARIABLE);
-        execute(mount.args(["-t", TYPE, "-o", &options, "--", &source, point]))?;
+        execute(mount().args(arguments))?;
     }
     let line = fstab_line([&source, point, TYPE, &options]);
     if !is_listed && steps.begin(format!("add to {FSTAB}: {line}")) {
@@ -66,30 +72,46 @@ pub(super) async fn run(ClientArgs { source, target, options }: ClientArgs, mut 
     steps.finish(json!({ "mount": point, "fstab": line }), &format!("{point} is mounted, and will be at every boot"))
 }
 
-/// The given credential, or the installed one. Other mounts may depend on the latter, so it is never replaced.
-fn credential(installed: &Path) -> Result<Option<Credential>> {
-    let present = installed.exists().then(|| Credential::read(installed)).transpose()?;
-    let Some(path) = identity::named().filter(|path| path != Path::new(identity::NONE)) else { return Ok(present) };
-    let given = Credential::read(&path)?;
+/// As at boot, no variable names a credential.
+fn mount() -> Command {
+    let mut mount = Command::new("mount");
+    mount.env_remove(identity::VARIABLE).env_remove(identity::DIRECTORY_VARIABLE);
+    mount
+}
+
+fn read_client_credential(path: &Path) -> Result<Credential> {
+    let given = Credential::read(path)?;
     ensure!(
         given.claims().client().is_some(),
         "{} is not a client's credential; create one with 'holdfast credential create NAME --volume VOLUME'",
         path.display()
     );
-    ensure!(
-        present.is_none_or(|present| present.secret_pem() == given.secret_pem()),
-        "{} is another credential; omit --credential to use it, or remove it first",
-        installed.display()
-    );
-    Ok(Some(given))
+    Ok(given)
 }
 
-async fn check_access(volmgrs: &str, volume: &str, credential: Option<Credential>) -> Result<()> {
-    let volmgrs = volmgrs.parse::<Volmgrs>()?.with_keyring(&credential.map(Keyring::from).unwrap_or_default());
-    let found = volmgrs.look_up(&ShowVolumeRequest { name: volume.to_owned(), volume: 0 }).await;
+/// The volume's default file, unless that has a credential of another name. Other mounts may depend on a file, so none is replaced.
+fn place_of(given: &Credential, default: &Path, volume: &str) -> Result<PathBuf> {
+    let name = &given.claims().name;
+    let is_taken = default.exists() && Credential::read(default)?.claims().name != *name;
+    // No volume has '@' in its name.
+    let place = if is_taken { default.with_file_name(format!("{volume}@{name}.pem")) } else { default.to_owned() };
+    ensure!(
+        !place.exists() || Credential::read(&place)?.secret_pem() == given.secret_pem(),
+        "{} is another credential named '{name}'; give that file with --credential, or replace it first",
+        place.display()
+    );
+    Ok(place)
+}
+
+async fn check_access(volmgrs: &str, volume: &str, directory: &str, identity: MountIdentity) -> Result<()> {
+    let cluster = volmgrs.parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
+    let found = cluster.look_up(&ShowVolumeRequest { name: volume.to_owned(), volume: 0 }).await;
     let name = found.map_err(holdfast_admin::Error::from)?.name;
     ensure!(name == volume, "the credential is for volume '{name}', not '{volume}'");
-    Ok(())
+    let session = Opener::new(SessionKind::Command, volmgrs, volume, identity).open().await?;
+    let found = Box::pin(directory_at(&session, volume, directory)).await;
+    holdfast_volume::close(&session).await;
+    found.map(drop)
 }
 
 /// Whether fstab has this entry. Fails if it has another for the mount point.

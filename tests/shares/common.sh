@@ -20,6 +20,23 @@ fails_with() {
     [[ $output = *"$1"* ]]
 }
 
+# read_as UID FILE
+read_as() { setpriv --reuid "$1" --regid "$1" --clear-groups cat "$2"; }
+
+# Creates two files in a directory. For user 4001, the ACL of each says the opposite of its mode.
+create_acl_files() {
+    echo text | tee "$1/allowed" > "$1/denied"
+    setfacl --set u::rw,g::-,o::-,u:4001:r "$1/allowed"
+    setfacl --set u::rw,g::r,o::r,u:4001:- "$1/denied"
+}
+
+enforces_acls() {
+    [ "$(read_as 4001 "$1/allowed")" = text ]
+    fails_with 'Permission denied' read_as 4001 "$1/denied"
+    [ "$(read_as 4002 "$1/denied")" = text ]
+    fails_with 'Permission denied' read_as 4002 "$1/allowed"
+}
+
 # start_cluster ADDRESS: /mnt/other is a mount that no server uses.
 start_cluster() {
     export HOLDFAST_VOLMGR=$1
@@ -40,9 +57,10 @@ listens() {
     (: < "/dev/tcp/10.0.0.1/$1") 2> /dev/null
 }
 
-# The users alice and bob have the password "secret".
+# start_samba [LINE...]: the lines define further shares. The users alice and bob have the password "secret".
 start_samba() {
     install -D -m 644 deploy/shares/smb.conf /etc/samba/smb.conf
+    printf '%s\n' "$@" >> /etc/samba/smb.conf
     mkdir -p /var/lib/samba/private /var/{log,cache}/samba /run/samba
     echo "10.0.0.1 $(hostname)" >> /etc/hosts
     local user id=4000

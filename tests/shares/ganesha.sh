@@ -27,7 +27,12 @@ append after
 
 await grep -q 'NOT IN GRACE' /var/log/ganesha.log
 echo old > small
+create_acl_files /mnt/other
+enforces_acls /mnt/share
 for version in 3 4; do
+    # The manual warns that Ganesha ignores ACLs. If this fails, revise the warning.
+    [ "$(nfs-cat "$(url denied)&uid=4001&gid=4001")" = text ]
+
     nfs-cp small "$(url $version)"
     [ "$(stat -c %u /mnt/other/$version)" = 65534 ]
     [ "$(nfs-cat "$(url $version)")" = old ]

@@ -51,6 +51,11 @@ fail_over() {
     mount.nfs "10.0.0.1:$3" /mnt/4 -o vers=4.2
     exchange "$three" "/mnt/other/$1-3"
     exchange "$four" "/mnt/other/$1-4"
+    if [ "$1" = nfsd ]; then
+        create_acl_files /mnt/other
+        enforces_acls /mnt/3
+        enforces_acls /mnt/4
+    fi
     holdfast snapshot create "demo/$1-4" past
 
     exec 3> "$three/open" 4> "$four/locked" 5< "$four/.snapshots/past/a"

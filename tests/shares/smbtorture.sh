@@ -4,21 +4,19 @@ groups=(connect read rw create rename getinfo setinfo lock streams)
 
 passed() {
     for group in "${groups[@]}"; do
-        smbtorture //10.0.0.1/share -U alice%secret --fullname "smb2.$group" || true
+        smbtorture //10.0.0.1/"$1" -U alice%secret --fullname "smb2.$group" || true
     done &> "/var/log/$1.log"
     sed -n 's/^success: //p' "/var/log/$1.log" | sort > "$1"
 }
 
 start_cluster 10.0.0.1
-start_samba
-mkdir -m 777 /srv/local
-mount --bind /srv/local /mnt/share
-passed local
-umount --lazy /mnt/share
 mount_share
-passed mounted
-echo "passed: $(wc -l < local) on $(findmnt -no FSTYPE -T /srv/local), $(wc -l < mounted) on a mount"
+mkdir -m 777 /srv/local
+start_samba '[local]' 'copy = share' 'path = /srv/local' 'root preexec ='
+passed local
+passed share
+echo "passed: $(wc -l < local) on $(findmnt -no FSTYPE -T /srv/local), $(wc -l < share) on a mount"
 [ "$(wc -l < local)" -ge 60 ]
-comm -23 local mounted > failed
-grep -A 2 -Ff failed /var/log/mounted.log >&2 || true
+comm -23 local share > failed
+grep -A 2 -Ff failed /var/log/share.log >&2 || true
 [ ! -s failed ]

@@ -127,6 +127,18 @@ def test_a_healthy_node_keeps_its_volume_until_it_leaves_or_is_evicted(cluster, 
     other.assert_clean()
 
 
+def test_a_mount_that_is_evicted_before_its_recovery_is_reported_as_fenced(cluster, controller, node):
+    volume = controller.create()
+    append(claim(node, volume), b"old")
+    (client,) = clients(cluster, volume)
+    with frozen([node.plugin.pid]):
+        cluster.admin("client", "evict", volume.split(":")[0], str(client["id"]))
+        node.mounter.stop()
+    node.mounter.start()
+    wait_for(lambda: f"volume {volume.split(':')[0]}: another node has taken over" in cluster.log.read_text())
+    assert (node.publish(volume, volume_capability=ONCE) / "file").read_text() == "old"
+
+
 def test_a_silent_node_returns_only_if_no_other_has_taken_over(cluster, controller, node, other):
     # All three share one wait for the expiry.
     volumes = kept, taken, suspended = [controller.create() for _ in range(3)]

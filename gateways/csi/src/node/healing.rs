@@ -144,6 +144,11 @@ async fn repair(stager: Arc<Stager>, path: String) -> Result<()> {
         return Ok(());
     }
     if let Err(error) = stager.ensure_mounted(staged.clone(), &Secrets::new()).await {
+        if mounter::is_running(&stager.config.mounter_dir).await
+            && matches!(stager.has_tenure_ended(&staged).await, Ok(true))
+        {
+            return stager.end_if_still_fenced(&staged);
+        }
         // A restarted kubelet fails on a dead staging mount before it calls the plugin, perhaps with a better credential.
         if stager.holder.custody(&path).is_none() && mounts::is_dead(&path).await {
             mounts::detach(&path)?;

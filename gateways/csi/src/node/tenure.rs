@@ -51,11 +51,14 @@ impl Stager {
     /// Must precede a new token. A keeper with that token could otherwise continue this mount, and its open files.
     fn end_fenced(&self, staged: &mut Staged) -> Result<()> {
         self.holder.abandon(&staged.path);
-        if mounts::at(&staged.path)?.is_some() {
+        let is_mounted = mounts::at(&staged.path)?.is_some();
+        if is_mounted || !staged.targets.is_empty() {
             // Healing would fail until a new pod takes the volume back. Republishing binds them again after that.
             staged.targets.clear();
             self.records.put(staged)?;
-            mounts::abort(&staged.path)?;
+            if is_mounted {
+                mounts::abort(&staged.path)?;
+            }
             let text = "another node has taken over, or the mount was evicted; delete its pods on this node";
             self.events.report(Reason::MountFenced, &staged.volume_id, text);
         }
@@ -66,6 +69,16 @@ impl Stager {
     pub(super) fn end_if_still_fenced(&self, seen: &Staged) -> Result<()> {
         let unchanged = self.records.get(&seen.path)?.filter(|it| it.tenure == seen.tenure);
         unchanged.map_or(Ok(()), |mut it| self.end_fenced(&mut it))
+    }
+
+    /// Asks the cluster, for a mount that has no process to ask.
+    pub(super) async fn has_tenure_ended(&self, staged: &Staged) -> Result<bool> {
+        let Some(token @ 1..) = staged.tenure else { return Ok(false) };
+        let cluster = self.cluster_of(&staged.path)?;
+        let volume = cluster.find(&staged.volume_id.parse()?).await?;
+        let lasts = self.join(&cluster, &volume, Tenure { token, begins: false }).await?;
+        cluster.close_sessions().await;
+        Ok(!lasts)
     }
 
     /// Hangs with the mount, but not beyond the loss of its process.

@@ -51,6 +51,7 @@ def test_the_rendered_commands_serve_a_volume(values):
         ({"secretname": "a"}, "secretname"),
         ({"volumeNamePrefix": "A"}, "volumeNamePrefix"),
         ({"storageClass": {"parameters": {"rootMode": 0o777}}}, "rootMode"),
+        ({"storageClass": {"parameters": {"compresion": "lz4"}}}, "compresion"),
     ],
 )
 def test_mistakes_in_values_are_named(mistake, named, capfd):

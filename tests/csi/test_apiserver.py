@@ -82,8 +82,7 @@ def test_the_chart_and_the_manual_are_accepted(apiserver):
     may = "kubectl auth can-i --as=system:serviceaccount:holdfast:holdfast-controller"
     wait_for(lambda: succeeds(f"{may} create persistentvolumes") and succeeds(f"{may} get secrets -n holdfast"))
     assert not succeeds(f"{may} get secrets -n default")
-    for block in manual("yaml"):
-        validate(yaml.safe_load_all(block))
+    validate(it for block in manual("yaml") for it in yaml.safe_load_all(block))
     run("helm", "uninstall", "holdfast", "--namespace=holdfast")
 
     for account in ("default", "test-controller", "test-node"):

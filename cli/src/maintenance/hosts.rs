@@ -81,6 +81,9 @@ pub(crate) async fn run(args: Administer<HostCommand>) -> Result<()> {
                     format!("removed host {host}; it stays listed until its data is rebuilt (see 'holdfast status')")
                 }
             };
+            let text = format!(
+                "{text}\nthese nodes rejoin if they are started again; to prevent that, erase their directories or revoke their credentials"
+            );
             print(json, json!({ "host": host, "removed": nodes.iter().map(|node| node.node).collect::<Value>() }), text)
         }
     }

@@ -31,7 +31,7 @@ getfattr -n security.NTACL /mnt/other/large
 fails_with NT_STATUS_ACCESS_DENIED as bob 'get large copy'
 fails_with 'Permission denied' read_as 4002 /mnt/other/large
 
-# Samba takes another path where there is a default ACL.
+# New files stay writable for the team, with and without a default ACL.
 install -d -m 2770 -g team /mnt/other/team{,/acl}
 setfacl -d -m g::rwx /mnt/other/team/acl
 for folder in new acl/new; do

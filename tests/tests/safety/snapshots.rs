@@ -117,6 +117,8 @@ fn a_schedule_rotates_only_its_own_snapshots(room: &mut Room) {
     volume.ok("holdfast snapshot schedule scheduled often --remove");
     assert_eq!(volume.query("snapshot schedule scheduled", "."), "[]");
     assert_eq!(volume.ok("cat a/.snapshots/often-*/f | uniq"), "x\n");
+    volume.ok("holdfast snapshot schedule scheduled rare --every 1y --keep 1; echo later > a/f");
+    assert_eq!(volume.ok("cat b/.snapshots/rare-*/f"), "x\n");
     volume.unmount();
 }
 

@@ -8,9 +8,9 @@ use holdfast_admin::text::counted;
 use holdfast_client::Error;
 use holdfast_mirror::snapshots;
 use holdfast_proto::meta::Code;
-use holdfast_proto::volume::Schedule;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{Mode, Schedule};
 use serde_json::{Value, json};
 
 use super::ScheduleArgs;
@@ -19,6 +19,11 @@ use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::output::{listing, show_duration, with_path};
 use crate::common::place::{Place, with_place};
+use crate::common::progress::waiting_for_mounts;
+
+/// Twice the leader's wait for a mount that cannot flush.
+const FIRST_WAIT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(admin: &AdminArgs, args: &ScheduleArgs) -> Result<()> {
     match (&args.path, &args.name) {
@@ -41,10 +46,8 @@ async fn change(place: &Place, name: String, args: &ScheduleArgs, json: bool) ->
 }
 
 async fn set(place: &Place, schedule: &Schedule, yes: bool, json: bool) -> Result<()> {
-    let Schedule { directory, name, keep_count, .. } = schedule;
-    let origin = schedule.origin();
-    let count =
-        snapshots(&place.fs).await?.iter().filter(|it| it.directory == *directory && it.origin == origin).count();
+    let Schedule { name, keep_count, .. } = schedule;
+    let count = taken_count(place, schedule).await?;
     let excess = (count as u64).saturating_sub((*keep_count).into());
     confirm::require(
         yes || excess == 0,
@@ -52,10 +55,35 @@ async fn set(place: &Place, schedule: &Schedule, yes: bool, json: bool) -> Resul
     )
     .await?;
     place.fs.manage(Change::SetSchedule(schedule.clone())).await.context("cannot set the schedule")?;
+    Box::pin(wait_for_first(place, schedule)).await?;
     place.warn_if_hidden(&place.path).await?;
     let text =
         format!("schedule '{name}' takes a snapshot of {place} every {} and keeps {keep_count}", period_of(schedule));
     print(json, json_of(schedule, &place.path), text)
+}
+
+async fn taken_count(place: &Place, schedule: &Schedule) -> Result<usize> {
+    let (all, origin) = (snapshots(&place.fs).await?, schedule.origin());
+    Ok(all.iter().filter(|it| it.directory == schedule.directory && it.origin == origin).count())
+}
+
+/// Keeps changes that follow the command out of the first snapshot.
+/// A replica takes it only between rounds, and a fast schedule soon replaces it.
+async fn wait_for_first(place: &Place, schedule: &Schedule) -> Result<()> {
+    let is_replica = place.fs.summary().await?.policy.is_some_and(|it| it.mode() == Mode::Replica);
+    if is_replica || schedule.period_s < FIRST_WAIT.as_secs() {
+        return Ok(());
+    }
+    let taken = async {
+        while taken_count(place, schedule).await? == 0 {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        anyhow::Ok(())
+    };
+    waiting_for_mounts(tokio::time::timeout(FIRST_WAIT, taken)).await.unwrap_or_else(|_| {
+        eprintln!("holdfast: warning: the schedule has not taken its first snapshot yet; see 'holdfast status'");
+        Ok(())
+    })
 }
 
 async fn remove(place: &Place, schedule: &Schedule, json: bool) -> Result<()> {

@@ -18,6 +18,8 @@ const SERVICE_LIMIT: Duration = seconds(90);
 
 /// Longest line of shell: it may be a whole manual.
 const LINE_LIMIT: Duration = seconds(580);
+/// The long forms of scripts run many more rounds.
+const LONG_LINE_LIMIT: Duration = seconds(2380);
 
 /// Tag of all processes of hosts.
 const PART: &str = "hosts";
@@ -236,7 +238,7 @@ impl Host {
     pub fn run(&self, line: &str) -> Ended {
         let line = format!("cd /srv/home; {line}");
         let shell = self.placeholders.iter().fold(self.holder.enter("bash"), |run, (name, value)| run.env(name, value));
-        shell.args(["-euo", "pipefail", "-c", &line]).limit(LINE_LIMIT).end()
+        shell.args(["-euo", "pipefail", "-c", &line]).limit(variables::short_or_long(LINE_LIMIT, LONG_LINE_LIMIT)).end()
     }
 
     /// Runs a line of shell and demands success; its standard output.

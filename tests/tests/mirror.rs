@@ -5,7 +5,7 @@ use holdfast_tests::variables::short_or_long;
 use holdfast_tests::{Claim, Room, claims, random};
 
 const CLAIMS: &[Claim] = &claims![
-    600 => random_changes_are_cloned_replicated_and_rolled_back,
+    1200 => random_changes_are_cloned_replicated_and_rolled_back,
     600 => a_replica_stays_whole_while_sender_receiver_and_link_fail,
     300 => an_interrupted_first_round_or_promotion_can_be_repeated,
     300 => interrupted_jobs_continue_where_they_were,
@@ -13,8 +13,8 @@ const CLAIMS: &[Claim] = &claims![
     300 => only_changed_data_crosses_the_link,
     300 => a_rollback_that_lacks_memory_changes_nothing,
     300 => a_rollback_checks_first_and_undoes_renames,
-    600 => backups_restore_random_changes_and_refuse_bad_archives,
-    600 => a_new_cluster_restores_a_database_and_a_bucket_from_restic,
+    1200 => backups_restore_random_changes_and_refuse_bad_archives,
+    1200 => a_new_cluster_restores_a_database_and_a_bucket_from_restic,
     300 => refused_and_interrupted_commands_lose_nothing,
     300 => replication_follows_renamed_volumes,
 ];

@@ -312,7 +312,7 @@ impl Conversation {
             )),
             VolmgrRequest::Shutdown(request) => {
                 self.stage = Stage::PreparingShutdown;
-                let entry = world.manager.plan_shutdown(state, &request)?;
+                let entry = world.manager.plan_shutdown(now, state, &request)?;
                 entry.map_or_else(|| done(world.manager.shutdown_progress(now, state)), |op| Ok(Step::Propose(op)))
             }
             VolmgrRequest::ListTasks => {

@@ -23,7 +23,7 @@ pub enum DenialKind {
     Deleted,
     /// It exists, and is not ready yet.
     Late,
-    /// Another volume manager leads; whether it was done is unknown.
+    /// The leader has changed, and the client repeats the request. Whether it was done is unknown.
     Elsewhere,
     /// The node belongs to another cluster than this volume manager.
     Stranger,
@@ -59,7 +59,12 @@ impl Denial {
     /// Another volume manager leads by now.
     pub(crate) fn elsewhere() -> Self {
         let detail = "the volume manager leader changed; check whether the operation took effect, and try again";
-        Self { kind: DenialKind::Elsewhere, detail: detail.to_owned() }
+        Self::again(detail.to_owned())
+    }
+
+    /// The client repeats the request for some seconds.
+    pub(crate) fn again(detail: String) -> Self {
+        Self { kind: DenialKind::Elsewhere, detail }
     }
 
     /// The log took no entry before the deadline.

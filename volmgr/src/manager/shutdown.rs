@@ -100,6 +100,7 @@ impl Manager {
     /// Notes the stop of a node, or returns the entry that prepares or cancels a cluster shutdown, if one is needed.
     pub(super) fn plan_shutdown(
         &mut self,
+        now: Now,
         state: &ClusterState,
         request: &ShutdownRequest,
     ) -> Result<Option<Op>, Denial> {
@@ -129,6 +130,9 @@ impl Manager {
         let unknown =
             members().find(|(id, node)| state.volmgrs().has(**id) && self.protocol_level_of(**id, node).is_none());
         match unknown.filter(|_| !state.history().is_kept()) {
+            Some((id, _)) if self.liveness.is_alive(now.ms(), *id) => {
+                Err(Denial::again(format!("volume manager {id} has not reported its release yet; try again")))
+            }
             Some((id, _)) => Err(Denial::forbidden(format!(
                 "volume manager {id} may run a release without this command; start it, and repeat the command"
             ))),

@@ -23,7 +23,7 @@ pub enum DenialKind {
     Deleted,
     /// It exists, and is not ready yet.
     Late,
-    /// The leader has changed, and the client repeats the request. Whether it was done is unknown.
+    /// A transient refusal, which the client retries. After a change of leader, the request may have taken effect.
     Elsewhere,
     /// The node belongs to another cluster than this volume manager.
     Stranger,

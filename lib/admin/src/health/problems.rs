@@ -284,7 +284,7 @@ fn of_offline_node(node: &Node, nodes: &[Node], volumes: &[Volume], prospect: &s
     Problem { text, ..silent }
 }
 
-/// What depends on an offline node, and the remedy.
+/// The consequences of an offline node, and the remedy.
 fn of_silence(offline: &str, node: &Node, nodes: &[Node], volumes: &[Volume], prospect: &str) -> Problem {
     if node.role() == Role::Metanode && volumes.iter().any(|volume| has_replica_on(volume, node.node)) {
         let outlook = match node.lost_in_ms {

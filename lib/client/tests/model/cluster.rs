@@ -43,6 +43,8 @@ pub(crate) struct Faults {
     pub(crate) leader_changes: u64,
     pub(crate) puts_fail: u64,
     pub(crate) puts_late: u64,
+    /// Puts with at least this timeout meet neither fault. The client raises it after repeated losses.
+    pub(crate) spared_put_timeout: Option<Duration>,
     pub(crate) reads_fail: u64,
     pub(crate) damaged: u64,
 }
@@ -417,7 +419,8 @@ impl Network for Cluster {
         assert_eq!(to, datanode(disk));
         let header = request.header.expect("a header");
         let fate = |state: &mut State| {
-            let faults = state.faults;
+            let is_spared = state.faults.spared_put_timeout.is_some_and(|least| timeout >= least);
+            let faults = if is_spared { Faults::default() } else { state.faults };
             let lost = state.random.chance(faults.puts_fail) || state.silent.contains(&disk);
             (lost, state.random.chance(faults.puts_late), state.random.below(4000) + 100)
         };

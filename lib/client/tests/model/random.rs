@@ -117,7 +117,7 @@ impl Run {
             17 => self.change_mode(&fs, who).await,
             18 => {
                 let handle = self.open[who].as_ref().unwrap().handle;
-                self.check("fsync", told(&fs.fsync(handle).await), Ok(()));
+                self.check("fsync", fs.fsync(handle).await, Ok(()));
             }
             _ => self.close(&fs, who).await,
         }
@@ -380,7 +380,7 @@ impl Run {
 
     async fn close(&mut self, fs: &FileSystem, who: usize) {
         let Some(Opened { handle, inode, .. }) = self.open[who].take() else { return };
-        self.check("close", told(&fs.flush(handle).await), Ok(()));
+        self.check("close", fs.flush(handle).await, Ok(()));
         self.check("release", told(&fs.release(handle).await), Ok(()));
         // What one mount has closed, the other one sees.
         if self.nodes[&inode].nlink > 0 {
@@ -415,6 +415,8 @@ fn faults(random: &mut Random) -> Faults {
         leader_changes: chance(6),
         puts_fail: chance(15),
         puts_late: chance(8),
+        // Further losses in a row would add up to an outage of 60 s, after which EIO is correct.
+        spared_put_timeout: Some(Duration::from_secs(20)),
         // One of three members may be read around: more at once is beyond what the code mode tolerates.
         reads_fail: chance(4),
         damaged: chance(4),

@@ -207,9 +207,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_geometry_holds_its_chunk_without_waste_and_reads_back_from_its_record(
-            k in 1..=63_u32, m in 1..=63_u32, length in 1..=ENCODED_BYTES_MAX, usable in 0..72_usize,
+            (k, m) in (1..=63_u32).prop_flat_map(|k| (Just(k), 1..=64 - k)),
+            length in 1..=ENCODED_BYTES_MAX,
+            usable in 0..72_usize,
         ) {
-            prop_assume!(k + m <= 64);
             let mode = CodeMode::new(k, m).unwrap();
             let Some(g) = Geometry::new(mode, length, usable) else {
                 prop_assert!(usable < usize::from(mode.m()) + 1);

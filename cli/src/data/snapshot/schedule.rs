@@ -75,8 +75,10 @@ async fn wait_for_first(place: &Place, schedule: &Schedule) -> Result<()> {
         return Ok(());
     }
     let taken = async {
+        let begun = tokio::time::Instant::now();
         while taken_count(place, schedule).await? == 0 {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // Each poll lists all snapshots of the volume.
+            tokio::time::sleep(POLL_INTERVAL + begun.elapsed() / 4).await;
         }
         anyhow::Ok(())
     };

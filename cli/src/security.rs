@@ -23,7 +23,8 @@ use serde_json::json;
 
 use self::args::{LocalNodes, SecurityCommand};
 use self::report::{json_of, text_of};
-use crate::common::admin::{AdminArgs, Administer, print, print_only_copy, shell_list, volmgr_address};
+use crate::common::admin::{AdminArgs, Administer, print, print_only_copy, volmgr_address};
+use crate::common::output::shell_quoted;
 
 /// Time for mounts and gateways to take up credential files that were replaced just before a rotation is finished.
 const SWITCH_GRACE: Duration = Duration::from_secs(3);
@@ -43,7 +44,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Security
             if roles.contains(&Role::Metanode) && roles.contains(&Role::Datanode) {
                 text += &format!(
                     "\nor, on a host without a configuration file:\n  {TOKEN_VARIABLE}={token} holdfast setup server --volmgr {} DISK...",
-                    shell_list(&args.volmgr())
+                    shell_quoted(args.volmgr().as_ref())
                 );
             }
             return print_only_copy(args.json, json!({ "token": token }), text);

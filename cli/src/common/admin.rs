@@ -19,11 +19,6 @@ pub(crate) fn volmgr_address(told: Option<String>) -> String {
         .unwrap_or_else(|| VOLMGR_DEFAULT.to_owned())
 }
 
-/// A list of volume managers as one word of a shell command.
-pub(crate) fn shell_list(volmgrs: &str) -> String {
-    if volmgrs.contains(['[', ' ']) { format!("'{volmgrs}'") } else { volmgrs.to_owned() }
-}
-
 /// Options of every command that queries the cluster.
 #[derive(clap::Args, Debug)]
 pub(crate) struct AdminArgs {

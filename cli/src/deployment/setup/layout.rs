@@ -7,8 +7,6 @@ use holdfast_admin::text::shell_quoted;
 use holdfast_host::roles::{RoleConfig, RoleKind};
 use serde_json::{Value, json};
 
-use crate::common::admin::shell_list;
-
 pub(super) const STATE_DIR: &str = "/var/lib/holdfast";
 pub(super) const VOLMGR_DIR: &str = "/var/lib/holdfast/volmgr";
 pub(super) const METANODE_DIR: &str = "/var/lib/holdfast/metanode";
@@ -75,7 +73,7 @@ impl Layout {
     /// The command for another host with the same disks.
     pub(super) fn join_command(&self) -> String {
         let disks: Vec<String> = self.disks.iter().map(|disk| shell_quoted(disk)).collect();
-        let volmgrs = shell_list(&self.volmgrs);
+        let volmgrs = shell_quoted(self.volmgrs.as_ref());
         format!("holdfast setup server --volmgr {volmgrs} {}", disks.join(" "))
     }
 }

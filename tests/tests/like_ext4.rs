@@ -3,7 +3,7 @@
 //! shrunk before it is shown.
 
 use holdfast_tests::posix::{self, Mapping, act_as};
-use holdfast_tests::random::Random;
+use holdfast_tests::random::{self, Random};
 use holdfast_tests::variables::short_or_long;
 use holdfast_tests::{Claim, Room, Run, attribute, claims};
 use std::collections::BTreeSet;
@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const STEPS: usize = 100;
+const PROGRESS_INTERVAL: u64 = 500;
 const NAMES: [&str; 9] = ["a", "a", "b", "b", "d", "e", "d/a", "d/e", "e/a"];
 const IDS: [u32; 4] = [0, 0, 1000, 1001];
 /// Sgid comes with execution by the group: without, Linux drops it by the caller's groups, which FUSE does not tell.
@@ -48,11 +49,14 @@ pub(crate) fn compare(ours: &[PathBuf], local: &Path, sequences_count: u64) {
         let at = wanted.iter().zip(&seen).position(|(wanted, seen)| wanted != seen)?;
         Some(format!("{}\next4: {}\nours: {}", wanted[..at].join("\n"), wanted[at], seen[at]))
     };
-    for seed in 0..sequences_count {
-        let mut random = Random::new(seed);
+    let mut random = random::fresh("sequences");
+    for number in 1..=sequences_count {
         let steps: Vec<u64> = (0..STEPS).map(|_| random.bits()).collect();
         if let Some(found) = difference(&steps) {
-            panic!("seed {seed}:\n{}", shrink(steps, found, difference));
+            panic!("sequence {number}:\n{}", shrink(steps, found, difference));
+        }
+        if number % PROGRESS_INTERVAL == 0 {
+            eprintln!("{number} of {sequences_count} sequences agree");
         }
     }
     Run::shell("umount ext4").within(local).ok();

@@ -24,6 +24,7 @@ use crate::common::progress::waiting_for_mounts;
 /// Twice the leader's wait for a mount that cannot flush.
 const FIRST_WAIT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(admin: &AdminArgs, args: &ScheduleArgs) -> Result<()> {
     match (&args.path, &args.name) {
@@ -78,14 +79,18 @@ async fn wait_for_first(place: &Place, schedule: &Schedule) -> Result<()> {
         let begun = tokio::time::Instant::now();
         while taken_count(place, schedule).await? == 0 {
             // Each poll lists all snapshots of the volume.
-            tokio::time::sleep(POLL_INTERVAL + begun.elapsed() / 4).await;
+            tokio::time::sleep((begun.elapsed() / 4).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)).await;
         }
         anyhow::Ok(())
     };
-    waiting_for_mounts(tokio::time::timeout(FIRST_WAIT, taken)).await.unwrap_or_else(|_| {
+    if let Ok(result) = waiting_for_mounts(tokio::time::timeout(FIRST_WAIT, taken)).await {
+        return result;
+    }
+    // The snapshot may have been taken during the last pause.
+    if taken_count(place, schedule).await? == 0 {
         eprintln!("holdfast: warning: the schedule has not taken its first snapshot yet; see 'holdfast status'");
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 async fn remove(place: &Place, schedule: &Schedule, json: bool) -> Result<()> {

@@ -44,7 +44,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Security
             if roles.contains(&Role::Metanode) && roles.contains(&Role::Datanode) {
                 text += &format!(
                     "\nor, on a host without a configuration file:\n  {TOKEN_VARIABLE}={token} holdfast setup server --volmgr {} DISK...",
-                    shell_quoted(args.volmgr().as_ref())
+                    shell_quoted(args.volmgr())
                 );
             }
             return print_only_copy(args.json, json!({ "token": token }), text);

@@ -1,7 +1,7 @@
 //! `holdfast s3 ...`: access keys, and a gateway in the foreground.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
@@ -99,7 +99,7 @@ pub(crate) async fn run(Administer { command, admin }: Administer<S3Command>) ->
 
 /// The variables that S3 clients read.
 pub(crate) fn environment_of(key: &AccessKey) -> String {
-    format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}", key.id, shell_quoted(Path::new(&key.secret)))
+    format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}", key.id, shell_quoted(&key.secret))
 }
 
 pub(crate) fn json_of(key: &AccessKey) -> Value {

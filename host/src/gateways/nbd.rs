@@ -128,7 +128,7 @@ impl NbdGateway {
                 for (image, export) in self.config.images.iter().map(ToString::to_string).zip(exports) {
                     let remedy = format!(
                         "stop its clients and this server; if the image is unclean, run 'holdfast image release {}'",
-                        shell_quoted(std::path::Path::new(&image))
+                        shell_quoted(&image)
                     );
                     duties.record(EXPORT.about(&image), &export.failure().map_or(Ok(()), Err), remedy);
                 }

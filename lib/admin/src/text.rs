@@ -1,5 +1,6 @@
 //! Sizes, durations, counts and paths as messages show them.
 
+use std::ffi::OsStr;
 use std::fmt::Debug;
 use std::path::Path;
 use std::time::Duration;
@@ -8,8 +9,8 @@ const UNITS: [(char, u32); 6] = [('K', 10), ('M', 20), ('G', 30), ('T', 40), ('P
 const TIMES: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1)];
 
 /// A path, or other text, as one word that can be pasted into a shell.
-pub fn shell_quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
+pub fn shell_quoted(word: impl AsRef<OsStr>) -> String {
+    let text = word.as_ref().to_string_lossy();
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '-' | '_' | ':' | ','));
     if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -72,8 +72,8 @@ impl Layout {
 
     /// The command for another host with the same disks.
     pub(super) fn join_command(&self) -> String {
-        let disks: Vec<String> = self.disks.iter().map(|disk| shell_quoted(disk)).collect();
-        let volmgrs = shell_quoted(self.volmgrs.as_ref());
+        let disks: Vec<String> = self.disks.iter().map(shell_quoted).collect();
+        let volmgrs = shell_quoted(&self.volmgrs);
         format!("holdfast setup server --volmgr {volmgrs} {}", disks.join(" "))
     }
 }

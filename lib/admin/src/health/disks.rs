@@ -48,7 +48,7 @@ pub(super) fn of_outage(name: &str, node: &Node, disk: &Disk, prospect: &str) ->
 
 /// How to replace a disk. The command has the real paths if they can be pasted into a shell as they are.
 fn replacement(id: u64, detail: Option<&DiskDetail>) -> String {
-    let is_plain = |path: &&String| !path.is_empty() && shell_quoted(std::path::Path::new(path)) == **path;
+    let is_plain = |path: &&String| !path.is_empty() && shell_quoted(path) == **path;
     let paths = detail.and_then(|it| Some([&it.node_directory, &it.location.as_ref()?.path]));
     match paths.filter(|paths| paths.iter().all(is_plain)) {
         Some([dir, disk]) => format!(

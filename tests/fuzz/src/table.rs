@@ -234,8 +234,8 @@ pub(crate) fn save_paged(table: &Table) -> Vec<Vec<u8>> {
 
 pub(crate) fn load_paged(parts: &[Vec<u8>]) -> Option<Table> {
     let (stream, pages) = parts.split_last()?;
-    let read = |file: u32, _: u32, into: &mut [u8]| {
-        pages.get(file as usize).map(Vec::as_slice).unwrap_or_default().read_exact(into)
+    let read = |file: u32, offset: u32, into: &mut [u8]| {
+        pages.get(file as usize).and_then(|page| page.get(offset as usize..)).unwrap_or_default().read_exact(into)
     };
     Table::restore_paged(&mut &stream[..], &read).ok().map(|(table, _)| table)
 }

@@ -238,6 +238,10 @@ fn read_pages<T>(places: &[Place], source: PageSource<'_>, decode: fn(&[u8]) -> 
         sorted.chunk_by(|(a, _), (b, _)| window(a) == window(b) && u64::from(b.offset) <= a.end() + GAP_BYTES_MAX)
     {
         let (first, last) = (run[0].0, run[run.len() - 1].0);
+        // A long page must be in its file before memory is allocated for it.
+        if u64::from(last.length_bytes) > READ_BYTES_MAX {
+            source(last.file, u32::try_from(last.end() - 1).map_err(|_| invalid())?, &mut [0])?;
+        }
         buffer.resize((last.offset - first.offset + last.length_bytes) as usize, 0);
         source(first.file, first.offset, &mut buffer)?;
         for (place, index) in run {
@@ -246,4 +250,26 @@ fn read_pages<T>(places: &[Place], source: PageSource<'_>, decode: fn(&[u8]) -> 
         }
     }
     pages.into_iter().collect::<Option<Vec<T>>>().ok_or_else(invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read as _;
+
+    #[test]
+    fn a_long_page_gets_a_buffer_only_if_its_file_holds_it() {
+        let file = vec![7; 10 + (1 << 20)];
+        let source = |_, offset: u32, into: &mut [u8]| {
+            assert!(into.len() <= 1 << 20);
+            file.get(offset as usize..).unwrap_or_default().read_exact(into)
+        };
+        let read = |offset, length_bytes| {
+            let place = Place { file: 0, offset, length_bytes, crc: crc32c(&file[10..]) };
+            read_pages(&[place], &source, |bytes| Some(bytes.len())).ok()
+        };
+        assert_eq!(read(10, 1 << 20), Some(vec![1 << 20]));
+        assert_eq!(read(10, (1 << 20) + 1), None);
+        assert_eq!(read(u32::MAX, PAGE_BYTES_MAX), None);
+    }
 }

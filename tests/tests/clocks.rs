@@ -24,19 +24,19 @@ fn start(arguments: &[&str]) -> (Cluster, FakeClock) {
     cluster.set_one_process();
     cluster.up();
     cluster.admin_ok(&["volume", "set", "demo", "--trash", "7d"]);
-    days_ahead_of_write(&cluster.mount().join("deleted"));
+    assert_eq!(days_ahead_of_write(&cluster.mount().join("deleted")), Ok(0));
     fs::remove_file(cluster.mount().join("deleted")).unwrap();
     (cluster, clock)
 }
 
-fn days_ahead_of_write(path: &Path) -> i64 {
+/// The offset of a write's timestamp in whole days. Any other offset is an error, in seconds.
+fn days_ahead_of_write(path: &Path) -> Result<i64, i64> {
     let mut file = fs::File::options().create(true).append(true).open(path).unwrap();
     std::io::Write::write_all(&mut file, b"text").unwrap();
     file.sync_all().unwrap();
     let ahead_s = file.metadata().unwrap().mtime() - UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed();
     let days = (ahead_s + 300).div_euclid(86_400);
-    assert!((ahead_s - days * 86_400).abs() <= 300, "{ahead_s} s ahead");
-    days
+    if (ahead_s - days * 86_400).abs() <= 300 { Ok(days) } else { Err(ahead_s) }
 }
 
 fn status(cluster: &Cluster) -> String {
@@ -48,7 +48,7 @@ fn assert_recovered(cluster: &Cluster) {
         let text = status(cluster);
         text.contains("problems") && !text.contains("clock_skew")
     });
-    assert_eq!(["after", "during"].map(|name| days_ahead_of_write(&cluster.mount().join(name))), [0, 0]);
+    assert_eq!(["after", "during"].map(|name| days_ahead_of_write(&cluster.mount().join(name))), [Ok(0), Ok(0)]);
     cluster.admin_ok(&["trash", "restore", "demo/deleted"]);
     assert_eq!(fs::read(cluster.mount().join("deleted")).unwrap(), b"text");
 }
@@ -61,7 +61,7 @@ fn a_secure_host_that_booted_six_years_ahead_keeps_its_trash_and_returns_to_the_
     clock.set_days(2200);
     cluster.up();
     wait::for_state("the certificate is renewed", seconds(60), || fs::read(&path).unwrap() != certificate);
-    assert_eq!(days_ahead_of_write(&cluster.mount().join("during")), 2200);
+    assert_eq!(days_ahead_of_write(&cluster.mount().join("during")), Ok(2200));
     assert!(status(&cluster).contains("ahead of this host's clock"));
     cluster.stop();
     clock.set_days(0);
@@ -85,7 +85,8 @@ fn a_host_with_a_wrong_clock_is_named_and_outvoted(_: &mut Room) {
             text.contains("clock of host 127.0.0.1") && text.contains(words) && text.matches("clock_skew").count() == 1
         });
         let path = cluster.mount().join("during");
-        wait::for_state("files get the majority's time", seconds(60), || days_ahead_of_write(&path) == 0);
+        // A metanode learns of a new majority one heartbeat later than `status`, and can be an hour ahead until then.
+        wait::for_state("files get the majority's time", seconds(60), || days_ahead_of_write(&path) == Ok(0));
     }
     clock.set_days(0);
     assert_recovered(&cluster);

@@ -102,7 +102,7 @@ pub use shown::Shown;
 pub use slots::{Cause, HEALING_LEVEL, Health, Lacks, MOVED_DISKS_LEVEL, PageLimits, SlotKey, SlotPage, Wound};
 pub use snapshots::Catalog;
 pub use trash::Trash;
-pub use tree::{PageIndex, PageSink, PageSource};
+pub use tree::{PageIndex, PageSink, PageSource, memory_source};
 
 use bytes::Bytes;
 use census::Stripes;

@@ -21,4 +21,4 @@ pub(crate) use packed::{PackedTree, Probe, Records, Unpacked};
 pub use pager::PageIndex;
 pub(crate) use pager::{Direction, Paged, Pager, paged};
 pub(crate) use plain::{Changing, Tree};
-pub use stored::{PageSink, PageSource};
+pub use stored::{PageSink, PageSource, memory_source};

@@ -16,7 +16,7 @@ use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::Manage;
 use holdfast_proto::volume::manage::Change;
-use holdfast_table::{COMMAND_VERSION, FEATURE_LEVEL, PageIndex, Table, is_leader_only};
+use holdfast_table::{COMMAND_VERSION, FEATURE_LEVEL, PageIndex, Table, is_leader_only, memory_source};
 use prost::Message;
 
 use crate::input::Input;
@@ -234,10 +234,7 @@ pub(crate) fn save_paged(table: &Table) -> Vec<Vec<u8>> {
 
 pub(crate) fn load_paged(parts: &[Vec<u8>]) -> Option<Table> {
     let (stream, pages) = parts.split_last()?;
-    let read = |file: u32, offset: u32, into: &mut [u8]| {
-        pages.get(file as usize).and_then(|page| page.get(offset as usize..)).unwrap_or_default().read_exact(into)
-    };
-    Table::restore_paged(&mut &stream[..], &read).ok().map(|(table, _)| table)
+    Table::restore_paged(&mut &stream[..], &memory_source(pages)).ok().map(|(table, _)| table)
 }
 
 #[cfg(test)]

@@ -2,11 +2,10 @@
 
 use super::persistence::{full_table, image};
 use super::{ROOT, chunk, file_commit};
-use crate::{Generator, PageIndex, RestoreError, Table};
+use crate::{Generator, PageIndex, RestoreError, Table, memory_source};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, FreeDead, Kind, Unlink};
 use holdfast_proto::volume::Policy;
-use std::io::Read;
 
 /// The latest of a series of checkpoints.
 #[derive(Default)]
@@ -27,9 +26,7 @@ impl Series {
     }
 
     fn load(&self) -> Result<(Table, PageIndex), RestoreError> {
-        Table::restore_paged(&mut &self.stream[..], &|file, _, into| {
-            self.pages[file as usize].as_slice().read_exact(into)
-        })
+        Table::restore_paged(&mut &self.stream[..], &memory_source(&self.pages))
     }
 }
 

@@ -6,7 +6,7 @@ use super::page::{Page, Version};
 use bytes::{Buf, BufMut};
 use holdfast_common::checksum::crc32c;
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Read as _};
 use std::sync::Arc;
 
 const PLACE_BYTES: usize = 16;
@@ -46,6 +46,13 @@ impl PageSink for Vec<Vec<u8>> {
 
     fn victims(&self) -> &[u32] {
         &[]
+    }
+}
+
+/// A [`PageSource`] for files that are kept in memory.
+pub fn memory_source(files: &[Vec<u8>]) -> impl Fn(u32, u32, &mut [u8]) -> io::Result<()> {
+    |file, offset, into| {
+        files.get(file as usize).and_then(|bytes| bytes.get(offset as usize..)).unwrap_or_default().read_exact(into)
     }
 }
 
@@ -255,17 +262,16 @@ fn read_pages<T>(places: &[Place], source: PageSource<'_>, decode: fn(&[u8]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Read as _;
 
     #[test]
     fn a_long_page_gets_a_buffer_only_if_its_file_holds_it() {
-        let file = vec![7; 10 + (1 << 20)];
-        let source = |_, offset: u32, into: &mut [u8]| {
+        let files = [vec![7; 10 + (1 << 20)]];
+        let source = |file, offset, into: &mut [u8]| {
             assert!(into.len() <= 1 << 20);
-            file.get(offset as usize..).unwrap_or_default().read_exact(into)
+            memory_source(&files)(file, offset, into)
         };
         let read = |offset, length_bytes| {
-            let place = Place { file: 0, offset, length_bytes, crc: crc32c(&file[10..]) };
+            let place = Place { file: 0, offset, length_bytes, crc: crc32c(&files[0][10..]) };
             read_pages(&[place], &source, |bytes| Some(bytes.len())).ok()
         };
         assert_eq!(read(10, 1 << 20), Some(vec![1 << 20]));

@@ -1,14 +1,13 @@
 //! Packed trees against imbl's ordered map, and the memory that they take.
 
 use super::btree::ByteTree;
-use super::stored::StoredTree;
+use super::stored::{StoredTree, memory_source};
 use super::{PackedTree, Reader, Tree, Unpack, Writer};
 use crate::hasher::hash_key;
 use bytes::Bytes;
 use holdfast_common::Random;
 use imbl::OrdMap;
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::ops::RangeBounds;
 
@@ -112,8 +111,7 @@ fn stored_trees_follow_random_changes_and_release_every_page() {
             }
             let mut root = Vec::new();
             stored = stored.update(&pair.tree, &mut pages, &mut root).unwrap();
-            let read = |file: u32, _: u32, into: &mut [u8]| pages[file as usize].as_slice().read_exact(into);
-            let loaded = StoredTree::load(&mut &root[..], &read).unwrap();
+            let loaded = StoredTree::load(&mut &root[..], &memory_source(&pages)).unwrap();
             assert!(loaded.0 == pair.tree, "round {round}");
             if random.one_in(10) {
                 (pair.tree, stored) = loaded;

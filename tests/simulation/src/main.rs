@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use clap::Parser;
@@ -10,6 +11,8 @@ use holdfast_simulation::{Coverage, Feature, Options, Sabotage, Scenario, in_par
 
 /// From so many seeds on, every kind of fault has to have happened.
 const COVERED_SEEDS: u64 = 500;
+/// The number of seeds between two lines of progress.
+const PROGRESS_SEEDS: u64 = 100;
 
 /// Runs the simulation of a whole cluster. Exits with 0 only if all seeds pass, and if 500 or more cover every kind of fault.
 #[derive(Parser)]
@@ -93,6 +96,7 @@ fn one(seed: u64, options: Options) -> bool {
 fn many(arguments: &Arguments, options: Options) -> bool {
     let (total, seeds) =
         (parking_lot::Mutex::new(Coverage::default()), arguments.first..arguments.first + arguments.seeds);
+    let (started, finished) = (Instant::now(), AtomicU64::new(0));
     let mut runs = in_parallel(arguments.jobs, seeds, |seed| {
         let begun = Instant::now();
         let ran = run(seed, options).inspect(|report| total.lock().add(&report.coverage));
@@ -100,6 +104,10 @@ fn many(arguments: &Arguments, options: Options) -> bool {
             Ok(report) if arguments.traces => println!("seed {seed} trace {:016x}", report.trace),
             Ok(_) => {}
             Err(why) => println!("seed {seed}: {why}\n    {}", options.command(seed)),
+        }
+        let count = finished.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_multiple_of(PROGRESS_SEEDS) && count < arguments.seeds {
+            eprintln!("{count} of {} seeds run in {} s", arguments.seeds, started.elapsed().as_secs());
         }
         (begun.elapsed(), ran.is_err())
     });

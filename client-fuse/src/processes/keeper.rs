@@ -108,7 +108,7 @@ impl Keeper {
             self.kept.into_iter().for_each(Kept::leave);
         } else {
             let _lock = self.kept.and_then(Kept::disconnect);
-            self.worker.reap().await;
+            self.worker.reap_disconnected().await;
         }
     }
 

@@ -182,6 +182,13 @@ impl Worker {
         }
     }
 
+    /// Like [`Self::reap`], but also waits for notifying threads, which a disconnected mount no longer blocks. A worker that outlives
+    /// its keeper stays a zombie in a container without an init process.
+    pub(super) async fn reap_disconnected(&mut self) {
+        self.reap().await;
+        let _ = timeout(KILL_TIMEOUT, self.child.wait()).await;
+    }
+
     async fn stopped(&mut self) {
         while matches!(self.child.try_wait(), Ok(None)) && !self.has_only_blocked_threads() {
             sleep(EXIT_POLL_INTERVAL).await;
@@ -196,7 +203,7 @@ impl Worker {
     }
 
     fn has_only_blocked_threads(&self) -> bool {
-        let blocked_count = thread_states(self.pid).filter(|state| state.contains("(fuse-notify) D")).count();
+        let blocked_count = thread_states(self.pid).filter(|line| is_blocked_notifying(line)).count();
         // A listing can skip threads while others exit, so it is compared with their number.
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         blocked_count > 0
@@ -211,13 +218,64 @@ fn thread_states(pid: u32) -> impl Iterator<Item = String> {
     tasks.flat_map(|task| std::fs::read_to_string(task.path().join("stat")))
 }
 
+/// An exiting thread does not count: the last one closes the files of its process, which can also sleep uninterruptibly.
+fn is_blocked_notifying(line: &str) -> bool {
+    let flags =
+        line.split_once("(fuse-notify) D ").and_then(|(_, fields)| fields.split(' ').nth(5)?.parse::<u32>().ok());
+    flags.is_some_and(|flags| flags & libc::PF_EXITING.cast_unsigned() == 0)
+}
+
 fn activity_of(pid: u32) -> Activity {
     let mut activity = Activity::default();
     // A notifying thread waits for the worker itself.
-    for line in thread_states(pid).filter(|line| !line.contains("(fuse-notify) D")) {
+    for line in thread_states(pid).filter(|line| !is_blocked_notifying(line)) {
         let mut fields = line.rsplit(')').next().unwrap_or_default().split_whitespace();
         activity.is_busy |= matches!(fields.next(), Some("R" | "D"));
         activity.user_time += CLOCK_TICK * fields.nth(10).and_then(|ticks| ticks.parse::<u32>().ok()).unwrap_or(0);
     }
     activity
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Stdio;
+
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+
+    /// A process whose last thread is `fuse-notify`. Closing an inotify descriptor with a watch sleeps uninterruptibly.
+    const SLOW_TO_EXIT: &str = "
+import ctypes, threading, time
+libc = ctypes.CDLL(None)
+def notify():
+    with open('/proc/thread-self/comm', 'w') as name:
+        name.write('fuse-notify')
+    for _ in range(8):
+        assert libc.inotify_add_watch(libc.inotify_init(), b'/', 0x400) > 0
+    while 'zombie' not in open('/proc/self/status').read():
+        time.sleep(0.01)
+    print(flush=True)
+    time.sleep(60)
+threading.Thread(target=notify).start()
+libc.pthread_exit(None)
+";
+
+    #[test]
+    fn only_a_notifying_thread_that_is_not_exiting_counts_as_blocked() {
+        assert!(is_blocked_notifying("12 (fuse-notify) D 7 7 7 0 -1 4194368 4 0"));
+        assert!(!is_blocked_notifying("12 (fuse-notify) D 7 7 7 0 -1 4195404 0 0"));
+        assert!(!is_blocked_notifying("12 (fuse-notify) S 7 7 7 0 -1 4194368 0 0"));
+        assert!(!is_blocked_notifying("12 (fuse-0) D 7 7 7 0 -1 4194368 0 0"));
+    }
+
+    #[tokio::test]
+    async fn a_worker_that_closes_its_files_slowly_is_reaped() {
+        let mut python = tokio::process::Command::new("python3");
+        let mut child = python.args(["-c", SLOW_TO_EXIT]).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_u8().await.unwrap();
+        let mut worker = Worker::new(child, Channel::pair().unwrap().0, tempfile::tempfile().unwrap(), 0);
+        worker.kill();
+        assert_eq!(worker.reap().await.how, "signal: 9 (SIGKILL)");
+    }
 }

@@ -179,14 +179,16 @@ impl Ended {
     }
 }
 
-/// The last part of a long text.
-fn cut(text: &str) -> &str {
-    const SHOWN_BYTES: usize = 6000;
-    let mut from = text.len().saturating_sub(SHOWN_BYTES);
-    while !text.is_char_boundary(from) {
-        from += 1;
+/// The beginning and the end of a long text. pytest prints a traceback first, and the captured log after it.
+fn cut(text: &str) -> String {
+    const PART_BYTES: usize = 3000;
+    let (until, from) =
+        (text.floor_char_boundary(PART_BYTES), text.ceil_char_boundary(text.len().saturating_sub(PART_BYTES)));
+    if from <= until {
+        text.to_owned()
+    } else {
+        format!("{}\n[{} bytes omitted]\n{}", &text[..until], from - until, &text[from..])
     }
-    &text[from..]
 }
 
 fn show(command: &Command) -> String {

@@ -1,9 +1,10 @@
 //! The records of an inode as keys and values of one kind, so that history is kept in one way for all. Both are stored in checkpoints.
 
 use super::hasher::{Digest, Hasher};
-use super::tree::{Pack, Reader, Unpack, Writer};
+use super::tree::{NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_common::limits::NAME_BYTES_MAX;
 
 /// Numbers in keys are big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +33,7 @@ impl Part {
 pub(super) struct Item {
     pub(super) inode: InodeId,
     pub(super) part: Part,
+    /// No longer than a name, if the item is stored.
     pub(super) key: Bytes,
 }
 
@@ -62,6 +64,9 @@ impl Pack for Item {
 }
 
 impl Unpack for Item {
+    /// A byte above 0x7E takes two.
+    const BYTES_MAX: usize = NUMBER_BYTES_MAX + 1 + 2 * NAME_BYTES_MAX + 1;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         let (inode, part) = (InodeId(from.number()), Part::of(from.narrow()).expect("it was written from a part"));
         Self { inode, part, key: std::iter::from_fn(|| u8::try_from(from.number().checked_sub(1)?).ok()).collect() }

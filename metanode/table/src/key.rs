@@ -2,7 +2,7 @@
 //! (inode, name) order and a lookup borrows a key from the stack.
 
 use super::hasher::{Digest, Hasher};
-use super::tree::{Pack, Probe, Reader, Unpack, Writer};
+use super::tree::{NUMBER_BYTES_MAX, Pack, Probe, Reader, Unpack, Writer};
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::meta::Code;
@@ -37,6 +37,8 @@ impl Pack for NameKey {
 }
 
 impl Unpack for NameKey {
+    const BYTES_MAX: usize = NUMBER_BYTES_MAX + NAME_BYTES_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         NameProbe::build(InodeId::unpack(from), from.rest()).to_key()
     }

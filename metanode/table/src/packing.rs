@@ -2,7 +2,8 @@
 //! until it is stored. Any value of any field survives, also one that `check` would reject.
 
 use super::records::{Body, Chunk, Dentry, Inode, Run};
-use super::tree::{Pack, Reader, Unpack, Writer};
+use super::tree::{FIELD_BYTES_MAX, NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
+use holdfast_common::limits::{SHARDS_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::{ChunkId, Epoch, GroupId, InodeFlags, InodeId, Nonce};
 use holdfast_proto::meta::Kind;
 use holdfast_proto::storage::Encoding;
@@ -15,6 +16,8 @@ impl Pack for Kind {
 }
 
 impl Unpack for Kind {
+    const BYTES_MAX: usize = NUMBER_BYTES_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         Self::try_from(from.narrow::<i32>()).expect("it was written from a kind")
     }
@@ -56,6 +59,8 @@ impl Pack for Inode {
 }
 
 impl Unpack for Inode {
+    const BYTES_MAX: usize = 15 * NUMBER_BYTES_MAX + Body::BYTES_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         let btime_ns = from.delta(0);
         let ctime_ns = from.delta(btime_ns);
@@ -101,6 +106,8 @@ impl Pack for Body {
 }
 
 impl Unpack for Body {
+    const BYTES_MAX: usize = 1 + SYMLINK_BYTES_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         match from.number() {
             PLAIN => Self::Plain,
@@ -120,6 +127,8 @@ impl Pack for Dentry {
 }
 
 impl Unpack for Dentry {
+    const BYTES_MAX: usize = 3 * NUMBER_BYTES_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         Self { inode: InodeId(from.number()), cookie: from.number(), kind: Kind::unpack(from) }
     }
@@ -135,6 +144,8 @@ impl Pack for Run {
 }
 
 impl Unpack for Run {
+    const BYTES_MAX: usize = 3 * NUMBER_BYTES_MAX;
+
     #[inline]
     fn unpack(from: &mut Reader<'_>) -> Self {
         Self { length_bytes: from.narrow(), chunk_offset: from.narrow(), chunk: ChunkId(from.number()) }
@@ -148,6 +159,8 @@ impl Pack for Box<Encoding> {
 }
 
 impl Unpack for Box<Encoding> {
+    const BYTES_MAX: usize = NUMBER_BYTES_MAX + FIELD_BYTES_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         Self::decode(from.bytes()).expect("it was written from an encoding")
     }
@@ -181,6 +194,8 @@ impl Pack for Chunk {
 }
 
 impl Unpack for Chunk {
+    const BYTES_MAX: usize = 9 * NUMBER_BYTES_MAX + <Option<Box<Encoding>>>::BYTES_MAX + SHARDS_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         Self {
             nonce: Nonce(from.number()),

@@ -16,7 +16,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use codec::{Pack, Reader, Unpack, Writer};
+pub(crate) use codec::{Bounded, FIELD_BYTES_MAX, NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
 pub(crate) use packed::{PackedTree, Probe, Records, Unpacked};
 pub use pager::PageIndex;
 pub(crate) use pager::{Direction, Paged, Pager, paged};

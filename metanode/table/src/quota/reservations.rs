@@ -1,7 +1,7 @@
 //! Bytes that sessions reserve before they accept writes (R29). A payer is a list of accounts; the empty one has only the volume's quota.
 
 use crate::hasher::{Digest, Hasher};
-use crate::tree::PackedTree;
+use crate::tree::{Bounded, PackedTree};
 use crate::{Broken, broken};
 use bytes::Bytes;
 use holdfast_common::SessionId;
@@ -15,6 +15,13 @@ const SESSION_PAYERS_MAX: usize = 4096;
 /// Beyond its need, a session gets at most one part in this many of what is free.
 const SLACK_PART: u64 = 16;
 
+type Payer = Bounded<{ 8 * ACCOUNTS_MAX }>;
+
+/// `None` if the payer is too long to hold anything.
+fn key(session: SessionId, payer: &Bytes) -> Option<(u64, Payer)> {
+    Some((session.0, Payer::new(payer.clone())?))
+}
+
 pub(super) fn accounts(payer: &[u8]) -> impl Iterator<Item = u64> {
     payer.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes))
 }
@@ -27,7 +34,7 @@ pub(super) fn is_valid(payer: &[u8]) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reservations {
     /// Bytes by session and payer.
-    by_payer: PackedTree<(u64, Bytes), u64>,
+    by_payer: PackedTree<(u64, Payer), u64>,
     /// Derived.
     by_account: PackedTree<u64, u64>,
     /// Derived, including the empty payers.
@@ -50,7 +57,7 @@ impl Reservations {
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Reservation> {
-        self.by_payer.iter().map(|((session, payer), bytes)| Reservation { session, payer, bytes })
+        self.by_payer.iter().map(|((session, payer), bytes)| Reservation { session, payer: payer.into_bytes(), bytes })
     }
 
     pub(crate) fn restore_session(&mut self, plain_bytes: u64) {
@@ -58,12 +65,16 @@ impl Reservations {
     }
 
     pub(super) fn payers_of(&self, session: SessionId) -> impl Iterator<Item = Bytes> {
-        let all = self.by_payer.range(Included(&(session.0, Bytes::new())), Unbounded);
-        all.map_while(move |((owner, payer), _)| (owner == session.0).then_some(payer))
+        let all = self.by_payer.range(Included(&(session.0, Payer::default())), Unbounded);
+        all.map_while(move |((owner, payer), _)| (owner == session.0).then(|| payer.into_bytes()))
     }
 
     pub(super) fn held(&self, session: SessionId, plain_bytes: u64, payer: &Bytes) -> u64 {
-        if payer.is_empty() { plain_bytes } else { self.by_payer.get(&(session.0, payer.clone())).unwrap_or(0) }
+        if payer.is_empty() {
+            plain_bytes
+        } else {
+            key(session, payer).and_then(|key| self.by_payer.get(&key)).unwrap_or(0)
+        }
     }
 
     /// The bytes that a session may hold after this request. `free_bytes` is what the payer's accounts have left, and
@@ -105,10 +116,12 @@ impl Reservations {
                 sum => self.by_account.insert(account, sum),
             }
         }
-        match bytes {
+        match (key(session, payer), bytes) {
             _ if payer.is_empty() => *plain_bytes = bytes,
-            0 => _ = self.by_payer.remove(&(session.0, payer.clone())),
-            _ => self.by_payer.insert((session.0, payer.clone()), bytes),
+            (Some(key), 0) => _ = self.by_payer.remove(&key),
+            (Some(key), _) => self.by_payer.insert(key, bytes),
+            (None, 0) => {}
+            (None, _) => return broken("a reservation has too many accounts"),
         }
         Ok(())
     }

@@ -1,9 +1,10 @@
 //! The snapshots and schedules of a volume, and their limits.
 
+use crate::counts::adjust;
 use crate::hasher::{Digest, Hasher};
 use crate::key::dentry_probe;
 use crate::level::HISTORY_LEVEL;
-use crate::tree::{PackedTree, Tree};
+use crate::tree::{Bounded, PackedTree, Tree};
 use crate::{Denial, Outcome};
 use bytes::Bytes;
 use holdfast_common::InodeId;
@@ -61,9 +62,9 @@ pub struct Catalog {
     /// The same by their directories.
     by_directory: PackedTree<(InodeId, u64), ()>,
     /// The same by their directories and names.
-    by_name: PackedTree<(InodeId, Bytes), u64>,
+    by_name: PackedTree<TextKey, u64>,
     /// Their number for each directory and origin.
-    origins: PackedTree<(InodeId, Bytes), u64>,
+    origins: PackedTree<TextKey, u64>,
     /// Those of them that are retired.
     retired: PackedTree<u64, ()>,
     deleted: PackedTree<u64, ()>,
@@ -87,16 +88,30 @@ impl Digest for Catalog {
     }
 }
 
+/// A directory, and the name or origin of a snapshot.
+type TextKey = (InodeId, Bounded<NAME_BYTES_MAX>);
+
+/// `None` if no snapshot can have this text.
+fn text_key(directory: u64, text: impl AsRef<[u8]>) -> Option<TextKey> {
+    Some((InodeId(directory), Bounded::new(Bytes::copy_from_slice(text.as_ref()))?))
+}
+
 fn schedule_key(schedule: &Schedule) -> (InodeId, Bytes) {
     (InodeId(schedule.directory), schedule.name.clone().into())
 }
 
 impl Catalog {
-    fn insert(&mut self, snapshot: Snapshot) {
+    /// Adds a snapshot, or marks one as deleted. `None`, without a change, if its name or origin is too long.
+    fn insert(&mut self, snapshot: Snapshot) -> Option<()> {
+        let name = text_key(snapshot.directory, &snapshot.name)?;
+        let origin = text_key(snapshot.directory, &snapshot.origin)?;
         let (id, place) = (snapshot.id, (InodeId(snapshot.directory), snapshot.id));
         self.by_tag.insert(id & INDEX_TAG, id);
         if snapshot.is_deleted {
-            self.kept.remove(&id);
+            if self.kept.remove(&id).is_some() {
+                self.by_name.remove(&name);
+                adjust(&mut self.origins, origin, -1);
+            }
             self.by_directory.remove(&place);
             self.retired.remove(&id);
             self.deleted.insert(id, ());
@@ -104,25 +119,18 @@ impl Catalog {
             if snapshot.is_retired {
                 self.retired.insert(id, ());
             }
-            self.count_origin(&snapshot, 1);
+            adjust(&mut self.origins, origin, 1);
             self.kept.insert(id, InodeId(snapshot.next_inode));
-            self.by_name.insert((place.0, snapshot.name.clone().into()), id);
+            self.by_name.insert(name, id);
             self.by_directory.insert(place, ());
         }
         self.snapshots.insert(id, snapshot);
-    }
-
-    fn count_origin(&mut self, snapshot: &Snapshot, change: i64) {
-        let key = (InodeId(snapshot.directory), Bytes::from(snapshot.origin.clone()));
-        match self.origins.get(&key).unwrap_or(0).saturating_add_signed(change) {
-            0 => _ = self.origins.remove(&key),
-            count => self.origins.insert(key, count),
-        }
+        Some(())
     }
 
     /// The number of a schedule's snapshots.
     pub fn count_of(&self, schedule: &Schedule) -> usize {
-        let count = self.origins.get(&(InodeId(schedule.directory), Bytes::from(schedule.origin())));
+        let count = text_key(schedule.directory, schedule.origin()).and_then(|key| self.origins.get(&key));
         count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
     }
 
@@ -208,7 +216,7 @@ impl Catalog {
     }
 
     pub(super) fn named(&self, directory: InodeId, name: &[u8]) -> Option<&Snapshot> {
-        self.get(self.by_name.get(&(directory, Bytes::copy_from_slice(name)))?)
+        self.get(self.by_name.get(&text_key(directory.0, name)?)?)
     }
 
     /// The latest snapshot of a directory up to `id`.
@@ -271,7 +279,8 @@ impl Catalog {
             is_retired: false,
             former_path: Bytes::new(),
             ..wanted
-        });
+        })
+        .ok_or(Code::Invalid)?;
         Ok(id)
     }
 
@@ -280,9 +289,7 @@ impl Catalog {
         let snapshot = self.get(id).ok_or(Code::NotFound)?.clone();
         Denial::unless(shown != Some(id), Code::NotPermitted, "the replica shows this snapshot")?;
         let directory = InodeId(snapshot.directory);
-        self.by_name.remove(&(directory, Bytes::from(snapshot.name.clone())));
-        self.count_origin(&snapshot, -1);
-        self.insert(Snapshot { is_deleted: true, ..snapshot });
+        self.insert(Snapshot { is_deleted: true, ..snapshot }).ok_or(Code::Invalid)?;
         Ok(directory)
     }
 
@@ -315,7 +322,7 @@ impl Catalog {
     /// `None` if the record is impossible.
     pub(super) fn restore(&mut self, record: Record) -> Option<()> {
         match record {
-            Record::Snapshot(it) => self.has_free_tag(it.id).then(|| self.insert(it)),
+            Record::Snapshot(it) => self.has_free_tag(it.id).then(|| self.insert(it))?,
             Record::Schedule(it) => (it.period_s > 0).then(|| self.schedules.insert(schedule_key(&it), it)),
             _ => None,
         }

@@ -4,6 +4,7 @@ use crate::Table;
 use crate::extents::extent_record;
 use crate::item::{Item, Part};
 use crate::records::HOLE;
+use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
@@ -21,7 +22,7 @@ impl Table {
             Record::Version(it) => {
                 let item = Item { inode: InodeId(it.inode), part: Part::of(it.part)?, key: it.key };
                 let is_known = self.snapshots.id_of(tagged(it.snapshot, InodeId(0))) == Some(it.snapshot);
-                is_known.then(|| self.versions.save(item, it.snapshot, it.value))
+                (is_known && item.key.len() <= NAME_BYTES_MAX).then(|| self.versions.save(item, it.snapshot, it.value))
             }
             Record::PastExtent(it) => self.past_extents.restore(self.snapshots.id_of(InodeId(it.inode))?, &it),
             other => self.snapshots.restore(other),

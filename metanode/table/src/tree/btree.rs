@@ -10,10 +10,12 @@ use std::sync::Arc;
 /// Only a leaf with a single record is larger. A change moves, or copies, up to this many bytes.
 const LEAF_BYTES_MAX: usize = 2048;
 pub(super) const CHILDREN_MAX: usize = 64;
-/// The longest key is an inode and a name.
-const KEY_BYTES_MAX: usize = 512;
+/// Each [`super::PackedTree`] checks its type of key against this at compile time.
+pub(super) const KEY_BYTES_MAX: usize = 768;
+/// A leaf is halved until its parts fit, and only one part of each halving can be too large.
+const SIBLINGS_MAX: usize = LEAF_BYTES_MAX.ilog2() as usize;
 
-const _: () = assert!(2 * CHILDREN_MAX * KEY_BYTES_MAX <= 1 << 16, "the separators of an overfull branch fit a page");
+const _: () = assert!((CHILDREN_MAX + SIBLINGS_MAX) * KEY_BYTES_MAX <= 1 << 16, "an overfull branch fits a page");
 
 #[derive(Clone, Default)]
 pub(super) struct ByteTree {

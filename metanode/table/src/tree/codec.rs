@@ -4,9 +4,15 @@
 //! A number takes one byte for each 7 bits, and at most nine. It is big-endian, and the leading ones of its first byte count the
 //! bytes that follow, so encoded numbers sort as the numbers do.
 
+use crate::hasher::{Digest, Hasher};
 use bytes::Bytes;
 use holdfast_common::{ChunkId, GroupId, InodeId};
 use smallvec::SmallVec;
+
+/// The longest encoding of a number.
+pub(crate) const NUMBER_BYTES_MAX: usize = 9;
+/// The limit of a field without one of its own. A field comes from one command, and no command is as long.
+pub(crate) const FIELD_BYTES_MAX: usize = 4 << 20;
 
 /// Encodes every field. The encodings of a type that serves as a key must sort as its values do.
 pub(crate) trait Pack {
@@ -15,6 +21,9 @@ pub(crate) trait Pack {
 
 /// Decodes what [`Pack`] wrote.
 pub(crate) trait Unpack: Pack {
+    /// The longest encoding of any value.
+    const BYTES_MAX: usize;
+
     fn unpack(from: &mut Reader<'_>) -> Self;
 }
 
@@ -114,6 +123,8 @@ macro_rules! pack_as_numbers {
         }
 
         impl Unpack for $type {
+            const BYTES_MAX: usize = NUMBER_BYTES_MAX;
+
             #[inline]
             fn unpack(from: &mut Reader<'_>) -> Self {
                 let $value = from.number();
@@ -136,6 +147,8 @@ impl Pack for () {
 }
 
 impl Unpack for () {
+    const BYTES_MAX: usize = 0;
+
     fn unpack(_: &mut Reader<'_>) {}
 }
 
@@ -147,6 +160,8 @@ impl<A: Pack, B: Pack> Pack for (A, B) {
 }
 
 impl<A: Unpack, B: Unpack> Unpack for (A, B) {
+    const BYTES_MAX: usize = A::BYTES_MAX + B::BYTES_MAX;
+
     #[inline]
     fn unpack(from: &mut Reader<'_>) -> Self {
         (A::unpack(from), B::unpack(from))
@@ -160,6 +175,8 @@ impl Pack for Bytes {
 }
 
 impl Unpack for Bytes {
+    const BYTES_MAX: usize = FIELD_BYTES_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         Self::copy_from_slice(from.rest())
     }
@@ -173,7 +190,44 @@ impl<T: Pack> Pack for Option<T> {
 }
 
 impl<T: Unpack> Unpack for Option<T> {
+    const BYTES_MAX: usize = 1 + T::BYTES_MAX;
+
     fn unpack(from: &mut Reader<'_>) -> Self {
         (from.number() != 0).then(|| T::unpack(from))
+    }
+}
+
+/// At most `MAX` bytes at the end of a key, for which plain [`Bytes`] could be too long.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Bounded<const MAX: usize>(Bytes);
+
+impl<const MAX: usize> Bounded<MAX> {
+    /// `None` if they are too long.
+    pub(crate) fn new(bytes: Bytes) -> Option<Self> {
+        (bytes.len() <= MAX).then_some(Self(bytes))
+    }
+
+    pub(crate) fn into_bytes(self) -> Bytes {
+        self.0
+    }
+}
+
+impl<const MAX: usize> Pack for Bounded<MAX> {
+    fn pack(&self, to: &mut Writer) {
+        self.0.pack(to);
+    }
+}
+
+impl<const MAX: usize> Unpack for Bounded<MAX> {
+    const BYTES_MAX: usize = MAX;
+
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        Self(Bytes::unpack(from))
+    }
+}
+
+impl<const MAX: usize> Digest for Bounded<MAX> {
+    fn feed(&self, to: &mut Hasher) {
+        self.0.feed(to);
     }
 }

@@ -1,8 +1,9 @@
 //! Typed records over the tree of bytes. This code is compiled for each kind of record, so it only encodes, decodes and hashes.
 
-use super::btree::{ByteTree, Cursor};
+use super::btree::{ByteTree, Cursor, KEY_BYTES_MAX};
 use super::codec::{Pack, Reader, Unpack, Writer};
 use super::pager::{Paged, Pager};
+use super::stored::RECORD_BYTES_MAX;
 use crate::hasher::{Digest, Hasher, hash_key, hash_record};
 use holdfast_common::meter::count_read;
 use std::fmt::{self, Debug};
@@ -129,6 +130,8 @@ impl<K: Unpack + Digest, V: Unpack + Digest> PackedTree<K, V> {
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
+        const { assert!(K::BYTES_MAX <= KEY_BYTES_MAX, "the longest key must fit a branch") };
+        const { assert!(K::BYTES_MAX + V::BYTES_MAX <= RECORD_BYTES_MAX, "the longest record must fit a page") };
         let key_hash = hash_key(&key);
         self.sum = self.sum.wrapping_add(hash_record(key_hash, &value));
         self.records.insert(Writer::of(&key).as_bytes(), Writer::of(&value).as_bytes(), &mut |former| {

@@ -12,8 +12,9 @@ use std::sync::Arc;
 const PLACE_BYTES: usize = 16;
 /// More than any tree reaches: each level multiplies the insertions that it takes by 32.
 const HEIGHT_MAX: u8 = 16;
-/// Above any record, which comes from one command.
 const PAGE_BYTES_MAX: u32 = 16 << 20;
+/// The longest key and value: a page with one record also has a count and a slot.
+pub(super) const RECORD_BYTES_MAX: usize = PAGE_BYTES_MAX as usize - 6;
 /// Neighboring pages are read together up to this length, across gaps that cost less than another read.
 const READ_BYTES_MAX: u64 = 256 << 10;
 const GAP_BYTES_MAX: u64 = 16 << 10;

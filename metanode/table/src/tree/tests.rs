@@ -1,11 +1,14 @@
 //! Packed trees against imbl's ordered map, and the memory that they take.
 
-use super::btree::ByteTree;
+use super::btree::{ByteTree, KEY_BYTES_MAX};
 use super::stored::{StoredTree, memory_source};
-use super::{PackedTree, Reader, Tree, Unpack, Writer};
+use super::{Bounded, PackedTree, Reader, Tree, Unpack, Writer};
 use crate::hasher::hash_key;
+use crate::item::{Item, Part};
+use crate::key::NameProbe;
 use bytes::Bytes;
-use holdfast_common::Random;
+use holdfast_common::limits::NAME_BYTES_MAX;
+use holdfast_common::{InodeId, Random};
 use imbl::OrdMap;
 use std::collections::BTreeSet;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
@@ -72,6 +75,31 @@ impl Pair {
         assert!(self.tree.iter().eq(self.oracle.iter().map(borrowed)));
         self.tree.check().0
     }
+}
+
+#[test]
+fn branches_of_the_longest_keys_split_and_merge() {
+    for mut random in seeds().take(2) {
+        let mut pair = Pair::default();
+        for _ in 0..1000 {
+            pair.insert(random.bytes(KEY_BYTES_MAX), any_value(&mut random));
+        }
+        assert_eq!(pair.compare_all(), 3);
+        pair.oracle.clone().keys().filter(|_| random.chance(90)).for_each(|key| pair.remove(key));
+        pair.compare_all();
+    }
+}
+
+#[test]
+fn the_longest_keys_and_values_have_their_declared_sizes() {
+    fn slack<T: Unpack>(longest: &T) -> Option<usize> {
+        T::BYTES_MAX.checked_sub(Writer::of(longest).as_bytes().len())
+    }
+    let (inode, name) = (InodeId(u64::MAX), [0xFF; NAME_BYTES_MAX]);
+    assert_eq!(slack(&NameProbe::new(inode, &name).unwrap().to_key()), Some(0));
+    assert_eq!(slack(&(Item::new(inode, Part::Lent, &name), u64::MAX)), Some(0));
+    assert_eq!(slack(&Some((i64::MAX, Bounded::<3>::new("abc".into()).unwrap()))), Some(0));
+    assert_eq!(Bounded::<3>::new("abcd".into()), None);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::error::{DENIED_CODE, denial_in};
 use crate::frame::{Decoder, Frame, FrameError, Head, Kind};
 use crate::handshake::{self, HandshakeError, Hello, HelloRefused, Identity};
 use crate::life::Life;
-use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, HELLO_BYTES_MAX, SILENT_INTERVALS_MAX};
+use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, HELLO_BYTES_MAX, RESPONSE_BYTES_MAX, SILENT_INTERVALS_MAX};
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
 use crate::wire::{self, Reader, Writer};
 
@@ -91,6 +91,11 @@ impl Terms {
     pub(crate) fn has(self, feature: u64) -> bool {
         self.features & feature != 0
     }
+
+    /// The longest protobuf header that the server may send.
+    pub(crate) fn response_bytes_max(self) -> u32 {
+        if self.has(handshake::LONG_RESPONSES) { RESPONSE_BYTES_MAX } else { HEADER_BYTES_MAX }
+    }
 }
 
 /// Handshake of the connecting side: say hello, hear hello or a refusal.
@@ -105,7 +110,7 @@ pub(crate) async fn greet(stream: Stream, identity: Identity) -> Result<Agreed, 
         Kind::Refusal => return Err(handshake::explain(identity, frame.head.method, &frame.header).into()),
         other => return Err(FrameError::Unexpected(other).into()),
     };
-    Ok(agree(incoming, writer, terms))
+    Ok(agree(incoming, writer, terms, terms.response_bytes_max()))
 }
 
 /// Handshake of the accepting side: hear hello, answer with hello or a refusal.
@@ -138,11 +143,11 @@ pub(crate) async fn welcome(
         }
     };
     send(&writer, Kind::Hello, 0, &ours.encode_to_vec()).await?;
-    Ok((agree(incoming, writer, terms), accepted))
+    Ok((agree(incoming, writer, terms, HEADER_BYTES_MAX), accepted))
 }
 
-fn agree(mut incoming: Incoming, writer: Writer, terms: Terms) -> Agreed {
-    incoming.decoder.set_limits(HEADER_BYTES_MAX, BODY_BYTES_MAX);
+fn agree(mut incoming: Incoming, writer: Writer, terms: Terms, header_bytes_max: u32) -> Agreed {
+    incoming.decoder.set_limits(header_bytes_max, BODY_BYTES_MAX);
     Agreed { incoming, writer, terms }
 }
 

@@ -11,8 +11,10 @@ pub const PROTOCOL_VERSION: u32 = 1;
 pub const CHECKSUMS: u64 = 1;
 /// Feature: the server understands cancel frames.
 pub const CANCELLATION: u64 = 2;
+/// Feature: the caller accepts a response whose protobuf header is as long as a body may be.
+pub const LONG_RESPONSES: u64 = 4;
 /// Feature bits this code knows.
-pub const KNOWN_FEATURES: u64 = CHECKSUMS | CANCELLATION;
+pub const KNOWN_FEATURES: u64 = CHECKSUMS | CANCELLATION | LONG_RESPONSES;
 
 /// Identity of a process towards its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,8 +157,8 @@ mod tests {
         );
         let newer = Hello { version: 2, ..hello(other) };
         assert_eq!(judge(OURS, &newer), Err(HandshakeError::WrongVersion { ours: 1, theirs: 2 }));
-        let demanding = Hello { required_features: 14, ..hello(OURS) };
-        assert_eq!(judge(OURS, &demanding), Err(HandshakeError::UnknownFeatures { unknown: 12 }));
+        let demanding = Hello { required_features: 26, ..hello(OURS) };
+        assert_eq!(judge(OURS, &demanding), Err(HandshakeError::UnknownFeatures { unknown: 24 }));
         let short = Hello { cluster: Bytes::from_static(b"short"), ..hello(OURS) };
         assert_eq!(judge(OURS, &short), Err(HandshakeError::Malformed));
     }
@@ -181,7 +183,7 @@ mod tests {
         let without_features = Hello { optional_features: 0, level: 0, ..hello(OURS) };
         assert_eq!(without_features.encode_to_vec(), golden);
         assert_eq!(judge(OURS, &without_features), Ok(0));
-        let golden = [&[0x08, 1, 0x18, 3], &golden[2..], &[0x28, 5]].concat();
+        let golden = [&[0x08, 1, 0x18, 7], &golden[2..], &[0x28, 5]].concat();
         assert_eq!(hello(OURS).encode_to_vec(), golden);
     }
 }

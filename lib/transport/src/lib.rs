@@ -30,6 +30,6 @@ pub use client::{Answer, Client};
 pub use error::{Refusal, RpcError};
 pub use gate::{Gate, Pass, Turn};
 pub use handshake::{HandshakeError, Identity};
-pub use limits::{BODY_BYTES_MAX, ClientLimits, HEADER_BYTES_MAX, ServerLimits};
+pub use limits::{BODY_BYTES_MAX, ClientLimits, HEADER_BYTES_MAX, RESPONSE_BYTES_MAX, ServerLimits};
 pub use server::Server;
 pub use service::{Call, Reply, Service};

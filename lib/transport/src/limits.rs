@@ -6,6 +6,8 @@ use holdfast_serving::AdmissionLimits;
 
 /// Largest protobuf header of a frame: a commit of 4096 extents or a long directory listing is some 200 KiB.
 pub const HEADER_BYTES_MAX: u32 = 1 << 20;
+/// Largest protobuf header of a response to a caller that accepts it. The list of a volume's sessions needs that much.
+pub const RESPONSE_BYTES_MAX: u32 = 16 << 20;
 /// Largest body of a frame: four of the largest chunks.
 pub const BODY_BYTES_MAX: u32 = 16 << 20;
 /// Largest protobuf header before the peers have agreed to talk.

@@ -63,8 +63,18 @@ impl Framed {
 
 impl<T> Outgoing<T> {
     /// A frame of an encoded header.
-    pub(crate) fn framed(mut head: Head, Framed(front): Framed, body: Vec<Bytes>) -> Result<Self, RpcError> {
-        let bytes = fit(&mut head, front.len() - FIXED_BYTES, &body)?;
+    pub(crate) fn framed(head: Head, header: Framed, body: Vec<Bytes>) -> Result<Self, RpcError> {
+        Self::within(HEADER_BYTES_MAX, head, header, body)
+    }
+
+    /// The same, with another limit of the header.
+    pub(crate) fn within(
+        header_max: u32,
+        mut head: Head,
+        Framed(front): Framed,
+        body: Vec<Bytes>,
+    ) -> Result<Self, RpcError> {
+        let bytes = fit(&mut head, (front.len() - FIXED_BYTES, header_max), &body)?;
         Ok(Self { head, front, header: Bytes::new(), body, bytes, ticket: None })
     }
 
@@ -73,7 +83,7 @@ impl<T> Outgoing<T> {
         if header.len() <= INLINE_HEADER_BYTES {
             return Self::framed(head, Framed::encoded(&header), body);
         }
-        let bytes = fit(&mut head, header.len(), &body)?;
+        let bytes = fit(&mut head, (header.len(), HEADER_BYTES_MAX), &body)?;
         Ok(Self { head, front: Framed::room(0).0, header, body, bytes, ticket: None })
     }
 
@@ -117,10 +127,10 @@ impl<T> Outgoing<T> {
 }
 
 /// Fills in the lengths, if they are allowed. Answers the length of the whole frame.
-fn fit(head: &mut Head, header_bytes: usize, body: &[Bytes]) -> Result<usize, RpcError> {
+fn fit(head: &mut Head, (header_bytes, header_max): (usize, u32), body: &[Bytes]) -> Result<usize, RpcError> {
     let body_bytes = body.iter().map(Bytes::len).fold(0, usize::saturating_add);
     match (u32::try_from(header_bytes), u32::try_from(body_bytes)) {
-        (Ok(header), Ok(body)) if header <= HEADER_BYTES_MAX && body <= BODY_BYTES_MAX => {
+        (Ok(header), Ok(body)) if header <= header_max && body <= BODY_BYTES_MAX => {
             (head.header_bytes, head.body_bytes) = (header, body);
             Ok(FIXED_BYTES + header_bytes + body_bytes)
         }

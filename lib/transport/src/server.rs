@@ -143,6 +143,7 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
         requests: AtomicUsize::new(0),
         cancellations: Arc::default(),
         peer_level: terms.peer_level,
+        response_bytes_max: terms.response_bytes_max(),
         caller: accepted.caller.clone(),
         peer_requests: Arc::clone(&place.peer_requests),
     });
@@ -177,6 +178,7 @@ struct Link {
     requests: AtomicUsize,
     cancellations: Arc<Cancellations>,
     peer_level: u32,
+    response_bytes_max: u32,
     caller: Caller,
     peer_requests: Arc<AtomicUsize>,
 }
@@ -297,7 +299,7 @@ impl Answering {
         let time = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
         let (kind, method) = if is_denial { (Kind::Refusal, DENIED_CODE) } else { (Kind::Response, self.head.method) };
         let head = Head { time, ..Head::new(kind, method, self.head.stream) };
-        Outgoing::framed(head, frame, body).unwrap_or_else(|error| {
+        Outgoing::within(self.link.response_bytes_max, head, frame, body).unwrap_or_else(|error| {
             tracing::error!(method = self.head.method, %error, "a response exceeds the maximum frame size");
             refusal(&self.head, Refusal::Internal)
         })

@@ -16,7 +16,7 @@ use holdfast_common::ClusterId;
 use holdfast_transport::frame::{Head, Kind};
 use holdfast_transport::handshake::{HandshakeError, hello};
 use holdfast_transport::{BODY_BYTES_MAX, Client, ClientLimits, Identity, Refusal, RpcError, Server, ServerLimits};
-use probe::{ECHO, GATED, HANG, LARGE, Number, PANIC, Probe};
+use probe::{ECHO, GATED, HANG, LARGE, LONG_HEADER, Number, PANIC, Probe};
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -91,6 +91,16 @@ async fn refusals_panics_and_oversized_answers_reach_the_caller_and_leave_the_co
         assert_eq!(result, Err(RpcError::Refused(refusal)), "method {method}");
     }
     echo(&client, to, 1, Bytes::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_response_may_be_longer_than_a_request() {
+    let (server, _) = server(ServerLimits::default()).await;
+    let (client, limit) = (client(), u64::from(holdfast_transport::RESPONSE_BYTES_MAX));
+    let long = client.call(server.local_addr(), LONG_HEADER, &Number { value: limit - 5 }, vec![], LONG).await;
+    assert_eq!(long.unwrap().header.len() as u64, limit);
+    let longer = client.call(server.local_addr(), LONG_HEADER, &Number { value: limit - 4 }, vec![], LONG).await;
+    assert_eq!(longer, Err(RpcError::Refused(Refusal::Internal)));
 }
 
 #[tokio::test]
@@ -214,8 +224,8 @@ async fn a_server_of_another_version_or_demand_is_refused_by_the_client() {
             HandshakeError::WrongVersion { ours: 1, theirs: 9 },
         ),
         (
-            holdfast_transport::handshake::Hello { required_features: 4, ..hello(IDENTITY) },
-            HandshakeError::UnknownFeatures { unknown: 4 },
+            holdfast_transport::handshake::Hello { required_features: 8, ..hello(IDENTITY) },
+            HandshakeError::UnknownFeatures { unknown: 8 },
         ),
     ] {
         let listener = TcpListener::bind(any()).await.unwrap();

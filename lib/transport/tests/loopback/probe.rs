@@ -14,6 +14,8 @@ pub(crate) const LARGE: u16 = 4;
 pub(crate) const GATED: u16 = 5;
 /// Answers with as many bytes as the number says.
 pub(crate) const ZEROS: u16 = 6;
+/// The same in the protobuf header, which is a little longer.
+pub(crate) const LONG_HEADER: u16 = 7;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Number {
@@ -57,6 +59,7 @@ impl Service for Probe {
                 Reply::message(&number)
             }
             ZEROS => Reply::with_body(&number, vec![vec![0; usize::try_from(number.value).unwrap()].into()]),
+            LONG_HEADER => Reply::message(&vec![0_u8; usize::try_from(number.value).unwrap()]),
             _ => return Err(Refusal::UnknownMethod),
         };
         self.finished.fetch_add(1, Ordering::SeqCst);

@@ -26,3 +26,38 @@ macro_rules! leader_only {
             | Op::Repack(_)
     };
 }
+
+/// A pattern for the operations that a client may send, and that name no inode.
+#[macro_export]
+macro_rules! bookkeeping {
+    () => {
+        Op::OpenSession(_)
+            | Op::CloseSession(_)
+            | Op::ReserveChunks(_)
+            | Op::ReserveInodes(_)
+            | Op::ReserveQuota(_)
+            | Op::Refuse(_)
+            | Op::Import(_)
+            | Op::ChangeHold(_)
+    };
+}
+
+/// A pattern for the [changes](crate::volume::manage::Change) of quotas, barriers and existing snapshots, which change no file or name.
+#[macro_export]
+macro_rules! housekeeping {
+    () => {
+        $crate::volume::manage::Change::RaiseBarrier(_)
+            | $crate::volume::manage::Change::PassBarrier(_)
+            | $crate::volume::manage::Change::SetQuota(_)
+            | $crate::volume::manage::Change::RemoveQuota(_)
+            | $crate::volume::manage::Change::CountQuota(_)
+            | $crate::volume::manage::Change::DeleteSnapshot(_)
+            | $crate::volume::manage::Change::RetireSnapshot(_)
+            | $crate::volume::manage::Change::HoldSnapshot(_)
+            | $crate::volume::manage::Change::HoldMounted(_)
+            | $crate::volume::manage::Change::ReleaseSnapshot(_)
+            | $crate::volume::manage::Change::MergeHistory(_)
+            | $crate::volume::manage::Change::StoreSettings(_)
+            | $crate::volume::manage::Change::Tick(_)
+    };
+}

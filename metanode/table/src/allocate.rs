@@ -3,7 +3,7 @@
 
 use super::attributes::may_have_size;
 use super::extents::PAGE;
-use super::level::POSIX_LEVEL;
+use super::level::{LIMITS_LEVEL, POSIX_LEVEL};
 use super::namespace::with_attr;
 use super::{Outcome, Table};
 use holdfast_common::InodeId;
@@ -13,6 +13,8 @@ use std::ops::Range;
 /// Allocated intervals that weigh as much as one piece of a file in an entry's bound: a piece is taken out of several trees, an interval of
 /// one.
 const INTERVALS_OF_A_PIECE: usize = 16;
+/// Allocations stop here whatever the disks report, so that the size of a volume in bytes cannot overflow.
+const MAPPED_PAGES_MAX: u64 = (1 << 63) / PAGE;
 
 impl Table {
     pub(super) fn fallocate(&mut self, op: &Fallocate, now_ns: i64) -> Outcome<MutateResponse> {
@@ -74,7 +76,9 @@ impl Table {
             return Err(Code::Quota);
         }
         let allocated_bytes = self.extents.allocated_pages().saturating_add(more_pages).saturating_mul(PAGE);
-        if more_pages > 0 && available_bytes.is_some_and(|available_bytes| allocated_bytes > available_bytes) {
+        let is_too_large = self.feature_level() >= LIMITS_LEVEL
+            && self.counters.mapped_pages.saturating_add(more_pages) > MAPPED_PAGES_MAX;
+        if more_pages > 0 && (is_too_large || available_bytes.is_some_and(|bytes| allocated_bytes > bytes)) {
             return Err(Code::NoSpace);
         }
         Ok(())

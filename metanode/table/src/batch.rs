@@ -33,6 +33,7 @@ impl Table {
         if !self.takes_batches() || !(1..=RESERVED_INODES_MAX).contains(&op.count) {
             return Err(Code::Invalid.into());
         }
+        self.check_inodes_left(op.count)?;
         let first_inode = self.counters.next_inode;
         self.counters.next_inode += u64::from(op.count);
         self.session_mut(session)?.inodes = first_inode..self.counters.next_inode;

@@ -1,12 +1,15 @@
 //! Describes applied operations as events of the change feed. An event without content marks changes that were not recorded.
 
 use super::Table;
+use super::level::LIMITS_LEVEL;
 use super::paths::{PATH_BYTES_MAX, is_upload};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Attr, Code, Event, Kind, MutateResponse};
-use holdfast_proto::volume::{Change, ChangeKind, Manage, manage};
+use holdfast_proto::volume::manage::Change as Managed;
+use holdfast_proto::volume::{Change, ChangeKind};
+use holdfast_proto::{bookkeeping, housekeeping, leader_only};
 
 impl Table {
     pub(super) fn feed(&mut self, op: &Op, response: &MutateResponse, time_ns: i64) {
@@ -42,8 +45,20 @@ impl Table {
             Op::Create(op) if !op.unnamed && response.attr.is_some_and(|it| it.btime_ns == time_ns) => {
                 created(op.parent, &op.name)
             }
+            // A replica may have given it a former birth time.
+            Op::Create(op) if op.kind() == Kind::Directory && self.feature_level() >= LIMITS_LEVEL => {
+                created(op.parent, &op.name)
+            }
             Op::Link(op) => created(op.parent, &op.name),
-            Op::Manage(Manage { change: Some(manage::Change::Restore(op)) }) => created(op.parent, &op.name),
+            Op::Manage(op) => match op.change.as_ref() {
+                Some(Managed::Restore(op)) => created(op.parent, &op.name),
+                // Each name has had its own event.
+                Some(Managed::RemoveNames(_)) => None,
+                Some(Managed::TakeSnapshot(_) | Managed::SetSchedule(_) | Managed::SetPolicy(_)) => None,
+                Some(Managed::Purge(_) | Managed::ChargePurged(_) | Managed::Dedupe(_) | housekeeping!()) | None => {
+                    None
+                }
+            },
             Op::Unlink(op) => change(Delete, response.other_attr, self.path_in(op.parent, &op.name)),
             // Between two names of one file, a rename changes nothing.
             Op::Rename(op)
@@ -69,7 +84,11 @@ impl Table {
             Op::RemoveXattr(op) => of(Attributes, op.inode),
             Op::SetAcl(op) => of(Attributes, op.inode),
             Op::Protect(op) => of(Attributes, op.inode),
-            _ => None,
+            // It has opened a file, made one without a name, or changed nothing.
+            Op::Create(_) | Op::Rename(_) | Op::CopyRange(_) => None,
+            // Each step has had its own event.
+            Op::Batch(_) | Op::Transact(_) => None,
+            Op::SetStorage(_) | Op::NoteAccesses(_) | bookkeeping!() | leader_only!() => None,
         };
         vec![only]
     }

@@ -77,6 +77,13 @@ impl GeneratedFile {
     }
 }
 
+impl Table {
+    /// Uses up the inode numbers below `next`, so that a test reaches the highest ones.
+    pub fn skip_inodes(&mut self, next: InodeId) {
+        self.counters.next_inode = self.counters.next_inode.max(next.0);
+    }
+}
+
 impl Generator {
     /// Volume 1, with the code 4+2 on disks 1 to 6. Each file has 16 KiB of its own in a chunk of 4 MiB.
     pub fn new(files_count: u64) -> Self {

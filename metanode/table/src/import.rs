@@ -3,6 +3,7 @@
 
 mod settings;
 
+use super::level::LIMITS_LEVEL;
 use super::repack::Taken;
 use super::{Broken, Inventory, RestoreError, Table, broken};
 use bytes::{Buf, Bytes};
@@ -10,7 +11,7 @@ use holdfast_common::{ChunkId, Incarnation};
 use holdfast_proto::control::Group;
 use holdfast_proto::meta::{Code, Import};
 use holdfast_proto::snapshot::snapshot_record::Record;
-use holdfast_proto::snapshot::{Header, SnapshotRecord};
+use holdfast_proto::snapshot::{Governance, Header, SnapshotRecord};
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -59,6 +60,7 @@ impl Table {
         let (first, last) = (Header { configured: false, ..self.header() }, self.header());
         let groups = self.group_records().filter(move |_| self.imports_fills());
         let rest = self.records().filter(move |record| !(self.imports_fills() && matches!(record, Record::Group(_))));
+        let rest = rest.flat_map(|record| self.split(record));
         let mut records = [Record::Header(first)].into_iter().chain(groups).chain(rest).chain([Record::Header(last)]);
         let mut so_far = Self::new();
         std::iter::from_fn(move || {
@@ -73,6 +75,16 @@ impl Table {
             let taken = so_far.take_records(records.clone());
             Some(taken.map(|()| Import { records, digest_before, digest_after: so_far.digest() }))
         })
+    }
+
+    /// The settings of a replica's source can be longer than an entry, so each of their parts gets a record.
+    fn split(&self, mut record: Record) -> impl Iterator<Item = Record> + use<> {
+        let parts = match &mut record {
+            Record::Governance(it) if self.feature_level() >= LIMITS_LEVEL => std::mem::take(&mut it.source_settings),
+            _ => Vec::new(),
+        };
+        let of_part = |part| Record::Governance(Governance { source_settings: vec![part], ..Governance::default() });
+        std::iter::once(record).chain(parts.into_iter().map(of_part))
     }
 
     /// Compare-and-swap on the digest: a piece that comes twice, late or altered changes nothing.

@@ -20,7 +20,6 @@ pub fn frees(op: &Op) -> bool {
         Op::OpenSession(_)
         | Op::CloseSession(_)
         | Op::Unlink(_)
-        | Op::Rename(_)
         | Op::SetAttr(_)
         | Op::RemoveXattr(_)
         | Op::Protect(_)
@@ -32,6 +31,7 @@ pub fn frees(op: &Op) -> bool {
             Some(Change::Dedupe(op)) => op.redirects().is_empty(),
             other => !matches!(other, Some(Change::TakeSnapshot(_))),
         },
+        Op::Rename(op) => op.whiteout.is_none(),
         Op::Transact(op) => op.ops().all(|op| frees(&op)),
         Op::Batch(op) => op.files.is_empty(),
         Op::Commit(op) => op.files.iter().all(|file| file.inline.is_none()),

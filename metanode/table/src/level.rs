@@ -35,9 +35,12 @@
 //! 16,384 snapshots; copies from snapshots and writes behind deleted ones examine a bounded number of records;
 //! a tighter quota of the volume raises a barrier; transactions leave files uncharged; names are removed in batches;
 //! sessions have a kind, and remembered refusals a reason; Object Lock; tenures |
+//! | 20 | allocations end at 2^63 bytes in all; reservations and whiteouts are refused when inode numbers run out;
+//! the feed reports directories that a replica recreates; an import brings a replica's settings in several records |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::classes::STORAGE_LEVEL;
+use holdfast_proto::leader_only;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
 use holdfast_proto::volume::manage::Change;
@@ -84,6 +87,8 @@ pub(super) const SUBTREES_LEVEL: u32 = 19;
 const KINDS_LEVEL: u32 = 19;
 /// The level of decision 112.
 pub(super) const TENURE_LEVEL: u32 = 19;
+/// The level that checks the limits of allocations, inode numbers and imported records.
+pub(super) const LIMITS_LEVEL: u32 = 20;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {
@@ -160,7 +165,9 @@ impl Table {
             Op::Commit(op) if op.chunks.iter().any(|chunk| chunk.encoding.is_some()) => STORAGE_LEVEL,
             Op::ReserveQuota(op) if !op.payer.is_empty() => RULES_LEVEL,
             Op::Commit(op) if op.files.iter().any(|file| file.inline.is_some()) => INLINE_LEVEL,
-            _ => 0,
+            Op::Create(_) | Op::Link(_) | Op::Unlink(_) | Op::Rename(_) | Op::SetAttr(_) | Op::Commit(_) => 0,
+            Op::Fallocate(_) | Op::SetXattr(_) | Op::RemoveXattr(_) | Op::OpenSession(_) | Op::CloseSession(_) => 0,
+            Op::ReserveChunks(_) | Op::ReserveQuota(_) | Op::Refuse(_) | Op::Import(_) | leader_only!() => 0,
         };
         if self.feature_level() < needed { Err(Code::NotSupported) } else { Ok(()) }
     }

@@ -1,6 +1,6 @@
 //! The policy and the barrier, and the entry point of administrative changes.
 
-use super::level::{LOCK_LEVEL, RULES_LEVEL};
+use super::level::{LIMITS_LEVEL, LOCK_LEVEL, RULES_LEVEL};
 use super::{Denial, Outcome, Present, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Code, MutateResponse};
@@ -212,6 +212,12 @@ impl Table {
     pub(super) fn restore_managed(&mut self, record: Record) -> Option<()> {
         match record {
             _ if !self.has_rules() => None,
+            Record::Governance(mut it)
+                if self.feature_level() >= LIMITS_LEVEL && self.governance != Shared::default() =>
+            {
+                let parts = std::mem::take(&mut it.source_settings);
+                (it == Governance::default()).then(|| self.governance.source_settings.extend(parts))
+            }
             Record::Governance(it) => (self.governance == Shared::default()).then(|| *self.governance = it),
             Record::Quota(it) => self.add_quota(it),
             Record::Reservation(it) => self.restore_reservation(&it),

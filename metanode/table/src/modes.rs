@@ -8,6 +8,7 @@ use holdfast_proto::meta::{Code, FallocateMode, FileCommit};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Mode, Replica};
+use holdfast_proto::{bookkeeping, housekeeping, leader_only};
 
 type Check = Result<(), Denial>;
 
@@ -76,12 +77,18 @@ impl Table {
             }
             Op::SetStorage(op) => op.inodes.iter().copied().try_for_each(add_to),
             Op::NoteAccesses(_) | Op::Transact(_) => add_to(0),
-            Op::Manage(Manage { change }) | Op::Maintain(Manage { change }) => match change {
-                Some(Change::Restore(op)) => add_to(op.parent),
-                Some(Change::TakeSnapshot(_)) if mode == Mode::Replica => self.check_replica_snapshot(session),
-                _ => Ok(()),
+            Op::Manage(Manage { change: Some(change) }) | Op::Maintain(Manage { change: Some(change) }) => match change
+            {
+                Change::Restore(op) => add_to(op.parent),
+                Change::TakeSnapshot(_) if mode == Mode::Replica => self.check_replica_snapshot(session),
+                Change::TakeSnapshot(_) | Change::SetSchedule(_) | Change::SetPolicy(_) | housekeeping!() => Ok(()),
+                Change::Purge(_) | Change::ChargePurged(_) | Change::Dedupe(_) => Ok(()),
+                // Each name is checked as an unlink.
+                Change::RemoveNames(_) => Ok(()),
             },
-            _ => Ok(()),
+            // Each file and each deferred change is checked.
+            Op::Commit(_) | Op::Batch(_) => Ok(()),
+            Op::Manage(Manage { change: None }) | bookkeeping!() | leader_only!() => Ok(()),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::item::{Item, Part};
 use super::key::{NameKey, NameProbe, dentry_probe};
+use super::level::LIMITS_LEVEL;
 use super::records::{Body, Dentry, Inode};
 use super::tree::Unpacked;
 use super::{Broken, Outcome, Table, broken};
@@ -82,6 +83,12 @@ impl Table {
         self.inodes.insert(id, inode);
         self.inherit_acl(id, op)?;
         Ok(id)
+    }
+
+    /// Refuses an operation before it changes anything, if it needs more inode numbers than are left.
+    pub(super) fn check_inodes_left(&self, count: u32) -> Result<(), Code> {
+        let last = InodeId(self.counters.next_inode.saturating_add(count.into()) - 1);
+        if tag_of(last) != 0 && self.feature_level() >= LIMITS_LEVEL { Err(Code::NoSpace) } else { Ok(()) }
     }
 
     /// open(2) with `O_CREAT` and without `O_EXCL` takes a file that is there as it is.

@@ -7,6 +7,8 @@ use super::{Outcome, Table};
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, FallocateMode, MutateResponse, Protect, SetAttr};
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::{bookkeeping, housekeeping, leader_only};
 
 impl Table {
     pub(super) fn protect(&mut self, op: &Protect, now_ns: i64) -> Outcome<MutateResponse> {
@@ -45,7 +47,19 @@ impl Table {
             Op::SetXattr(op) => may_change(op.inode),
             Op::RemoveXattr(op) => may_change(op.inode),
             Op::SetAcl(op) => may_change(op.inode),
-            _ => true,
+            Op::Manage(op) => match &op.change {
+                // A restore checks the flags itself, and a removal is checked name by name.
+                Some(Change::Restore(_) | Change::RemoveNames(_)) => true,
+                // These change no name, content or permission of a live file.
+                Some(Change::TakeSnapshot(_) | Change::SetSchedule(_) | Change::SetPolicy(_) | Change::Dedupe(_)) => {
+                    true
+                }
+                Some(Change::Purge(_) | Change::ChargePurged(_) | housekeeping!()) | None => true,
+            },
+            // Each of their steps is checked.
+            Op::Batch(_) | Op::Transact(_) => true,
+            Op::Protect(_) | Op::Commit(_) | Op::NoteAccesses(_) | Op::SetStorage(_) => true,
+            bookkeeping!() | leader_only!() => true,
         };
         if is_allowed { Ok(()) } else { Err(Code::NotPermitted) }
     }

@@ -23,6 +23,7 @@ use holdfast_proto::meta::{Code, FileCommit, FsStat, MutateResponse, ReserveQuot
 use holdfast_proto::snapshot::Reservation;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Account, Quota, VolumeQuota};
+use holdfast_proto::{bookkeeping, leader_only};
 use reservations::is_valid;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -65,7 +66,11 @@ impl Table {
                 Op::Manage(op) => !matches!(op.change, Some(Change::RemoveNames(_))),
                 Op::SetAttr(op) => op.uid.or(op.gid).is_some(),
                 Op::Batch(_) => self.unsettled_barrier().is_none(),
-                _ => false,
+                // Its writes have returned, against a reservation.
+                Op::Commit(_) => false,
+                // These add no bytes or inodes to an account.
+                Op::Unlink(_) | Op::SetXattr(_) | Op::RemoveXattr(_) | Op::SetAcl(_) | Op::Protect(_) => false,
+                Op::SetStorage(_) | Op::NoteAccesses(_) | bookkeeping!() | leader_only!() => false,
             }
     }
 

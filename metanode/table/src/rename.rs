@@ -16,6 +16,9 @@ struct Place {
 
 impl Table {
     pub(super) fn rename(&mut self, op: &Rename, now_ns: i64) -> Outcome<MutateResponse> {
+        if op.whiteout.is_some() {
+            self.check_inodes_left(1)?;
+        }
         let crossed = self.crossed_quotas(op);
         let response = self.move_name(op, now_ns)?;
         self.note_rename(op, now_ns);

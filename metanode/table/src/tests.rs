@@ -14,6 +14,7 @@ mod holds;
 mod import;
 mod inline;
 mod inspect;
+mod limits;
 mod locks;
 mod membership;
 mod memory;

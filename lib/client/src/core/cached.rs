@@ -10,7 +10,8 @@ use holdfast_common::{InodeId, Rights};
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::{Attr, Code, FileMap, Kind, ReadResponse, mutation, read_request};
 use holdfast_proto::snapshots::DIRECTORY_NAME;
-use holdfast_proto::volume::{Manage, manage};
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::{bookkeeping, housekeeping, leader_only};
 use prost::Message;
 use smallvec::SmallVec;
 use std::time::Duration;
@@ -76,14 +77,12 @@ impl Core {
     /// Nothing that a mutation may change is believed until it is answered.
     pub(super) fn begin_changes(&mut self, change: &mutation::Op) -> Changed {
         use mutation::Op;
-        if let Op::Transact(transaction) = change {
-            return transaction.ops().flat_map(|step| self.begin_changes(&step)).collect();
-        }
         let named = |parent, name: &[u8]| {
             self.cache.names(InodeId(parent)).and_then(|names| names.get(name)).unwrap_or_default().0
         };
         let of = |inodes: &[u64]| inodes.iter().copied().filter(|inode| *inode != 0).map(InodeId).collect();
         let mut changed: Changed = match change {
+            Op::Transact(op) => return op.ops().flat_map(|step| self.begin_changes(&step)).collect(),
             Op::Create(op) => of(&[op.parent]),
             Op::Link(op) => of(&[op.parent, op.inode]),
             Op::Unlink(op) => of(&[op.parent, named(op.parent, &op.name)]),
@@ -98,14 +97,23 @@ impl Core {
             Op::Protect(op) => of(&[op.inode]),
             Op::SetStorage(op) => of(&op.inodes),
             Op::CopyRange(op) => of(&[op.inode]),
-            Op::Manage(Manage { change: Some(manage::Change::Restore(op)) }) => of(&[op.parent]),
-            Op::Manage(Manage { change: Some(manage::Change::TakeSnapshot(op)) }) => of(&[op.directory]),
             Op::Batch(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
-            Op::Manage(Manage { change: Some(manage::Change::RemoveNames(op)) }) => {
-                op.names.iter().flat_map(|it| [it.parent, it.inode]).map(InodeId).collect()
-            }
             Op::Commit(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
-            _ => Changed::new(),
+            Op::Manage(op) => match &op.change {
+                Some(Change::Restore(op)) => of(&[op.parent]),
+                Some(Change::TakeSnapshot(op)) => of(&[op.directory]),
+                Some(Change::SetSchedule(op)) => of(&[op.directory]),
+                Some(Change::RemoveNames(op)) => {
+                    op.names.iter().flat_map(|it| [it.parent, it.inode]).map(InodeId).collect()
+                }
+                // The leader recalls what these change from the sender too.
+                Some(Change::Purge(_) | Change::ChargePurged(_) | Change::Dedupe(_) | Change::SetPolicy(_)) => {
+                    Changed::new()
+                }
+                Some(housekeeping!()) | None => Changed::new(),
+            },
+            // No lease covers access times.
+            Op::NoteAccesses(_) | bookkeeping!() | leader_only!() => Changed::new(),
         };
         let is_unknown = |parent: u64, name: &[u8]| {
             let facts = self.cache.facts(InodeId(parent), self.now).filter(|_| self.cache.may_defer(InodeId(parent)));

@@ -9,7 +9,7 @@ use holdfast_proto::meta::{Rename, SetXattr, Transact};
 use holdfast_proto::object::{Lock, LockMode, Record, Versioning};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Policy};
-use holdfast_proto::{RECORD_XATTR, S3_GATEWAY, escaping};
+use holdfast_proto::{RECORD_XATTR, S3_GATEWAY, bookkeeping, escaping, housekeeping, leader_only};
 
 type Check = Result<(), Denial>;
 
@@ -70,11 +70,17 @@ impl Table {
                 let new = Record::read(op.value.slice(op.value.len().min(size_of::<u64>())..)).lock.unwrap_or_default();
                 require(self.binding_lock(op.inode).is_none_or(|old| new.outlasts(&old)), REPLICATED)
             }
-            _ => Ok(()),
+            Op::Create(_) | Op::Link(_) | Op::SetAttr(_) | Op::SetXattr(_) | Op::RemoveXattr(_) => Ok(()),
+            Op::SetAcl(_) | Op::Protect(_) | Op::SetStorage(_) | Op::NoteAccesses(_) => Ok(()),
+            Op::Manage(op) => match &op.change {
+                Some(Change::Restore(_)) | None => Ok(()),
+                Some(change) => self.check_managed(change, session),
+            },
+            Op::Commit(_) | Op::Batch(_) | Op::Transact(_) | bookkeeping!() | leader_only!() => Ok(()),
         }
     }
 
-    /// Commits are checked file by file. Operations that only move data are allowed.
+    /// Commits, batches and removals are checked file by file. Operations that only move data are allowed.
     pub(crate) fn check_locks(&self, op: &Op, session: SessionId) -> Check {
         let unlocked = |inode| self.check_unlocked(inode, session);
         match op {
@@ -84,11 +90,8 @@ impl Table {
                 lock.map_or(Ok(()), |_| self.check_unfenced())
             }
             _ if self.locks.is_empty() => Ok(()),
-            Op::Manage(Manage { change: Some(Change::SetPolicy(policy)) }) => self.check_failback(policy),
             _ if self.is_receiver(session) => self.check_receiver(op, session),
-            Op::Manage(Manage { change: Some(Change::Restore(op)) }) => {
-                unlocked(self.trash.inode_of(op.id).unwrap_or_default().0)
-            }
+            Op::Manage(op) => op.change.iter().try_for_each(|change| self.check_managed(change, session)),
             Op::Create(op) if !op.exclusive && !op.unnamed => unlocked(self.inode_named(op.parent, &op.name).0),
             Op::Link(op) => unlocked(op.inode),
             Op::Unlink(op) => {
@@ -110,7 +113,18 @@ impl Table {
             Op::SetAcl(op) => unlocked(op.inode),
             // A restored file may have chattr(1) flags, which would keep its legal hold from ever being released.
             Op::Protect(op) if op.flags != 0 => unlocked(op.inode),
-            _ => Ok(()),
+            Op::Create(_) | Op::Protect(_) | Op::SetStorage(_) | Op::NoteAccesses(_) => Ok(()),
+            Op::Commit(_) | Op::Batch(_) | bookkeeping!() | leader_only!() => Ok(()),
+        }
+    }
+
+    fn check_managed(&self, change: &Change, session: SessionId) -> Check {
+        match change {
+            Change::SetPolicy(policy) => self.check_failback(policy),
+            Change::Restore(op) => self.check_unlocked(self.trash.inode_of(op.id).unwrap_or_default().0, session),
+            // A retained file keeps a name, so no purge frees it.
+            Change::Purge(_) | Change::ChargePurged(_) | Change::RemoveNames(_) | Change::Dedupe(_) => Ok(()),
+            Change::TakeSnapshot(_) | Change::SetSchedule(_) | housekeeping!() => Ok(()),
         }
     }
 

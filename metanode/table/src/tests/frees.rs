@@ -3,8 +3,8 @@
 use crate::frees;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    AddGroups, CloseSession, CreateNode, Fallocate, FallocateMode, OpenSession, ReserveChunks, ReserveQuota, SetAcl,
-    SetAttr, SetXattr, Unlink,
+    AddGroups, CloseSession, CreateNode, Fallocate, FallocateMode, OpenSession, OwnerIds, Rename, ReserveChunks,
+    ReserveQuota, SetAcl, SetAttr, SetXattr, Unlink,
 };
 
 #[test]
@@ -14,6 +14,7 @@ fn who_mounts_to_delete_may_and_what_grows_may_not() {
     let taken = [
         Op::OpenSession(OpenSession::default()),
         Op::Unlink(Unlink::default()),
+        Op::Rename(Rename::default()),
         Op::SetAttr(truncate),
         Op::SetAcl(SetAcl::default()),
         Op::Fallocate(punch),
@@ -24,6 +25,7 @@ fn who_mounts_to_delete_may_and_what_grows_may_not() {
     let refused = [
         Op::Create(CreateNode::default()),
         Op::SetXattr(SetXattr::default()),
+        Op::Rename(Rename { whiteout: Some(OwnerIds::default()), ..Rename::default() }),
         Op::SetAcl(SetAcl { value: vec![2, 0, 0, 0].into(), ..SetAcl::default() }),
         Op::Fallocate(Fallocate::default()),
         Op::ReserveChunks(ReserveChunks { count: 1 }),

@@ -445,7 +445,7 @@ impl Run {
         if self.random.one_in(60) {
             return self.random.pick(&[&b"."[..], b"..", b"", b"a/b", b"a\0", &[b'x'; 256]]).into();
         }
-        self.random.pick(&[&b"a"[..], b"b", b"c", b"d", &[b'y'; 255]]).into()
+        self.random.pick(&[&b"a"[..], b"b", b"c", b"d", &[0xFF; 255]]).into()
     }
 }
 

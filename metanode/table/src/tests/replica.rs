@@ -1,6 +1,6 @@
 //! The table's part in replication.
 
-use super::{Fixture, ROOT, chunk, file_commit};
+use super::{Fixture, ROOT, Table, chunk, file_commit};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, CopyRange, Kind, Unlink};
@@ -9,8 +9,8 @@ use holdfast_proto::snapshots::{REPLICATION_ORIGIN, tagged};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{
-    Account, Diff, Freshness, Mode, Policy, Query, Quota, Replica, Replication, Report, Schedule, SettingsPart,
-    Snapshot,
+    Account, ChangeKind, Diff, Freshness, Mode, Policy, Query, Quota, Replica, Replication, Report, Schedule,
+    SettingsPart, Snapshot, SnapshotHold,
 };
 
 fn snapshot(origin: &str) -> Change {
@@ -181,4 +181,41 @@ fn a_limited_mount_holds_only_a_snapshot_that_it_reaches() {
         fixture.ok(op);
     }
     assert_eq!(ids.map(|id| fixture.table.is_snapshot_held(id, 0.into())), [false, true]);
+}
+
+#[test]
+fn the_feed_reports_a_directory_that_an_undone_round_recreates() {
+    for (level, kind) in [(19, ChangeKind::Delete), (20, ChangeKind::Create)] {
+        let mut fixture = Fixture::at_level(level, 0);
+        fixture.create(ROOT, b"d", Kind::Directory);
+        let replica = Replica { is_restoring: true, ..follow(&mut fixture) };
+        fixture.set_policy(Policy { has_feed: true, replica: Some(replica.into()), ..fixture.table.policy().clone() });
+        fixture.ok(Op::Unlink(Unlink { parent: ROOT, name: "d".into(), directory: true, ..Unlink::default() }));
+        fixture.create(ROOT, b"d", Kind::Directory);
+        assert_eq!(fixture.table.events_after(0).last().unwrap().change.unwrap().kind(), kind);
+    }
+}
+
+#[test]
+fn a_replica_with_long_settings_and_the_most_holds_is_imported_in_pieces_that_fit_a_frame() {
+    let mut fixture = Fixture::new();
+    let snapshot = follow(&mut fixture).shown;
+    for index in 0..5 {
+        fixture.manage(Change::StoreSettings(SettingsPart {
+            id: 1,
+            index,
+            data: vec![1; SettingsPart::BYTES_MAX].into(),
+        }));
+    }
+    let hold =
+        SnapshotHold { snapshot, name: "x".repeat(100), session: u64::MAX, is_lasting: true, directory: u64::MAX };
+    fixture.table.governance.snapshot_holds = vec![hold; 4096];
+    fixture.table.governance.policy.as_mut().unwrap().replica.as_mut().unwrap().receiving = "x".repeat(64 << 10);
+    let mut imported = Table::new();
+    for piece in fixture.table.pieces().map(Result::unwrap) {
+        // Other records may fill a piece before this one.
+        assert!(piece.records.len() + (256 << 10) < holdfast_transport::HEADER_BYTES_MAX as usize);
+        imported.import(&piece).unwrap();
+    }
+    assert!(imported == fixture.table);
 }

@@ -1,8 +1,14 @@
 //! A fuzzer's bytes, read as the small decisions that a target asks for.
 
+use crate::edges::{NAMED_INODES, SPARE_INODES, first_inode};
+
 /// The bytes that are left. Behind their end are zeros, so that every input is a whole one.
 #[derive(Clone, Copy)]
-pub(crate) struct Input<'a>(&'a [u8]);
+pub(crate) struct Input<'a> {
+    bytes: &'a [u8],
+    /// Inodes, names, values and offsets are those of [`crate::edges`].
+    pub(crate) is_at_edges: bool,
+}
 
 /// Numbers at which arithmetic and limits go wrong.
 const EDGES: [u64; 12] = [
@@ -24,22 +30,22 @@ const FIRST_EDGE: u8 = u8::MAX - 11;
 
 impl<'a> Input<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Self(bytes)
+        Self { bytes, is_at_edges: false }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bytes.is_empty()
     }
 
     /// All that is left.
     pub(crate) fn rest(self) -> &'a [u8] {
-        self.0
+        self.bytes
     }
 
     /// As many bytes as are there, of these.
     pub(crate) fn take(&mut self, count: usize) -> &'a [u8] {
-        let (taken, rest) = self.0.split_at(count.min(self.0.len()));
-        self.0 = rest;
+        let (taken, rest) = self.bytes.split_at(count.min(self.bytes.len()));
+        self.bytes = rest;
         taken
     }
 
@@ -67,6 +73,18 @@ impl<'a> Input<'a> {
 
     pub(crate) fn number32(&mut self) -> u32 {
         u32::try_from(self.number()).unwrap_or(u32::MAX)
+    }
+
+    /// Mostly an inode that exists.
+    pub(crate) fn inode(&mut self) -> u64 {
+        if !self.is_at_edges {
+            return self.number();
+        }
+        match self.byte() {
+            0..32 => 1,
+            byte @ 32..208 => first_inode() + u64::from(byte % NAMED_INODES),
+            byte => first_inode() + u64::from(NAMED_INODES + byte % (SPARE_INODES + 1)),
+        }
     }
 
     /// One of the first ids of anything, which are given from 1 on.

@@ -13,6 +13,7 @@ mod credential;
 mod csi;
 mod damage;
 mod device;
+mod edges;
 mod edits;
 mod frames;
 mod fuse;
@@ -72,7 +73,8 @@ pub const TARGETS: &[Target] = &[
     target("s3", s3::run, 16 << 20, 1000),
     target("snapshot", snapshot::run, 1 << 20, 300),
     target("superblock", superblock::run, 1 << 20, 300),
-    target("table", table::run, 1 << 20, 300),
+    // A few bytes stand for the longest values. Other inputs have a lower limit of their own.
+    target("table", table::run, 32 << 20, 300),
     target("volmgr", volmgr::run, 1 << 20, 300),
 ];
 

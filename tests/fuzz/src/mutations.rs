@@ -1,7 +1,7 @@
 //! Mutations of a metadata table, made of a fuzzer's bytes: what clients may send, and what only a table's leader proposes.
 
 use bytes::Bytes;
-use holdfast_common::limits::{INLINE_BYTES_MAX, PAGE_BYTES};
+use holdfast_common::limits::{FILE_BYTES_MAX, INLINE_BYTES_MAX, PAGE_BYTES};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{
@@ -14,6 +14,7 @@ use holdfast_proto::meta::{
 use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, tagged};
 use holdfast_table::FEATURE_LEVEL;
 
+use crate::edges::{long_name, long_value};
 use crate::input::Input;
 
 const NAMES: [&[u8]; 12] =
@@ -23,8 +24,14 @@ const NAMES: [&[u8]; 12] =
 pub(crate) fn name(input: &mut Input<'_>) -> Bytes {
     Bytes::from_static(match input.byte() {
         u8::MAX => DIRECTORY_NAME,
+        byte @ ..224 if input.is_at_edges => return long_name(byte),
         byte => NAMES[usize::from(byte) % NAMES.len()],
     })
+}
+
+/// The value of an attribute, or the target of a link.
+pub(crate) fn value(input: &mut Input<'_>) -> Bytes {
+    if input.is_at_edges && input.is_set() { long_value(input) } else { name(input) }
 }
 
 /// That of the live tree, of one of the first snapshots, or of `.snapshots`.
@@ -92,14 +99,14 @@ fn transaction(input: &mut Input<'_>) -> Op {
             Op::Link(op) => Change::Link(op),
             Op::Unlink(op) => Change::Unlink(op),
             Op::Rename(op) => Change::Rename(op),
-            _ => Change::Record(SetRecord { inode: input.number(), record: name(input) }),
+            _ => Change::Record(SetRecord { inode: input.inode(), record: value(input) }),
         };
         Step { change: Some(change) }
     };
     Op::Transact(Transact {
         steps: input.list(4, step),
         event: input.is_set().then(Default::default),
-        uncharged: input.list(2, |input| input.number()),
+        uncharged: input.list(2, Input::inode),
         ..Transact::default()
     })
 }
@@ -107,7 +114,7 @@ fn transaction(input: &mut Input<'_>) -> Op {
 fn deferred(input: &mut Input<'_>) -> Deferred {
     let choice = input.byte();
     let mutation = Some(Mutation { op: Some(single(input, choice)) });
-    Deferred { mutation, time_ns: signed(input.number()), new_inode: input.number() }
+    Deferred { mutation, time_ns: signed(input.number()), new_inode: input.inode() }
 }
 
 fn single(input: &mut Input<'_>, choice: u8) -> Op {
@@ -121,17 +128,17 @@ fn single(input: &mut Input<'_>, choice: u8) -> Op {
         }
         1 => Op::CloseSession(CloseSession {}),
         2 | 3 => create(input),
-        4 => Op::Link(Link { inode: input.number(), parent: input.number(), name: name(input) }),
+        4 => Op::Link(Link { inode: input.inode(), parent: input.inode(), name: name(input) }),
         5 => Op::Unlink(Unlink {
-            parent: input.number(),
+            parent: input.inode(),
             name: name(input),
             directory: input.is_set(),
             remover: (choice >= 128).then(|| holdfast_proto::volume::Remover { pid: 1, program: name(input) }),
         }),
         6 => Op::Rename(Rename {
-            parent: input.number(),
+            parent: input.inode(),
             name: name(input),
-            new_parent: input.number(),
+            new_parent: input.inode(),
             new_name: name(input),
             no_replace: input.is_set(),
             exchange: input.is_set(),
@@ -139,7 +146,7 @@ fn single(input: &mut Input<'_>, choice: u8) -> Op {
         }),
         7 => set_attr(input),
         8 => Op::Fallocate(Fallocate {
-            inode: input.number(),
+            inode: input.inode(),
             offset: offset(input),
             length_bytes: offset(input),
             mode: i32::from(input.byte() % 4),
@@ -148,13 +155,13 @@ fn single(input: &mut Input<'_>, choice: u8) -> Op {
             kill_suid_sgid: true,
         }),
         9 => Op::SetXattr(SetXattr {
-            inode: input.number(),
+            inode: input.inode(),
             name: name(input),
-            value: name(input),
+            value: value(input),
             create: input.is_set(),
             replace: input.is_set(),
         }),
-        10 => Op::RemoveXattr(RemoveXattr { inode: input.number(), name: name(input) }),
+        10 => Op::RemoveXattr(RemoveXattr { inode: input.inode(), name: name(input) }),
         11 => Op::ReserveChunks(ReserveChunks { count: input.number32() }),
         12 => Op::ReserveQuota(ReserveQuota { bytes: input.number(), ..ReserveQuota::default() }),
         _ => Op::Commit(Commit { chunks: input.list(3, chunk), files: input.list(3, file) }),
@@ -162,7 +169,7 @@ fn single(input: &mut Input<'_>, choice: u8) -> Op {
 }
 
 fn of_level_8(input: &mut Input<'_>) -> Op {
-    let inode = input.number();
+    let inode = input.inode();
     match input.byte() % 6 {
         0 => Op::Create(CreateNode { parent: inode, kind: kind(input), unnamed: true, ..CreateNode::default() }),
         1 => Op::SetAcl(SetAcl {
@@ -177,7 +184,7 @@ fn of_level_8(input: &mut Input<'_>) -> Op {
         _ => Op::CopyRange(CopyRange {
             inode,
             offset: offset(input),
-            from_inode: input.number(),
+            from_inode: input.inode(),
             from_offset: offset(input),
             kill_suid_sgid: true,
             length_bytes: offset(input),
@@ -195,22 +202,23 @@ fn acl(input: &mut Input<'_>) -> Bytes {
     [2, 0, 0, 0].into_iter().chain(entries).collect()
 }
 
-/// Mostly near the start of a file, on and off the borders of pages.
+/// Mostly near the start of a file or its largest size, on and off the borders of pages.
 pub(crate) fn offset(input: &mut Input<'_>) -> u64 {
     let number = input.number();
-    if input.is_set() { number.saturating_mul(u64::from(PAGE_BYTES) / 2) } else { number }
+    let offset = if input.is_set() { number.saturating_mul(u64::from(PAGE_BYTES) / 2) } else { number };
+    if input.is_at_edges && input.byte() < 64 { FILE_BYTES_MAX.saturating_sub(offset) } else { offset }
 }
 
 fn create(input: &mut Input<'_>) -> Op {
     Op::Create(CreateNode {
-        parent: input.number(),
+        parent: input.inode(),
         name: name(input),
         kind: kind(input),
         mode: input.number32(),
         uid: 5,
         gid: 6,
         rdev: input.number32(),
-        target: name(input),
+        target: value(input),
         exclusive: input.is_set(),
         open: input.is_set(),
         masked_mode: 0o022,
@@ -220,7 +228,7 @@ fn create(input: &mut Input<'_>) -> Op {
 
 fn set_attr(input: &mut Input<'_>) -> Op {
     Op::SetAttr(SetAttr {
-        inode: input.number(),
+        inode: input.inode(),
         mode: input.is_set().then(|| input.number32()),
         uid: input.is_set().then_some(3),
         gid: input.is_set().then_some(4),
@@ -276,7 +284,7 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         chunk_offset: input.number32(),
     };
     let file = FileCommit {
-        inode: input.number(),
+        inode: input.inode(),
         truncate_generation: input.number(),
         extents: input.list(4, extent),
         size_at_least: offset(input),
@@ -345,7 +353,7 @@ fn of_holds(input: &mut Input<'_>) -> Op {
 
 pub(crate) fn step(input: &mut Input<'_>) -> Move {
     Move {
-        inode: input.number(),
+        inode: input.inode(),
         file_offset: offset(input),
         length_bytes: input.number32(),
         from_chunk: input.number(),

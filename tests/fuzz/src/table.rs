@@ -22,6 +22,7 @@ use prost::Message;
 use crate::input::Input;
 use crate::mutations::{block_group, configuration, name, of_client, of_leader, of_level_17, offset, tag};
 use crate::volume::{check_snapshot, manage, query};
+use crate::{edges, memory};
 
 /// A table with a block group, a session and some chunk ids that it may use.
 pub(crate) fn new() -> TableMachine {
@@ -39,7 +40,7 @@ pub(crate) fn new() -> TableMachine {
     machine
 }
 
-fn command(op: Op, session: u64, sequence: u64) -> TableCommand {
+pub(crate) fn command(op: Op, session: u64, sequence: u64) -> TableCommand {
     let mutation = Some(Mutation { op: Some(op) });
     TableCommand {
         version: COMMAND_VERSION,
@@ -57,38 +58,51 @@ fn apply(machine: &mut TableMachine, command: &TableCommand) -> Result<MutateRes
     Ok(MutateResponse::decode(answer).expect("an answer is a response"))
 }
 
-/// The first byte says whether the rest is encoded commands, one after another, or what commands and reads are made of.
+/// The first byte says what the rest is: `p` for encoded commands, and any other for what commands and reads are made of.
+/// After a byte from 0x80 on, these are at the [limits](edges).
 pub(crate) fn run(bytes: &[u8]) {
     let mut input = Input::new(bytes);
-    let is_encoded = input.byte() == b'p';
-    let mut machine = new();
-    if !(if is_encoded { run_encoded(&mut machine, input) } else { run_made(&mut machine, input) }) {
-        return;
+    let first = input.byte();
+    input.is_at_edges = first >= 0x80;
+    if input.is_at_edges {
+        let (table, sequence) = edges::table();
+        return verify(&run_made(table.into(), sequence, input));
     }
+    let largest_bytes = memory::largest_of(|| {
+        let machine = if first == b'p' { run_encoded(input) } else { Some(run_made(new(), 1, input)) };
+        machine.iter().for_each(verify);
+    });
+    assert!(largest_bytes <= 1 << 20, "{largest_bytes} bytes of memory for {} of input", bytes.len());
+}
+
+fn verify(machine: &TableMachine) {
     machine.table().check().unwrap_or_else(|error| panic!("{error}"));
-    let image = snapshot(&machine);
+    let image = snapshot(machine);
     let restored: TableMachine = restored(&mut &image[..]).expect("a snapshot is read back");
     assert!(restored.table() == machine.table(), "a table differs from its snapshot");
     assert_eq!(restored.digest(), machine.digest());
     assert!(load_paged(&save_paged(machine.table())).as_ref() == Some(machine.table()), "or from its pages");
 }
 
-/// False if a command stops the table.
-fn run_encoded(machine: &mut TableMachine, mut input: Input<'_>) -> bool {
+/// `None` if a command stops the table.
+fn run_encoded(mut input: Input<'_>) -> Option<TableMachine> {
+    let mut machine = new();
     while let Some(command) = decoded(&mut input) {
-        if step(machine, &command).is_none() {
-            return false;
-        }
+        step(&mut machine, &command)?;
     }
-    true
+    Some(machine)
 }
 
-/// False if a command stops the table.
-fn run_made(machine: &mut TableMachine, mut input: Input<'_>) -> bool {
-    // The table that is new has answered the first one.
-    let (mut sequence, mut taken) = (1, BTreeMap::new());
+/// `sequence` is the last one that session 1 has used.
+fn run_made(mut machine: TableMachine, mut sequence: u64, mut input: Input<'_>) -> TableMachine {
+    let mut taken = BTreeMap::from_iter(input.is_at_edges.then(|| (1, machine.table().clone())));
     while !input.is_empty() {
         let command = match input.byte() {
+            kind if input.is_at_edges && !kind.is_multiple_of(3) => {
+                sequence += 1;
+                let op = edges::operation(machine.table(), &mut input);
+                TableCommand { acknowledged_below: sequence, ..command(op, 1, sequence) }
+            }
             0..64 => {
                 let number = input.number();
                 let reading = number.is_multiple_of(2).then_some(Reading {
@@ -122,7 +136,7 @@ fn run_made(machine: &mut TableMachine, mut input: Input<'_>) -> bool {
                 of_session(&mut input, kind < 96, sequence)
             }
         };
-        let Some(response) = step(machine, &command) else { return false };
+        let response = step(&mut machine, &command).unwrap_or_else(|| panic!("{command:?} stops the table"));
         if let Some(Op::Manage(Manage { change: Some(Change::TakeSnapshot(_)) })) =
             command.mutation.and_then(|it| it.op)
         {
@@ -130,7 +144,7 @@ fn run_made(machine: &mut TableMachine, mut input: Input<'_>) -> bool {
         }
     }
     taken.iter().for_each(|(id, then)| check_snapshot(machine.table(), *id, then));
-    true
+    machine
 }
 
 /// A length of two bytes, and as many bytes of a command. None at the end, and of what is no command.
@@ -150,7 +164,7 @@ fn of_session(input: &mut Input<'_>, is_any: bool, next_sequence: u64) -> TableC
 
 /// Reads something. A map says nothing but of the range that was asked for.
 fn look(table: &Table, tag: Option<u64>, input: &mut Input<'_>) {
-    let (kind, inode) = (input.byte() % 8, InodeId(input.number()));
+    let (kind, inode) = (input.byte() % 8, InodeId(input.inode()));
     let inode = tag.map_or(inode, |tag| tagged(tag, inode));
     match kind {
         0 => drop(table.lookup(inode, &name(input))),
@@ -240,19 +254,27 @@ pub(crate) fn load_paged(parts: &[Vec<u8>]) -> Option<Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_common::Random;
+    use holdfast_common::test_size::short_or_long;
+
+    #[test]
+    fn random_commands_at_the_limits_stop_no_table() {
+        for seed in 0..short_or_long(100, 5000) {
+            println!("seed {seed}");
+            run(&[&[0x80], &Random::new(seed).bytes(1000)[..]].concat());
+        }
+    }
 
     #[test]
     fn bytes_take_snapshots_of_files() {
-        let mut machine = new();
-        assert!(run_made(&mut machine, Input::new(&include_bytes!("../corpus/table/snapshots")[1..])));
+        let machine = run_made(new(), 1, Input::new(&include_bytes!("../corpus/table/snapshots")[1..]));
         let (_, map) = machine.table().read_map(tagged(1, InodeId(3)), FileOffset(0), u64::MAX, 0).unwrap();
         assert_eq!(map.extents.iter().map(|extent| extent.length_bytes).sum::<u64>(), 20 * 2048);
     }
 
     #[test]
     fn bytes_make_files_and_write_to_them() {
-        let mut machine = new();
-        assert!(run_made(&mut machine, Input::new(&include_bytes!("../corpus/table/files")[1..])));
+        let machine = run_made(new(), 1, Input::new(&include_bytes!("../corpus/table/files")[1..]));
         let stat = machine.table().stat_fs();
         assert_eq!((stat.inodes, stat.used_bytes), (4, 2 * 4096));
     }

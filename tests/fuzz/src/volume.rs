@@ -16,7 +16,7 @@ use holdfast_table::Table;
 use std::ops::Range;
 
 use crate::input::Input;
-use crate::mutations::{name, offset, step, tag};
+use crate::mutations::{name, offset, step, tag, value};
 
 /// No input makes a list of more pages.
 const PAGES_MAX: usize = 1000;
@@ -46,17 +46,17 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
             ..Quota::default()
         }),
         4 => Change::RemoveQuota(account(input)),
-        5 => Change::TakeSnapshot(Snapshot { directory: input.number(), name: text(input), ..Snapshot::default() }),
+        5 => Change::TakeSnapshot(Snapshot { directory: input.inode(), name: text(input), ..Snapshot::default() }),
         6 => Change::DeleteSnapshot(input.number()),
         7 => Change::SetSchedule(Schedule {
-            directory: input.number(),
+            directory: input.inode(),
             name: text(input),
             period_s: input.number(),
             keep_count: input.number32(),
         }),
         8 => Change::Restore(Restore {
             id: input.number(),
-            parent: input.number(),
+            parent: input.inode(),
             name: name(input),
             requester: requester(input),
         }),
@@ -64,18 +64,18 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
         10 => Change::CountQuota(true),
         11 => Change::MergeHistory(true),
         _ if input.is_set() => dedupe(input).into(),
-        _ if input.is_set() => Change::ChargePurged(ChargePurged { inodes: input.list(3, Input::number) }),
+        _ if input.is_set() => Change::ChargePurged(ChargePurged { inodes: input.list(3, Input::inode) }),
         _ if input.is_set() => hold(input),
         _ if input.is_set() => Change::StoreSettings(holdfast_proto::volume::SettingsPart {
             id: input.number(),
             index: input.number32(),
-            data: name(input),
+            data: value(input),
         }),
         _ if input.is_set() => Change::RemoveNames(Removal {
             names: input.list(3, |input| RemovedName {
-                parent: input.number(),
+                parent: input.inode(),
                 name: name(input),
-                inode: input.number(),
+                inode: input.inode(),
                 is_directory: input.is_set(),
             }),
             requester: requester(input),
@@ -92,7 +92,7 @@ fn hold(input: &mut Input<'_>) -> Change {
         name: if input.is_set() { holdfast_proto::snapshots::ROLLBACK_HOLD.into() } else { text(input) },
         session: input.number(),
         is_lasting: input.is_set(),
-        directory: input.number(),
+        directory: input.inode(),
     };
     match (input.is_set(), input.is_set()) {
         (true, false) => Change::HoldSnapshot(hold),
@@ -152,12 +152,12 @@ pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
         2 => Some(Subject::Snapshots(true)),
         3 => Some(Subject::Schedules(true)),
         4 => Some(Subject::Trash(true)),
-        5 => Some(Subject::Paths(tagged(tag(input), InodeId(input.number())).0)),
-        6 => Some(Subject::Diff(Diff { from: input.number(), to: input.number(), inode: input.number() })),
+        5 => Some(Subject::Paths(tagged(tag(input), InodeId(input.inode())).0)),
+        6 => Some(Subject::Diff(Diff { from: input.number(), to: input.number(), inode: input.inode() })),
         8 => Some(Subject::OwnSummary(true)),
         9 => Some(Subject::OwnTrash(true)),
-        10 => Some(Subject::Inspect(input.number())),
-        11 => Some(Subject::OwnQuotas(input.number())),
+        10 => Some(Subject::Inspect(input.inode())),
+        11 => Some(Subject::OwnQuotas(input.inode())),
         _ if input.is_set() => Some(Subject::Extents(true)),
         _ if input.is_set() => Some(Subject::Lenders(Diff { from: input.number(), to: input.number(), inode: 0 })),
         _ if input.is_set() => Some(if input.is_set() { Subject::TreeNames(true) } else { Subject::TreeUsage(true) }),
@@ -167,7 +167,7 @@ pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
     let requester = subject.filter(|it| it.is_personal()).and_then(|_| requester(input));
     let positions = match subject.is_some_and(Subject::is_tree) {
         true => input.list(3, |input| TreePosition {
-            directory: tagged(tag(input), InodeId(input.number())).0,
+            directory: tagged(tag(input), InodeId(input.inode())).0,
             cursor: name(input),
         }),
         false => Vec::new(),

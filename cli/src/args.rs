@@ -5,9 +5,11 @@ mod overview;
 #[cfg(test)]
 mod tests;
 
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use holdfast_client_fuse::source::FUSE_PREFIX;
 use holdfast_host::config::UpArgs;
 
 use crate::common::admin::{AdminArgs, Administer};
@@ -254,13 +256,23 @@ impl Command {
 }
 
 /// Inserts the command that the binary's name stands for, as busybox does.
-fn words_by_name(words: Vec<std::ffi::OsString>) -> Vec<std::ffi::OsString> {
+fn words_by_name(mut words: Vec<OsString>) -> Vec<OsString> {
     let called = words.first().map(PathBuf::from).unwrap_or_default();
     let role = match called.file_name().and_then(|name| name.to_str()) {
         Some(role @ ("volmgr" | "metanode" | "datanode")) => role,
         Some("mount.fuse.holdfast" | "mount.holdfast") => "mount",
         Some("umount.fuse.holdfast" | "umount.holdfast") => "umount",
+        _ if is_from_mount_fuse(&words) => {
+            words[1] = [OsStr::new(FUSE_PREFIX), &words[1]].into_iter().collect();
+            "mount"
+        }
         _ => return words,
     };
     ["holdfast", role].into_iter().map(Into::into).chain(words.into_iter().skip(1)).collect()
+}
+
+/// For `mount -t fuse holdfast#SOURCE DIR`, mount.fuse of libfuse 2 and 3 runs `holdfast SOURCE DIR -o OPTIONS`.
+fn is_from_mount_fuse(words: &[OsString]) -> bool {
+    let [_, source, _, flag, _] = words else { return false };
+    flag == "-o" && source.to_str().is_some_and(|it| !it.starts_with('-') && !Command::has_subcommand(it))
 }

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use holdfast_client::handover::{Ledger, Standby};
 use holdfast_client::{Error, FileSystem, NodeKind, RateLimits, StreamSettings};
 use holdfast_common::InodeId;
-use holdfast_control::{host_name, retry_while, volmgrs_of};
+use holdfast_control::{host_name, retry_while};
 use holdfast_process::cache::CacheConfig;
 use holdfast_process::identity::MountIdentity;
 use holdfast_volume::{Lookalike, Opener, SessionKind, Tenure, names_within_grant};
@@ -26,6 +26,7 @@ use tokio::time::Instant;
 pub(crate) use self::descriptors::Descriptors;
 use crate::mount::{Connection, Handover, Mount, MountOptions, MountPoint, UnmountError, Watchdog};
 use crate::snapshot;
+use crate::source::volmgrs_of;
 use crate::umount::{Lock, flush};
 
 /// Budget of one mount unless told otherwise (D12).
@@ -42,7 +43,7 @@ const KILLED: &str = "the mount process exited during its last flush; recent wri
 /// Volume to mount, and options of the mount.
 #[derive(Clone)]
 pub struct MountRequest {
-    /// As typed, perhaps with a final colon: mount(8) compares the source that the kernel shows with that in fstab.
+    /// As typed, perhaps with `holdfast#` or a final colon: mount(8) compares the source that the kernel shows with that in fstab.
     pub volmgr: String,
     /// The volume's name.
     pub volume: String,

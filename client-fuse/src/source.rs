@@ -1,10 +1,12 @@
 //! Finds a mounted volume and parses its source. Nothing here touches a mounted path, which may hang.
 
 use anyhow::{Context as _, Result};
-use holdfast_control::volmgrs_of;
 use holdfast_process::identity::MountIdentity;
 
 use crate::mount::mounted_volumes;
+
+/// Begins a source of the type `fuse`. The kernel must list it too, because mount(8) recognizes a mount by its source in fstab.
+pub const FUSE_PREFIX: &str = "holdfast#";
 
 /// A volume, and the volume managers that know it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +36,11 @@ impl Source {
     }
 }
 
+/// The volume managers in the part of a source before its first slash.
+pub(crate) fn volmgrs_of(typed: &str) -> &str {
+    holdfast_control::volmgrs_of(typed.strip_prefix(FUSE_PREFIX).unwrap_or(typed))
+}
+
 /// Volume managers, volume and directory that a source names: `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
 pub fn parts_of(source: &str) -> Option<(&str, &str, &str)> {
     let mut parts = source.splitn(3, '/');
@@ -43,6 +50,11 @@ pub fn parts_of(source: &str) -> Option<(&str, &str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_prefix_of_the_type_fuse_is_no_part_of_a_host() {
+        assert_eq!(parts_of("holdfast#a,b:/v/holdfast#c"), Some(("a,b", "v", "holdfast#c")));
+    }
 
     #[test]
     fn a_colon_before_the_volume_is_optional() {

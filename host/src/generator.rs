@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use holdfast_client_fuse::processes::retry;
+use holdfast_client_fuse::source::FUSE_PREFIX;
 use holdfast_client_fuse::systemd::{guard, unit_name};
 use holdfast_common::limits::{FLUSH_DEADLINE_MS, REQUEST_DEADLINE_MS};
 use holdfast_process::systemd::SERVICE;
@@ -34,6 +35,8 @@ struct Fstab {
 
 #[derive(Deserialize)]
 struct Entry {
+    source: Option<String>,
+    fstype: String,
     target: PathBuf,
     options: Option<String>,
 }
@@ -44,7 +47,7 @@ pub fn write_drop_ins(directory: &Path, write: fn(&Path, &[u8]) -> Result<()>) -
         write(&directory.join(format!("{SERVICE}.d/disks.conf")), text.as_bytes())?;
     }
     let guard_service = guard::service_settings(&std::env::current_exe()?).join("\n");
-    for Entry { target, options } in entries()? {
+    for Entry { target, options, .. } in entries()? {
         let Some(text) = drop_in(&options.unwrap_or_default()) else {
             eprintln!("holdfast: add the option _netdev to the fstab line of {}", target.display());
             continue;
@@ -60,13 +63,16 @@ pub fn write_drop_ins(directory: &Path, write: fn(&Path, &[u8]) -> Result<()>) -
 }
 
 fn entries() -> Result<Vec<Entry>> {
-    let arguments = ["--fstab", "--json", "--types", "holdfast,fuse.holdfast", "--output", "TARGET,OPTIONS"];
+    let arguments =
+        ["--fstab", "--json", "--types", "holdfast,fuse.holdfast,fuse", "--output", "SOURCE,FSTYPE,TARGET,OPTIONS"];
     let listed = Command::new("findmnt").args(arguments).output().context("cannot run findmnt")?.stdout;
     // It prints nothing if no line matches.
     if listed.is_empty() {
         return Ok(Vec::new());
     }
-    Ok(serde_json::from_slice::<Fstab>(&listed).context("unexpected output of findmnt")?.filesystems)
+    let mut entries = serde_json::from_slice::<Fstab>(&listed).context("unexpected output of findmnt")?.filesystems;
+    entries.retain(|it| it.fstype != "fuse" || it.source.as_ref().is_some_and(|it| it.starts_with(FUSE_PREFIX)));
+    Ok(entries)
 }
 
 /// `None` without `_netdev`: systemd orders such a mount before every service, and the drop-in would create a cycle.

@@ -22,6 +22,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => the_watchdog_survives_the_kill_of_its_mounts_cgroup,
     120 => sizes_durations_and_codes_are_accepted_as_people_type_them,
     120 => an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster,
+    120 => the_type_fuse_mounts_like_the_others,
     120 => a_background_mount_logs_to_syslog_or_else_to_a_file,
 ];
 
@@ -251,6 +252,33 @@ fn an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster(room: &
     assert_eq!(host.ok("mount -a; findmnt -rno SOURCE,FSTYPE /mnt/a"), "localhost:/demo fuse.holdfast\n");
     host.ok("echo text > /mnt/a/file; holdfast info /mnt/a/file; mount -o remount,ro /mnt/a; umount /mnt/a");
     host.refuses("mount -t holdfast localhost:/missing /mnt/a -o retry=1h", "no volume named missing");
+}
+
+fn the_type_fuse_mounts_like_the_others(room: &mut Room) {
+    let mut hosts = machine(room);
+    let host = hosts.host(1);
+    let listed = || host.ok("findmnt -rno SOURCE,FSTYPE,VFS-OPTIONS /mnt/a");
+    host.ok(UP);
+    host.ok("mount -t fuse holdfast#localhost/demo /mnt/a -o nosymfollow,noexec,silent,memory=64M,retry=1min
+        mkdir -m 777 /mnt/a/part; echo text > /mnt/a/part/file; holdfast info /mnt/a/part/file; holdfast upgrade-mount /mnt/a");
+    assert_eq!(listed(), "holdfast#localhost/demo fuse.holdfast rw,noexec,relatime,nosymfollow\n");
+    host.refuses("mount -t fuse holdfast#localhost/demo /mnt/a", "already mounted");
+    host.ok("mount -o remount,ro /mnt/a; umount holdfast#localhost/demo");
+    host.refuses("mount -t fuse holdfast#localhost/demo /mnt/a -o odd", "unknown mount option 'odd'");
+    host.refuses("mount -t fuse holdfast#demo /mnt/a", "invalid source");
+
+    host.ok(
+        r"printf '%s\n' 'holdfast#localhost,127.0.0.1:/demo/part /mnt/a fuse defaults,_netdev,nofail,nodev,x-note 0 0' \
+            'sshfs#host:/ /mnt/other fuse _netdev,noauto 0 0' > /etc/fstab
+        mkdir units; /usr/lib/systemd/system-generators/holdfast-generator units early late
+        mount -a; mount -a; grep text /mnt/a/file; mount -o remount,ro /mnt/a",
+    );
+    assert_eq!(host.ok("cd units; ls -d *.d"), "mnt-a.mount.d\n");
+    assert_eq!(listed(), "holdfast#localhost,127.0.0.1:/demo/part fuse.holdfast ro,nodev,relatime\n");
+
+    host.ok("umount /mnt/a; chown nobody /mnt/a; mknod -m 666 /run/fuse c 10 229; mount --bind /run/fuse /dev/fuse
+        cd /; mount -t fuse holdfast#:/demo/part /mnt/a -o setuid=nobody
+        runuser -u nobody -- grep text /mnt/a/file; umount /mnt/a");
 }
 
 fn a_background_mount_logs_to_syslog_or_else_to_a_file(room: &mut Room) {

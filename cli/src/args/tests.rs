@@ -25,6 +25,22 @@ fn the_names_of_roles_act_as_them() {
 }
 
 #[test]
+fn the_arguments_of_mount_fuse_are_a_mount() {
+    for (line, source) in [
+        ("holdfast h:1/v /mnt -o rw,dev,suid", "holdfast#h:1/v"),
+        ("holdfast volume/v /mnt -o rw,dev,suid", "holdfast#volume/v"),
+        ("holdfast no-slash /mnt -o rw,dev,suid", "holdfast#no-slash"),
+    ] {
+        let Command::Mount(mount) = parse(line).command else { panic!("no mount") };
+        assert_eq!((mount.source.as_str(), mount.options.len()), (source, 3));
+    }
+    for line in ["holdfast mount h/v -o rw", "holdfast --credential a/b -o rw", "holdfast h/v /mnt"] {
+        let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
+        assert_eq!(words_by_name(words.clone()), words);
+    }
+}
+
+#[test]
 fn a_metanode_is_recovered_by_its_directory() {
     assert!(Cli::try_parse_from(["holdfast", "metanode", "recover"]).is_err());
     let Command::Metanode(MetanodeCommand::Recover(args)) = parse("metanode recover --dir d --json").command else {

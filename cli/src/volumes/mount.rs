@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use holdfast_client_fuse::processes::{self, Invocation, Upgrade, Upgraded};
+use holdfast_client_fuse::source::FUSE_PREFIX;
 use holdfast_client_fuse::{MountOptions, mounted_at};
 use holdfast_common::build;
 use nix::mount::MntFlags;
@@ -42,6 +43,7 @@ Mount options:
                      When to update access times; see mount(8) [default: relatime]
   [no]dev, [no]suid, [no]exec
                      Allow device files, set-user-ID bits and execution; see mount(8)
+  [no]symfollow      Follow symbolic links; see mount(8) [default: symfollow]
   [no]allow_other    Let other users access the mount [default: on for root only]
   max_read=SIZE      Maximum size of a read request from the kernel
   readahead=SIZE     How much the kernel reads ahead, and around a page fault [default: 256K]
@@ -58,8 +60,9 @@ Generic fstab options (defaults, nofail, _netdev, user, x-*) are accepted. acl, 
 Users other than root need fusermount3. A background mount logs to syslog as holdfast-mount or, if
 there is no syslog, to /var/log/holdfast-mount.
 
-After 'holdfast install', mount(8) and fstab accept the types holdfast and fuse.holdfast:
-  127.0.0.1:/demo  /mnt/demo  holdfast  _netdev,nofail  0 0
+After 'holdfast install', mount(8) and fstab accept the types holdfast, fuse.holdfast and fuse:
+  127.0.0.1:/demo          /mnt/demo  holdfast  _netdev,nofail  0 0
+  holdfast#127.0.0.1/demo  /mnt/demo  fuse      _netdev,nofail  0 0
 
 Examples:
   holdfast mount 127.0.0.1:7400/demo /mnt/demo
@@ -171,12 +174,13 @@ pub(crate) fn run(args: MountArgs) -> Result<()> {
     }
     let MountArgs { source, target, options, sloppy, worker, .. } = args;
     let credential = options.iter().rev().find_map(|option| option.strip_prefix("credential="));
-    let source = match source.as_bytes() {
-        [b':', b'/', ..] => admin::volmgr_address(None) + &source,
-        [b'/' | b'.', ..] => {
-            mount_source(source.as_ref(), credential).with_context(|| format!("invalid source '{source}'"))?
+    let source = match source.strip_prefix(FUSE_PREFIX) {
+        // mount.fuse has mounted the directory itself, and passes its connection.
+        Some(_) if target.starts_with("/dev/fd") => {
+            bail!("mount option 'drop_privileges' is not supported; unmount the directory, and use 'setuid=USER'")
         }
-        _ => source,
+        Some(rest) => FUSE_PREFIX.to_owned() + &full_source(rest, credential)?,
+        None => full_source(&source, credential)?,
     };
     let mount = Invocation { source, target, options, sloppy, worker };
     if mount.worker.is_some() {
@@ -194,6 +198,17 @@ pub(crate) fn run(args: MountArgs) -> Result<()> {
         (true, _) => Ok(()),
         (false, true) => processes::run_keeper(&mount, || ready(std::process::id())),
         (false, false) => processes::start_in_background(&mount, &target).map(ready),
+    }
+}
+
+/// Resolves the default cluster, and a directory on a mount.
+fn full_source(source: &str, credential: Option<&str>) -> Result<String> {
+    match source.as_bytes() {
+        [b':', b'/', ..] => Ok(admin::volmgr_address(None) + source),
+        [b'/' | b'.', ..] => {
+            mount_source(source.as_ref(), credential).with_context(|| format!("invalid source '{source}'"))
+        }
+        _ => Ok(source.to_owned()),
     }
 }
 

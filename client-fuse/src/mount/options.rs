@@ -13,6 +13,7 @@ const READ_BYTES_MIN: u32 = 4096;
 const READAHEAD_BYTES: u32 = 256 << 10;
 /// Each has a descriptor, and an upgrade passes all of them in one message.
 const THREADS_MAX: usize = 64;
+const NO_SYMFOLLOW: MsFlags = MsFlags::from_bits_retain(libc::MS_NOSYMFOLLOW);
 
 /// Options of a mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]symfollow, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
     )]
     Unknown(String),
     /// The number of threads is out of range.
@@ -115,6 +116,10 @@ impl MountOptions {
             "relatime" => self.flags = (self.flags - ATIMES) | MsFlags::MS_RELATIME,
             "strictatime" => self.flags = (self.flags - ATIMES) | MsFlags::MS_STRICTATIME,
             "atime" => self.flags -= MsFlags::MS_NOATIME,
+            "norelatime" => self.flags -= MsFlags::MS_RELATIME,
+            "nostrictatime" => self.flags -= MsFlags::MS_STRICTATIME,
+            "nosymfollow" => self.flags |= NO_SYMFOLLOW,
+            "symfollow" => self.flags -= NO_SYMFOLLOW,
             "nodiratime" => self.flags |= MsFlags::MS_NODIRATIME,
             "diratime" => self.flags -= MsFlags::MS_NODIRATIME,
             "sync" => self.sync_writes = true,
@@ -134,8 +139,11 @@ impl MountOptions {
             "nonempty" => {}
             // ACLs and user attributes are always on, and access times are always written in batches.
             "acl" | "user_xattr" | "lazytime" | "nolazytime" => {}
+            // Generic options of mount(8) that have no effect on a FUSE file system.
+            "silent" | "loud" | "iversion" | "noiversion" | "nomand" => {}
             // For mount(8) and systemd, which hand them on.
             "auto" | "noauto" | "nofail" | "_netdev" | "nouser" | "user" | "users" | "owner" | "group" => {}
+            "nousers" | "noowner" | "nogroup" => {}
             other if ["x-", "X-", "comment=", "user="].iter().any(|start| other.starts_with(start)) => {}
             other => return self.apply_value(other),
         }
@@ -185,7 +193,12 @@ impl MountOptions {
     /// Options for fusermount3, which always adds nosuid and nodev.
     pub(super) fn for_fusermount(&self, source: &str) -> String {
         let (source, max_read) = (source.replace('\\', "\\\\").replace(',', "\\,"), self.max_read_bytes);
-        let flags = [(MsFlags::MS_RDONLY, ",ro"), (MsFlags::MS_NOEXEC, ",noexec"), (MsFlags::MS_NOATIME, ",noatime")];
+        let flags = [
+            (MsFlags::MS_RDONLY, ",ro"),
+            (MsFlags::MS_NOEXEC, ",noexec"),
+            (MsFlags::MS_NOATIME, ",noatime"),
+            (NO_SYMFOLLOW, ",nosymfollow"),
+        ];
         let flags: String =
             flags.iter().filter(|(flag, _)| self.flags.contains(*flag)).map(|(_, name)| *name).collect();
         let allow_other = if self.allow_other.unwrap_or(false) { ",allow_other" } else { "" };
@@ -234,6 +247,15 @@ mod tests {
     fn what_mount_8_and_systemd_hand_on_changes_nothing() {
         let list = "_netdev,nofail,noauto,x-systemd.automount,x-gvfs-hide,default_permissions,,";
         assert_eq!(MountOptions::parse(list), Ok(MountOptions::default()));
+    }
+
+    #[test]
+    fn the_generic_options_of_mount_8_are_accepted() {
+        let list = "silent,loud,iversion,noiversion,nomand,nousers,noowner,nogroup,nosymfollow,symfollow";
+        for list in [list, "relatime,norelatime", "strictatime,nostrictatime"] {
+            assert_eq!(MountOptions::parse(list), Ok(MountOptions::default()));
+        }
+        assert_eq!(MountOptions::parse("nosymfollow,rw,noatime,atime").unwrap().flags, NO_SYMFOLLOW);
     }
 
     #[test]

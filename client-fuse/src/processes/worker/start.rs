@@ -97,7 +97,7 @@ impl Starting<'_> {
         if retry.is_zero() {
             return Ok(point);
         }
-        let volmgrs = holdfast_control::volmgrs_of(volmgr).parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
+        let volmgrs = crate::source::volmgrs_of(volmgr).parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
         retry::wait_for_volume(&volmgrs, volume, *retry).await?;
         // Something may have been mounted there meanwhile.
         prepare().await

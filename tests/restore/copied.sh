@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The directory of the only volume manager of a secure cluster is copied, and later copied back.
+# The directory of the only volume manager of a secure cluster is copied, and later copied back without its admin credential.
 
 up() {
     holdfast up --dir data --no-mount --encrypt --master-key-file master.key --metanodes 4
@@ -33,6 +33,7 @@ holdfast umount mnt
 stop $cluster
 rm -r data/volmgr
 mv copy data/volmgr
+rm "$HOLDFAST_CREDENTIAL"
 
 up
 holdfast volume create payroll

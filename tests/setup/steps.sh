@@ -178,3 +178,19 @@ restarts_interrupt_no_writer() {
     on 4 touch enough
     wait $writer
 }
+
+a_restore_provides_an_admin_credential() {
+    local single=(holdfast setup server --new --volmgr 10.0.0.1 /srv/disk1 /srv/disk2)
+    "${single[@]}"
+    holdfast volume create photos --code 1+1 --failure-domain disk
+    holdfast volmgr backup cluster.backup
+    cp /var/lib/holdfast/volmgr/admin.pem former.pem
+    systemctl stop holdfast
+    rm -r /var/lib/holdfast/volmgr
+    holdfast volmgr restore cluster.backup --yes
+    [ "$(stat -c %U:%a /var/lib/holdfast/volmgr/admin.pem)" = holdfast:600 ]
+    systemctl start holdfast
+    query 'any(.name == "admin-restored")' credential list
+    query '.[0].name == "photos"' volume list --credential former.pem
+    "${single[@]}"
+}

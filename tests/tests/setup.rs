@@ -5,6 +5,7 @@ use holdfast_tests::{Claim, Room, claims, manual, variables};
 
 const CLAIMS: &[Claim] = &claims![
     400 => one_command_sets_up_each_host_and_a_restart_waits_until_it_is_safe,
+    120 => a_host_that_was_set_up_is_administered_after_a_restore,
 ];
 const LONG_CLAIMS: &[Claim] = &claims![
     600 => a_setup_that_is_killed_again_and_again_ends_in_one_cluster,
@@ -43,6 +44,10 @@ fn one_command_sets_up_each_host_and_a_restart_waits_until_it_is_safe(_: &mut Ro
     if variables::short_or_long(false, true) {
         run(hosts, "a_reinstalled_host_replaces_its_former_nodes");
     }
+}
+
+fn a_host_that_was_set_up_is_administered_after_a_restore(_: &mut Room) {
+    run(&mut installed(1), "a_restore_provides_an_admin_credential");
 }
 
 fn a_setup_that_is_killed_again_and_again_ends_in_one_cluster(_: &mut Room) {

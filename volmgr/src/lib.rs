@@ -27,7 +27,7 @@ pub use manager::{Denial, DenialKind, Now, Sabotage, VolmgrRequest, VolmgrRespon
 pub use master_key::{KeyListError, MasterKey};
 pub use server::{
     BackupSchedule, KeySource, KeySourceError, KeyStore, RestoreFailed, Restored, StartError, StoppedVolmgr, Volmgr,
-    VolmgrConfig, VolmgrError, cluster_of, format, format_to_join, node_in, start, start_with_backups,
+    VolmgrConfig, VolmgrError, cluster_of, epoch_of, format, format_to_join, node_in, start, start_with_backups,
 };
 pub use state::{ClusterState, check_volume_name};
 pub use stepped::{Answers, SteppedOpenError, SteppedVolmgr, VolmgrOptions, VolmgrOutput};

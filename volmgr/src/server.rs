@@ -148,6 +148,15 @@ pub fn cluster_of(directory: &Path) -> Result<Option<ClusterId>, SuperblockError
     if record.cluster.is_empty() { Ok(None) } else { cluster_id(directory, &record).map(Some) }
 }
 
+/// The epoch of the volume manager in a directory, which each restore raises; `None` until it has joined a cluster.
+///
+/// # Errors
+/// [`SuperblockError`].
+pub fn epoch_of(directory: &Path) -> Result<Option<u64>, SuperblockError> {
+    let record = home::read(directory)?;
+    Ok((!record.cluster.is_empty()).then_some(record.epoch))
+}
+
 /// The id of the volume manager in a directory; 0 if it has not joined its cluster yet.
 ///
 /// # Errors

@@ -69,11 +69,12 @@ impl Cluster {
         plan.record.cluster.get_or_insert(cluster);
         plan.layout.write(&plan.record)?;
         let mut volmgrs = self.start(vec![(0, config)], progress).await?.0;
-        if let Some(new) = authority.filter(LocalAuthority::is_new) {
+        if let Some(new) = authority.as_ref().filter(|it| it.is_new()) {
             new.establish(&Admin::connect(&volmgrs[0].address, &keyring).await?).await?;
             new.finish()?;
         }
         for index in 1..plan.record.volmgrs {
+            plan.layout.set_aside_if_fenced(index)?;
             let further = enrolled(plan, &volmgrs[0].address, [(RoleKind::Volmgr, index)]).await?;
             volmgrs.extend(self.start(further, progress).await?.0);
         }
@@ -89,6 +90,10 @@ impl Cluster {
         let all = counts.into_iter().flat_map(|(kind, count)| (0..count).map(move |index| (kind, index)));
         let (nodes, absent) = self.start(enrolled(plan, &volmgr, all).await?, progress).await?;
         wait_for_nodes(&admin, &nodes, progress).await?;
+        if let Some(authority) = &authority {
+            // The mount and the gateways need it, and 'security reset-admin' needs a running cluster.
+            authority.ensure_admin(&admin).await?;
+        }
         let (mut volume, created) = see_to_volume(&admin, plan, &plan.volume, progress).await?;
         for bucket in &plan.s3.buckets {
             see_to_volume(&admin, plan, bucket, progress).await?;

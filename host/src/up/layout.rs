@@ -172,6 +172,21 @@ impl Layout {
         Ok(superblock::write(&self.dir, KIND, &record)?)
     }
 
+    /// Makes room for a new volume manager if a restore of the first one has fenced this one, which can never start again.
+    pub(crate) fn set_aside_if_fenced(&self, index: u32) -> Result<()> {
+        let (first, dir) = (self.volmgr(0), self.volmgr(index));
+        let own = if superblock::exists(&dir) { holdfast_volmgr::epoch_of(&dir)? } else { None };
+        let (Some(own), Some(current)) = (own, holdfast_volmgr::epoch_of(&first)?) else { return Ok(()) };
+        if own >= current {
+            return Ok(());
+        }
+        let kept = first.join(format!("fenced-{}-{own}", index + 1));
+        let moved = std::fs::rename(&dir, &kept).and_then(|()| holdfast_storage::sync_parent(&kept));
+        moved.with_context(|| format!("a restore has fenced the volume manager in {}; delete it", dir.display()))?;
+        tracing::warn!("a restore has fenced {}; it is replaced, and kept in {}", dir.display(), kept.display());
+        Ok(())
+    }
+
     /// Removes the cluster's files, the superblock and the lock last, so that an interrupted removal can be repeated.
     /// Answers whether the directory is empty now; what is not the cluster's stays.
     pub fn remove_contents(&self, record: &Record) -> Result<bool> {

@@ -12,8 +12,9 @@ use holdfast_admin::text::counted;
 use holdfast_host::config::{CONFIG_DEFAULT, Config};
 use holdfast_host::enrollment::LOCAL_ADMIN;
 use holdfast_host::roles::RoleKind;
-use holdfast_proto::security::ViewerGrant;
+use holdfast_process::identity::ADMIN_FILE;
 use holdfast_proto::security::claims::Grant;
+use holdfast_proto::security::{AdminGrant, ViewerGrant};
 use holdfast_security::Keyring;
 use holdfast_volmgr::{CheckedBackup, Restored, StoppedVolmgr};
 use serde_json::{Value, json};
@@ -94,6 +95,8 @@ const QUORUM_WAIT: Duration = Duration::from_secs(5);
 
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
+const RESTORED_ADMIN: &str = "admin-restored";
+
 pub(crate) async fn run(command: BackupCommand) -> Result<()> {
     match command {
         BackupCommand::Backup { file, admin } => {
@@ -171,16 +174,33 @@ async fn restore(target: &RestoreTarget, backup: &CheckedBackup, survivor: Optio
     let stopped = survivor.map_or_else(|| StoppedVolmgr::open(&dir, true), Ok);
     let restored = stopped.and_then(|stopped| stopped.restore(backup, address.as_deref()));
     let Restored { node, fenced, set_aside } = restored.with_context(|| format!("cannot restore into {shown}"))?;
+    let credential = provide_admin(&dir, backup).context("the state is restored, but it has no admin credential")?;
+    value["credential"] = credential.as_deref().map(Path::to_string_lossy).into();
     value["node"] = node.0.into();
     value["fenced"] = fenced.iter().map(|node| node.0).collect();
     let set_aside = set_aside.as_deref().map(show_path);
     let kept = set_aside.as_ref().map(|path| format!("the former log is kept in {path}\n")).unwrap_or_default();
     value["set_aside"] = set_aside.into();
+    let issued = credential.map(|path| format!("a new admin credential is in {}\n", show_path(&path)));
+    let issued = issued.unwrap_or_default();
     print(
         target.json,
         value,
-        format!("restored {text}\n{kept}volume manager {node} is the only member; start it, and run 'holdfast status'"),
+        format!(
+            "restored {text}\n{kept}{issued}volume manager {node} is the only member; start it, and run 'holdfast status'"
+        ),
     )
+}
+
+/// Commands, gateways and deduplication on this host use the directory's admin credential, which no backup contains. The cluster
+/// records the new one at its first use. Copies of the former one stay valid.
+fn provide_admin(dir: &Path, backup: &CheckedBackup) -> Result<Option<PathBuf>> {
+    let file = dir.join(ADMIN_FILE);
+    let Some(credential) = backup.issue(RESTORED_ADMIN, Grant::Admin(AdminGrant {}))?.filter(|_| !file.exists()) else {
+        return Ok(None);
+    };
+    holdfast_node::security::store_credential(dir, ADMIN_FILE, &credential)?;
+    Ok(Some(file))
 }
 
 /// Fails if the cluster's volume managers work: a restore would fence them.

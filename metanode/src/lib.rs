@@ -41,6 +41,6 @@ pub use holdfast_table::client_name;
 pub use hosted::Context;
 pub use lease_records::LEASE_STRIPES;
 pub use machine::{TableMachine, raft_group, volume_of};
-pub use offline::{OfflineError, StoredTable, StoredVolume, read_table};
+pub use offline::{OfflineError, StoredTable, StoredVolume, find_locked_volume, read_table};
 pub use recover::{RecoverConfig, RecoverFailed, Recovered, recover};
 pub use server::{LostLog, Metanode, MetanodeConfig, StartError, cluster_of, format, node_in, start};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use holdfast_common::{ClusterId, LogIndex, VolumeId};
-use holdfast_consensus::{ExpectedLog, Rebuilt, StoredGroup, read_groups};
+use holdfast_consensus::{ExpectedLog, OpenError, Rebuilt, StoredGroup, read_groups};
 use holdfast_node::NodeSuperblock;
 use holdfast_storage::{DirectoryLock, LockError};
 
@@ -50,6 +50,9 @@ pub enum OfflineError {
     /// Several of these replicas have the name, because the metanode missed a deletion or a rename.
     #[error("several volumes have had that name; select one with --id{}", listed(.0))]
     Ambiguous(Vec<String>),
+    /// These replicas cannot be replayed.
+    #[error("this metanode has unusable replicas{}", listed(.0))]
+    Unreadable(Vec<String>),
     /// The index is not within these bounds.
     #[error("this replica can be exported only up to an index from {0} to {1}")]
     NoSuchIndex(LogIndex, LogIndex),
@@ -68,21 +71,48 @@ pub fn read_table(
     volume: StoredVolume<'_>,
     last: Option<LogIndex>,
 ) -> Result<StoredTable, OfflineError> {
-    let identity = NodeSuperblock::read(directory, KIND).map_err(StartError::from)?;
-    let _lock = match DirectoryLock::acquire(directory) {
-        // No metanode runs on a disk that has become read-only.
-        Err(LockError::Io { source, .. }) if source.kind() == std::io::ErrorKind::ReadOnlyFilesystem => None,
-        lock => Some(lock.map_err(StartError::from)?),
-    };
-    let expected = identity.log.map_or(ExpectedLog::Any, ExpectedLog::Identity);
-    let groups = read_groups(&directory.join(CONSENSUS_DIRECTORY), expected).map_err(StartError::Open)?;
+    let (cluster, groups, _lock) = open(directory)?;
     let (group, rebuilt) = find(&groups, volume, last)?;
     let (first_index, last_index) = (group.first_index(), group.last_index());
     if last.is_some_and(|last| last < first_index || last > last_index) {
         return Err(OfflineError::NoSuchIndex(first_index, last_index));
     }
     let (table, failure) = (rebuilt.state.table().clone(), rebuilt.failure.map(|reason| reason.to_string()));
-    Ok(StoredTable { cluster: identity.cluster, table, index: rebuilt.index, first_index, last_index, failure })
+    Ok(StoredTable { cluster, table, index: rebuilt.index, first_index, last_index, failure })
+}
+
+/// The name of a volume whose replica in this directory has Object Locks in force. Replays every table, and changes nothing. Blocks.
+///
+/// # Errors
+/// No such volume was found, and the directory or one of its replicas cannot be read.
+pub fn find_locked_volume(directory: &Path) -> Result<Option<String>, OfflineError> {
+    let (_, groups, _lock) = match open(directory) {
+        Err(OfflineError::Directory(StartError::Open(OpenError::Missing { .. }))) => return Ok(None),
+        opened => opened?,
+    };
+    let mut unreadable = Vec::new();
+    for group in &groups {
+        match group.replay(group.last_index(), empty_machine) {
+            Ok(rebuilt) if rebuilt.state.table().locked_count() > Some(0) => {
+                return Ok(Some(rebuilt.state.table().configuration().map(|it| it.name.clone()).unwrap_or_default()));
+            }
+            Ok(_) => {}
+            Err(error) => unreadable.push(format!("ID {}: {error}", volume_of(group.id()))),
+        }
+    }
+    if unreadable.is_empty() { Ok(None) } else { Err(OfflineError::Unreadable(unreadable)) }
+}
+
+fn open(directory: &Path) -> Result<(ClusterId, Vec<StoredGroup>, Option<DirectoryLock>), OfflineError> {
+    let identity = NodeSuperblock::read(directory, KIND).map_err(StartError::from)?;
+    let lock = match DirectoryLock::acquire(directory) {
+        // No metanode runs on a disk that has become read-only.
+        Err(LockError::Io { source, .. }) if source.kind() == std::io::ErrorKind::ReadOnlyFilesystem => None,
+        lock => Some(lock.map_err(StartError::from)?),
+    };
+    let expected = identity.log.map_or(ExpectedLog::Any, ExpectedLog::Identity);
+    let groups = read_groups(&directory.join(CONSENSUS_DIRECTORY), expected).map_err(StartError::Open)?;
+    Ok((identity.cluster, groups, lock))
 }
 
 /// Finds the volume's latest incarnation. No entry after `last` is applied, because it might hang or abort the process.

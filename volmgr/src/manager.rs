@@ -21,6 +21,7 @@ mod lag;
 mod leaders;
 mod levels;
 mod moving;
+mod object_lock;
 mod orders;
 mod proposal;
 mod recovery;

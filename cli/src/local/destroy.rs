@@ -33,6 +33,7 @@ pub(crate) fn run(args: &DestroyArgs) -> Result<()> {
     };
     // Held until the end, so that nobody starts what is being removed.
     let _lock = DirectoryLock::acquire(&dir).context("the cluster is running; stop it first")?;
+    layout.check_unlocked(&record)?;
     let name =
         record.cluster.map_or_else(|| "the incomplete cluster".to_owned(), |cluster| format!("cluster {cluster}"));
     if !args.yes && !confirm::is_typed(&format!("Remove {name} in {} and all its data?", dir.display()), "yes")? {

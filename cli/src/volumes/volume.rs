@@ -75,7 +75,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<VolumeCo
         }
         VolumeCommand::Adopt { id, name } => unknown::adopt(&args.connect().await?, id, name, args.json).await,
         VolumeCommand::Discard { id, yes } => unknown::discard(&args.connect().await?, id, yes, args.json).await,
-        VolumeCommand::Delete { name, yes, force } => {
+        VolumeCommand::Delete { name, yes, force, lost_metanodes } => {
             let (admin, name) = name.connect(&args, Access::Change).await?;
             if !force {
                 check_unused(&admin, &name).await?;
@@ -87,6 +87,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<VolumeCo
                 // The answer took its time.
                 check_unused(&admin, &name).await?;
             }
+            unknown::declare_lost(&admin, &lost_metanodes).await?;
             admin.delete_volume(DeleteVolumeRequest { name: name.clone(), volume: 0 }).await?;
             unknown::print_deleted(args.json, json!({ "deleted": name }), &name)
         }

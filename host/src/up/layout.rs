@@ -19,6 +19,7 @@ use holdfast_datanode::{DiskSuperblock, NODE_KIND};
 use holdfast_node::NodeSuperblock;
 use holdfast_node::superblock::{self, FILE_NAME, Kind};
 use holdfast_proto::cluster::UpSuperblock;
+use holdfast_proto::object::Lock;
 
 /// Superblock of an `up` directory.
 const KIND: Kind = Kind::superblock(*b"HOLDFSUP", "a cluster directory created by 'holdfast up'");
@@ -185,6 +186,25 @@ impl Layout {
         moved.with_context(|| format!("a restore has fenced the volume manager in {}; delete it", dir.display()))?;
         tracing::warn!("a restore has fenced {}; it is replaced, and kept in {}", dir.display(), kept.display());
         Ok(())
+    }
+
+    /// Refuses a stopped cluster in which Object Lock retains a version, or may do so.
+    pub fn check_unlocked(&self, record: &Record) -> Result<()> {
+        let mut failures = Vec::new();
+        for dir in (0..record.metanodes).map(|index| self.metanode(index)).filter(|dir| superblock::exists(dir)) {
+            match holdfast_metanode::find_locked_volume(&dir) {
+                Ok(Some(name)) => bail!("{}; nothing was removed", Lock::volume_refusal(&name)),
+                Ok(None) => {}
+                Err(error) => failures.push(error),
+            }
+        }
+        // A table has one replica, or at least three, of which a majority has each lock.
+        let tolerated_count = usize::from(record.metanodes >= 3);
+        // An interrupted removal has begun with the volume manager, and has passed this check.
+        match failures.get(tolerated_count).filter(|_| superblock::exists(&self.volmgr(0))) {
+            Some(error) => bail!("cannot tell whether Object Lock protects a volume; nothing was removed: {error}"),
+            None => Ok(()),
+        }
     }
 
     /// Removes the cluster's files, the superblock and the lock last, so that an interrupted removal can be repeated.

@@ -259,7 +259,7 @@ impl Conversation {
             VolmgrRequest::Backup(_) => self.back_up(state, now),
             VolmgrRequest::AdoptVolume(request) => {
                 self.stage = Stage::Adopting { volume: VolumeId(request.volume), begun_ms: now.ms() };
-                world.manager.plan_adoption(state, request, self.random).map(Step::Propose)
+                world.manager.plan_adoption(now, state, request, self.random).map(Step::Propose)
             }
             VolmgrRequest::Heartbeat(request) => {
                 let heard = world.manager.hear(now, state, request)?;
@@ -319,7 +319,7 @@ impl Conversation {
                 done(VolmgrResponse::ListTasks(ListTasksResponse { tasks: world.manager.tasks(now, state) }))
             }
             VolmgrRequest::DeleteVolume(request) => {
-                let command = world.manager.plan_deletion(state, request, self.random)?;
+                let command = world.manager.plan_deletion(now, state, request, self.random)?;
                 let response = VolmgrResponse::DeleteVolume(DeleteVolumeResponse {});
                 self.propose(Op::DeleteVolume(command), Stage::Answering(response.into()))
             }

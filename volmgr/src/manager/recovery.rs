@@ -227,7 +227,13 @@ impl Manager {
     }
 
     /// The entry that adopts or discards an unknown volume.
-    pub(super) fn plan_adoption(&self, state: &ClusterState, request: AdoptRequest, random: u64) -> Result<Op, Denial> {
+    pub(super) fn plan_adoption(
+        &mut self,
+        now: Now,
+        state: &ClusterState,
+        request: AdoptRequest,
+        random: u64,
+    ) -> Result<Op, Denial> {
         let id = VolumeId(request.volume);
         let mut saved = match state.volumes().get(&id) {
             Some(info) if info.request == random => state.saved_volume(id, info),
@@ -235,6 +241,9 @@ impl Manager {
             None => self.recovery.survey.latest_record(id)?,
         };
         let record = saved.record.as_mut().ok_or(Refusal::NoSavedRecord)?;
+        if request.discard && !state.volumes().contains_key(&id) {
+            self.check_unknown_unlocked(now, state, record)?;
+        }
         record.request = random;
         if !request.name.is_empty() {
             check_volume_name(&request.name)?;

@@ -79,7 +79,7 @@ impl Manager {
 
     /// The entry that begins a volume's next incarnation, on living metanodes, and on as many as it had.
     pub(super) fn plan_restoring(
-        &self,
+        &mut self,
         now: Now,
         state: &ClusterState,
         request: &RestoreVolumeRequest,
@@ -99,7 +99,7 @@ impl Manager {
         }
         // Without an import, the retained versions of a lost table would be gone too.
         if !self.is_lost(now, VolumeId(volume), info) {
-            self.check_unlocked(VolumeId(volume), info)?;
+            self.check_unlocked(now, state, VolumeId(volume), info)?;
         }
         if Incarnation(incarnation) >= Incarnation::LAST {
             return Err(Denial::forbidden(

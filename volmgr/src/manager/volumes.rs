@@ -7,7 +7,6 @@ use holdfast_proto::control::{
     CreateVolumeRequest, DeleteVolumeRequest, ListVolumesRequest, ListVolumesResponse, SetVolumeRequest,
     ShowVolumeRequest, Volume, VolumeState,
 };
-use holdfast_proto::object::Lock;
 use holdfast_proto::pattern_covers;
 use holdfast_proto::security::claims::Grant;
 use holdfast_security::Peer;
@@ -69,23 +68,10 @@ impl Manager {
         Ok(done.then(|| View::new(self, state, now.ms()).volume(id, info)))
     }
 
-    pub(super) fn reported_locks(&self, id: VolumeId, info: &VolumeInfo) -> Option<bool> {
-        self.tables.get(&(id, info.incarnation))?.report().locked_count.map(|count| count > 0)
-    }
-
-    /// Refuses a volume that has retained versions, also while its table is unreachable.
-    pub(super) fn check_unlocked(&self, id: VolumeId, info: &VolumeInfo) -> Result<(), Denial> {
-        let has_locks = info.has_locks || self.reported_locks(id, info) == Some(true);
-        if has_locks && info.state != VolumeState::Deleting {
-            Err(Denial::forbidden(Lock::volume_refusal(&info.name)))
-        } else {
-            Ok(())
-        }
-    }
-
     /// `random` tells a repetition, whose first part has deleted it, from another request for what is deleted.
     pub(super) fn plan_deletion(
-        &self,
+        &mut self,
+        now: Now,
         state: &ClusterState,
         request: DeleteVolumeRequest,
         random: u64,
@@ -99,7 +85,7 @@ impl Manager {
             .chain(state.volume_named(&name))
             .find(|(id, info)| is_it(info) && [0, id.0].contains(&request.volume));
         let (volume, info) = found.ok_or(Refusal::NoSuchVolume(name))?;
-        self.check_unlocked(volume, info)?;
+        self.check_unlocked(now, state, volume, info)?;
         Ok(DeleteVolume { volume: volume.0, incarnation: info.incarnation.0, request: random })
     }
 

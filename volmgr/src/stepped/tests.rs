@@ -7,6 +7,7 @@ mod healing;
 mod hosts;
 mod levels;
 mod moving;
+mod object_lock;
 mod paging;
 mod racks;
 mod recovery;

@@ -166,6 +166,8 @@ async fn a_volume_lives_from_creation_over_a_restart_to_its_last_confirmed_drop(
     assert_eq!((found.volume, found.state(), found.groups_count), (volume.volume, VolumeState::Active, 2));
     assert!(found.metanodes.iter().all(|m| m.alive), "nobody is dead before the volume manager listened");
 
+    // Until a node has reported, the state might be an old copy that lacks Object Locks.
+    fixture.heartbeat(fixture.beat(&datanodes[0])).await.unwrap();
     fixture.admin.delete_volume(DeleteVolumeRequest { name: "demo".into(), volume: 0 }).await.unwrap();
     assert_eq!(fixture.show("demo").await.unwrap_err().message(), "no volume 'demo' in this cluster");
     let secret = ClusterSecret(metanodes[0].secret[..].try_into().unwrap());

@@ -35,6 +35,10 @@ Examples:
   holdfast volume adopt 18 --name photos-2
   holdfast volume discard 19";
 
+const DELETE_HELP: &str = "\
+A volume is not deleted while Object Lock retains a version in it. After a restore of the volume
+managers, only its metanodes can tell. If they are permanently lost, name them with --lost-metanodes.";
+
 const IMPORT_HELP: &str = "\
 Everything written after the export is deleted. A file cannot be restored if its data has since been
 deleted or overwritten, or was repacked after the export's hold ended. The command counts these files
@@ -288,7 +292,7 @@ pub(crate) enum VolumeCommand {
         yes: bool,
     },
     /// Delete a volume and all its data
-    #[command(alias = "remove")]
+    #[command(alias = "remove", after_help = DELETE_HELP)]
     Delete {
         #[arg(help = VOLUME)]
         name: Location,
@@ -298,5 +302,8 @@ pub(crate) enum VolumeCommand {
         /// Proceed even if the volume is mounted
         #[arg(long)]
         force: bool,
+        /// Declare these offline metanodes permanently lost
+        #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
+        lost_metanodes: Vec<u64>,
     },
 }

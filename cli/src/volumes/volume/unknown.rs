@@ -1,7 +1,10 @@
 //! `holdfast volume adopt|discard`: volumes that a restored volume manager does not know.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::Admin;
+use holdfast_admin::cluster::nodes_of;
+use holdfast_proto::control::{LabelNodeRequest, Role};
+use holdfast_proto::meta::Reason;
 use holdfast_proto::recovery::AdoptRequest;
 use serde_json::json;
 
@@ -23,8 +26,30 @@ pub(crate) async fn discard(admin: &Admin, volume: u64, yes: bool, json: bool) -
     let found = unknown.iter().find(|it| it.volume == volume);
     let name = &found.with_context(|| format!("no unknown volume has ID {volume}; see 'holdfast status'"))?.name;
     confirm::require(yes, format!("Volume '{name}' and all its data will be deleted, even if it is mounted.")).await?;
-    admin.adopt(AdoptRequest { volume, name: String::new(), discard: true }).await?;
+    match admin.adopt(AdoptRequest { volume, name: String::new(), discard: true }).await {
+        // Only the deletion of a known volume can fence its table, and so confirm that a bucket has no locks.
+        Err(holdfast_admin::Error::Volmgr(_, text)) if Reason::of_text(&text) == Reason::Retained => {
+            bail!("{text}, or can get them; run 'holdfast volume adopt {volume}', and delete it when it has none")
+        }
+        discarded => discarded?,
+    };
     print_deleted(json, json!({ "deleted": name, "id": volume }), name)
+}
+
+/// Marks offline metanodes as leaving, so that a restored volume manager no longer waits for their reports.
+pub(super) async fn declare_lost(admin: &Admin, metanodes: &[u64]) -> Result<()> {
+    if metanodes.is_empty() {
+        return Ok(());
+    }
+    let cluster = admin.cluster().await?;
+    for id in metanodes {
+        let is_offline = nodes_of(&cluster, Role::Metanode).any(|it| it.node == *id && !it.alive);
+        ensure!(is_offline, "node {id} is not an offline metanode; see 'holdfast metanode list'");
+    }
+    for node in metanodes {
+        admin.label_node(LabelNodeRequest { node: *node, leaving: Some(true), ..Default::default() }).await?;
+    }
+    Ok(())
 }
 
 pub(super) fn print_deleted(json: bool, value: serde_json::Value, name: &str) -> Result<()> {

@@ -23,6 +23,21 @@ pub(in crate::manager) struct Survey {
     /// The metanodes that have sent their record of an unconfirmed volume.
     answered: BTreeMap<VolumeId, BTreeSet<NodeId>>,
     unknown: BTreeMap<VolumeId, BTreeMap<NodeId, SavedVolume>>,
+    /// The latest leader of each unknown table.
+    leaders: BTreeMap<VolumeId, UnknownLeader>,
+    /// The metanodes that have answered that they have no replica of an unknown or unconfirmed volume.
+    absent: BTreeMap<VolumeId, BTreeSet<NodeId>>,
+}
+
+/// The last report of an unknown table's leader.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::manager) struct UnknownLeader {
+    pub(in crate::manager) node: NodeId,
+    pub(in crate::manager) incarnation: u64,
+    term: u64,
+    /// The node has not reported since that it stepped down.
+    pub(in crate::manager) is_leading: bool,
+    pub(in crate::manager) has_locks: bool,
 }
 
 fn version(saved: &SavedVolume) -> Option<(u64, i64, u64)> {
@@ -37,6 +52,8 @@ impl Survey {
     /// Returns whether all metanodes must report their tables again.
     pub(super) fn follow(&mut self, state: &ClusterState) -> bool {
         self.unknown.retain(|id, _| !state.volumes().contains_key(id));
+        self.leaders.retain(|id, _| !state.volumes().contains_key(id));
+        self.absent.retain(|id, _| state.is_unconfirmed(*id) || self.unknown.contains_key(id));
         let number = state.history().record.survey;
         let is_new = std::mem::replace(&mut self.number, number) != number;
         if is_new || state.history().unconfirmed.is_empty() {
@@ -50,16 +67,50 @@ impl Survey {
         for report in reports.iter().filter(|_| state.history().is_kept()) {
             let id = VolumeId(report.volume);
             let is_wanted = match state.volumes().get(&id) {
-                None => self.unknown.get(&id).is_none_or(|copies| !copies.contains_key(&node)),
+                None => {
+                    self.note_leader(node, report);
+                    self.unknown.get(&id).is_none_or(|copies| !copies.contains_key(&node))
+                }
                 Some(_) if state.is_unconfirmed(id) => {
                     report.leader || self.answered.get(&id).is_none_or(|nodes| !nodes.contains(&node))
                 }
                 Some(info) => info.state != VolumeState::Deleting && is_ahead(report, info),
             };
             if is_wanted {
-                self.wanted.entry(node).or_default().0.insert(id);
+                self.want(node, id);
+            }
+            if let Some(nodes) = self.absent.get_mut(&id) {
+                nodes.remove(&node);
             }
         }
+    }
+
+    fn note_leader(&mut self, node: NodeId, report: &TableReport) {
+        let TableReport { volume, incarnation, term, leader, .. } = *report;
+        match self.leaders.get_mut(&VolumeId(volume)) {
+            Some(known) if (known.incarnation, known.term) > (incarnation, term) => {}
+            Some(known) if !leader => known.is_leading &= known.node != node,
+            None if !leader => {}
+            _ => {
+                let has_locks = report.locked_count() > 0;
+                let latest = UnknownLeader { node, incarnation, term, is_leading: true, has_locks };
+                self.leaders.insert(VolumeId(volume), latest);
+            }
+        }
+    }
+
+    pub(in crate::manager) fn leader_of_unknown(&self, id: VolumeId) -> Option<UnknownLeader> {
+        self.leaders.get(&id).copied()
+    }
+
+    /// Has a metanode asked for its copy of a volume.
+    pub(in crate::manager) fn want(&mut self, node: NodeId, id: VolumeId) {
+        self.wanted.entry(node).or_default().0.insert(id);
+    }
+
+    /// Whether a metanode has answered that it has no replica.
+    pub(in crate::manager) fn is_absent(&self, id: VolumeId, node: NodeId) -> bool {
+        self.absent.get(&id).is_some_and(|nodes| nodes.contains(&node))
     }
 
     /// The next volumes to ask a metanode about. They stay wanted until their copies arrive.
@@ -83,7 +134,10 @@ impl Survey {
         {
             let id = VolumeId(copy.volume);
             self.wanted.entry(node).or_default().0.remove(&id);
-            let Some(saved) = copy.saved.take() else { continue };
+            let Some(saved) = copy.saved.take() else {
+                self.absent.entry(id).or_default().insert(node);
+                continue;
+            };
             let Some(info) = state.volumes().get(&id) else {
                 self.unknown.entry(id).or_default().insert(node, saved);
                 continue;

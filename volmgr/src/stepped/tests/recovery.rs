@@ -35,7 +35,7 @@ impl Rig {
         self.crash();
     }
 
-    fn witness(&mut self, node: &RegisterResponse) -> Witness {
+    pub(super) fn witness(&mut self, node: &RegisterResponse) -> Witness {
         *self.beat(current(node, &Witness::default())).unwrap().witness.unwrap()
     }
 }
@@ -53,25 +53,6 @@ fn no_id_is_used_twice_even_if_all_nodes_are_offline_and_the_clock_stands_still(
         rig.copy_back(&backup);
     }
     assert_eq!(ids.len(), 9, "{ids:?}");
-}
-
-#[test]
-fn a_volume_with_locks_stays_even_if_its_table_has_not_reported_since_a_restart() {
-    let (mut rig, nodes) = Rig::with_history();
-    let volume = rig.active(&nodes).volume;
-    let report = |rig: &mut Rig, count| {
-        let mut request = rig.report_of(&nodes, true);
-        request.tables[0].locked_count = Some(count);
-        rig.beat(request).unwrap();
-    };
-    let delete = || VolmgrRequest::DeleteVolume(DeleteVolumeRequest { name: "demo".into(), volume });
-    report(&mut rig, 1);
-    let import = VolmgrRequest::RestoreVolume(RestoreVolumeRequest { volume, incarnation: 1, only_if_lost: false });
-    assert!(rig.call(import).unwrap_err().detail.contains("Object Lock"));
-    rig.crash();
-    assert!(rig.call(delete()).unwrap_err().detail.contains("Object Lock"));
-    report(&mut rig, 0);
-    rig.call(delete()).unwrap();
 }
 
 #[test]
@@ -136,7 +117,8 @@ fn an_incarnation_of_a_lost_branch_is_not_used_again() {
     let (volume, backup, mut witness) = (rig.active(&nodes).volume, rig.copy(), Witness::default());
     for expected in [2, 3] {
         for node in &nodes[..3] {
-            rig.beat(HeartbeatRequest { feature_level: FEATURE_LEVEL, ..current(node, &witness) }).unwrap();
+            let copies = vec![TableCopy { volume, ..Default::default() }];
+            rig.beat(HeartbeatRequest { feature_level: FEATURE_LEVEL, copies, ..current(node, &witness) }).unwrap();
         }
         rig.call(VolmgrRequest::RestoreVolume(RestoreVolumeRequest { volume, incarnation: 1, only_if_lost: false }))
             .unwrap();

@@ -1,0 +1,106 @@
+//! The check of Object Lock that precedes every deletion or replacement of a volume's table (decision 87).
+
+use holdfast_common::{NodeId, VolumeId};
+use holdfast_proto::cluster::VolumeRecord;
+use holdfast_proto::control::{Role, VolumeState};
+use holdfast_proto::object::Lock;
+
+use super::{Denial, Manager, Now};
+use crate::state::{ClusterState, HISTORY_LEVEL, VolumeInfo};
+
+/// What the volume manager knows about a table that is to be discarded.
+struct Evidence<'a> {
+    volume: VolumeId,
+    name: &'a str,
+    /// Its record or its leader says that it has locks, or can get one.
+    has_locks: bool,
+    /// No restore can have outdated that.
+    is_current: bool,
+    replicas_count: usize,
+}
+
+impl Manager {
+    pub(super) fn reported_locks(&self, id: VolumeId, info: &VolumeInfo) -> Option<bool> {
+        self.tables.get(&(id, info.incarnation))?.report().locked_count.map(|count| count > 0)
+    }
+
+    /// Refuses a volume that may have retained versions, also while its table is unreachable.
+    pub(super) fn check_unlocked(
+        &mut self,
+        now: Now,
+        state: &ClusterState,
+        volume: VolumeId,
+        info: &VolumeInfo,
+    ) -> Result<(), Denial> {
+        if info.state == VolumeState::Deleting {
+            return Ok(());
+        }
+        let evidence = Evidence {
+            volume,
+            name: &info.name,
+            has_locks: info.has_locks || self.reported_locks(volume, info) == Some(true),
+            is_current: !state.is_unconfirmed(volume) && self.would_notice_restore(state),
+            replicas_count: info.replicas.wanted().len(),
+        };
+        self.judge_locks(now, state, &evidence)
+    }
+
+    /// The same for a volume that only its metanodes know.
+    pub(super) fn check_unknown_unlocked(
+        &mut self,
+        now: Now,
+        state: &ClusterState,
+        record: &VolumeRecord,
+    ) -> Result<(), Denial> {
+        let volume = VolumeId(record.volume);
+        let leader = self.recovery.survey.leader_of_unknown(volume).filter(|it| it.incarnation >= record.incarnation);
+        let evidence = Evidence {
+            volume,
+            name: &record.name,
+            has_locks: record.has_locks || leader.is_some_and(|it| it.has_locks),
+            is_current: leader.is_some_and(|it| it.is_leading && self.liveness.is_heard(now.ms(), it.node)),
+            replicas_count: record.replicas.len(),
+        };
+        self.judge_locks(now, state, &evidence)
+    }
+
+    /// Without current knowledge, only a table that is gone may be discarded: one whose replicas can at most be a minority.
+    fn judge_locks(&mut self, now: Now, state: &ClusterState, evidence: &Evidence<'_>) -> Result<(), Denial> {
+        let Evidence { volume, name, has_locks, is_current, replicas_count } = *evidence;
+        if has_locks {
+            return Err(Denial::forbidden(Lock::volume_refusal(name)));
+        }
+        if is_current {
+            return Ok(());
+        }
+        let holders = self.possible_holders(now, state, volume);
+        if 2 * holders.len() < replicas_count {
+            return Ok(());
+        }
+        holders.iter().for_each(|node| self.recovery.survey.want(*node, volume));
+        let listed = holders.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        Err(Denial::again(format!(
+            "cannot tell whether Object Lock protects volume '{name}': metanodes {listed} may have its table, but no leader has reported it; nothing was changed. Start them; if they are permanently lost, see 'holdfast volume delete --help'"
+        )))
+    }
+
+    /// The metanodes that may have a replica with locks. The table may have moved to any of them since a backup.
+    fn possible_holders(&self, now: Now, state: &ClusterState, volume: VolumeId) -> Vec<NodeId> {
+        let candidates = state.nodes_of(Role::Metanode).filter(|(id, node)| {
+            let is_excluded = match self.liveness.is_heard(now.ms(), *id) {
+                // An earlier release has no locks, and cannot be asked.
+                true => self.protocol_level_of(*id, node).is_some_and(|level| level < HISTORY_LEVEL),
+                false => node.leaving && !self.liveness.is_alive(now.ms(), *id),
+            };
+            !node.removed && !is_excluded && !self.recovery.survey.is_absent(volume, *id)
+        });
+        candidates.map(|(id, _)| id).collect()
+    }
+
+    /// A directory that was copied back looks current until a node has reported.
+    fn would_notice_restore(&self, state: &ClusterState) -> bool {
+        !state.history().is_kept()
+            || self.recovery.are_ids_current
+            || state.nodes().iter().any(|(id, node)| node.role != Role::Volmgr && self.liveness.was_heard(*id))
+    }
+}

@@ -43,11 +43,15 @@ memory = "1G"
 open_buckets = 4
 webhooks = ["hook=http://127.0.0.1:7508/"]
 blob_volumes = ["demo"]
+cors_origins = ["https://example.com"]
+guess_content_type = true
+encrypt = true
 [console]
 listen = "127.0.0.1:7503"
 $gateway
 domains = ["example.com"]
 users = "/srv/users"
+s3_endpoint = "https://example.com"
 [[nbd]]
 images = ["demo/a"]
 listen = "127.0.0.1:7504"
@@ -104,6 +108,7 @@ storage() {
     answer 'quota set' demo/tree --size 1G --inodes 100
     answer 'quota set' demo --user 1000 --size 1G
     answer 'quota list' demo
+    answer 'quota list' /mnt/demo/tree --mine
     answer 'quota remove' demo/tree
     answer 'volume export-metadata' demo exported
     answer 'volume holds' demo
@@ -124,7 +129,12 @@ history() {
     answer 'trash restore' demo/clone --yes
     answer 'snapshot rollback' demo first --yes
     answer 'trash empty' demo --yes
+    answer 'snapshot hold' demo first --tag audit
     answer 'snapshot list' demo
+    answer 'snapshot release' demo first --tag audit
+    answer 'backup create' demo first --output first.tar --no-hold --allow-unencrypted
+    answer 'backup verify' first.tar
+    answer 'backup restore' demo/restored first.tar --no-settings
     answer 'snapshot delete' demo first --yes
     answer 'snapshot schedule' demo daily --every 1d --keep 7
     answer 'snapshot schedule' demo
@@ -153,6 +163,7 @@ gateways() {
     answer 's3 key revoke' app
     server 's3 serve' --credential gateway.pem --metrics 127.0.0.1:7411 --open-metrics
     curl -sS --noproxy '*' http://127.0.0.1:9000/ > /dev/null
+    answer 's3 probe'
     scrape s3 7411
     stop
     answer 'blob put' all.toml --volume demo
@@ -184,7 +195,7 @@ cached_mount() {
 answer 'key generate' /srv/master.key
 server up --secure --encrypt --master-key-file /srv/master.key --code 2+1 --mount /mnt/demo --metrics 127.0.0.1:7409
 export HOLDFAST_CREDENTIAL=$PWD/holdfast-data/volmgr/admin.pem
-answer_with '"conversion":\{' 'volume set' demo --trash 1d --change-feed on --compression zstd
+answer_with '"conversion":\{' 'volume set' demo --trash 1d --trash-size 1G --trash-when-full purge --change-feed on --compression zstd
 mkdir /mnt/demo/tree
 seq 200000 | dd of=/mnt/demo/tree/file bs=1M conv=fsync status=none
 security

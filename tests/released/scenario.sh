@@ -5,10 +5,11 @@ mount_options() {
     for option in ro rw {,no}{dev,suid,exec,atime,diratime,allow_other,inline,auto,user} relatime strictatime sync async dirsync \
         defaults default_permissions nofail _netdev users owner group user=name comment=text x-any X-any max_read=65536 \
         transport={auto,dev,uring} memory=64M metrics=127.0.0.1:7410 {,no}{asyncdirs,lazytime} acl user_xattr credential=none \
-        cache_dir=/srv/cache{,\,cache_size=1G} retry=1s open_metrics zone=east client_key=key readahead=32K; do
+        cache_dir=/srv/cache{,\,cache_size=1G} retry=1s open_metrics zone=east client_key=key readahead=32K \
+        {read,write}_limit=10M ops_limit=100 prefetch=8M flush_jobs=4 connections=2 fuse_threads=2 nonempty; do
         if holdfast mount -f 127.0.0.1/demo /mnt -o "$option"; then echo "option $option"; fi
     done
-    for source in h/v h:7400/v/a/b a,b:1/v '[::1]:7400/v' fd00::/v; do
+    for source in h/v h:7400/v/a/b a,b:1/v '[::1]:7400/v' fd00::/v h:/v :/v; do
         if holdfast mount -f "$source" /mnt; then echo "source $source"; fi
     done
 }
@@ -32,23 +33,60 @@ dir = "/srv/log"
 [volmgr]
 dir = "/srv/volmgr"
 listen = "127.0.0.1:7500"
+backup_dir = "/srv/backups"
+backup_interval = "1h"
+backup_keep = 2
 [metanode]
 dir = "/srv/metanode"
 listen = "127.0.0.1:7501"
+leases = 100000
 [[datanode]]
 dir = "/srv/datanode"
-disks = ["/srv/disk"]
+disks = ["/srv/disk", "/srv/other"]
 listen = "127.0.0.1:7502"
+queue_depth = 4
+io_uring = false
 END
-    holdfast format --config all.toml > /dev/null
+    answer format --config all.toml
     holdfast serve --config all.toml --check-config > /dev/null
     awk '/^\[/ { table = $1 " " } / = / { print "key " table $1 }' all.toml
     holdfast serve --config all.toml --json > serve.json &
     until [ "$(grep -c '"ready":true' serve.json)" = 3 ]; do kill -0 $!; sleep 0.2; done
     sed 's/^/json serve|/' serve.json
     answer 'disk add' --dir /srv/datanode --disk /srv/second --volmgr 127.0.0.1:7500
+    answer 'volume create' stored --code 1+1 --failure-domain disk --volmgr 127.0.0.1:7500
+    answer 'volmgr backup' cluster.backup --volmgr 127.0.0.1:7500
     kill $!
     wait $!
+    answer 'metanode export' stored stored.metadata --dir /srv/metanode
+    answer 'volmgr restore' cluster.backup --dry-run
+    answer 'volmgr restore' cluster.backup --dir /srv/volmgr --yes
+    answer 'volmgr recover' --dir /srv/volmgr --yes
+    answer install --root /srv/staged
+}
+
+# A volume manager that is restored does not know the later volumes.
+recovery() {
+    up() {
+        holdfast up --dir small --no-mount --metanodes 1 --datanodes 2 --code 1+1 --json > small.json &
+        until grep -q '"ready"' small.json; do kill -0 $!; sleep 0.2; done
+    }
+    up
+    holdfast volmgr backup small.backup > /dev/null
+    local kept dropped
+    kept=$(holdfast volume create kept --code 1+1 --json | number id)
+    dropped=$(holdfast volume create dropped --code 1+1 --json | number id)
+    kill $!
+    wait $!
+    rm -r small/volmgr small.json
+    holdfast volmgr restore small.backup --dir small/volmgr --yes > /dev/null
+    up
+    until [ "$(holdfast status | grep -c 'volume adopt')" = 2 ]; do sleep 0.2; done
+    answer 'volume adopt' "$kept"
+    answer 'volume discard' "$dropped" --yes
+    kill $!
+    wait $!
+    answer destroy --dir small --yes
 }
 
 mounts() {
@@ -60,7 +98,12 @@ mounts() {
     for mount in demo second; do dd if="/mnt/$mount/file" of=/dev/null bs=1M iflag=direct status=none; done
     answer info /mnt/second/file
     (flock 9 && answer 'lock list' demo) 9< /mnt/second/file
+    answer 'client set' demo "$(holdfast client list demo --json | number id)" --ops-limit 100000
     answer 'client list' demo
+    mkdir -p /mnt/second/tree/below
+    answer du /mnt/second/tree
+    answer rm -r /mnt/second/tree
+    exit_code rm-failed rm /mnt/second/missing
     answer stats /mnt/second --lines 1
     answer profile /mnt/second --seconds 1
     scrape mount 7410
@@ -71,7 +114,7 @@ mounts() {
 
 volumes() {
     answer 'volume create' other --code 2+1 --quota 1G --failure-domain disk
-    answer 'volume set' other --quota 2G
+    answer 'volume set' other --quota 2G --read-limit 1G --write-limit 1G --ops-limit 100000
     answer_with '"present_shards"' 'volume show' demo
     answer 'volume list'
     answer 'volume export-metadata' other exported
@@ -91,12 +134,17 @@ cluster() {
     for command in 'node list' 'disk list' 'host list' 'metanode list' 'volmgr list' 'scrub start' 'scrub status'; do
         answer "$command"
     done
-    answer 'cluster set' --grace 10m --scrub-period 30d --balance off
+    answer 'cluster set' --grace 10m --host-grace 2h --scrub-period 30d --balance off
+    answer 'cluster shutdown'
+    answer 'cluster shutdown' --cancel
+    { holdfast host can-stop 127.0.0.1 --json || true; } | sed 's/^/json host can-stop|/'
+    exit_code cannot-stop host can-stop 127.0.0.1
     answer 'task rate' 50
     answer 'disk drain' "$disk"
     answer 'task show' 1
     answer 'task list'
     answer 'task cancel' 1
+    while answer status | grep '"kind":"open_slots"' > /dev/null; do sleep 0.2; done
     answer pause-healing
     answer_with '"problems":\[\{' status
     exit_code degraded status
@@ -122,6 +170,7 @@ failures() {
 mount_options
 hidden_flags
 configuration
+recovery
 holdfast up --mount /mnt/demo --datanodes 7 --separate-processes --metrics 127.0.0.1:7409 --json > up.json &
 until grep -q '"ready"' up.json; do kill -0 $!; sleep 0.2; done
 mounts

@@ -229,14 +229,15 @@ pub fn features_directory() -> PathBuf {
     directory().join("features")
 }
 
-/// The directory that the script uses on a test host.
-pub const FEATURES_DATA: &str = "/srv/home/golden";
+/// The directory that a script uses on a test host.
+pub const HOST_DATA: &str = "/srv/home/golden";
 
-/// Runs a step of that script, and returns its output.
+/// Runs a step of the script that is named after its directory, and returns its output.
 ///
 /// # Panics
 /// If it fails.
-pub fn run_features(host: &Host, step: &str) -> String {
-    fs::copy(features_directory().join("features.sh"), host.path("/srv/home/features.sh")).expect("it can be copied");
-    host.ok(&format!("./holdfast install --prefix /usr > /dev/null; bash features.sh {step}"))
+pub fn run_script(host: &Host, directory: &Path, step: &str) -> String {
+    let script = directory.join(directory.file_name().expect("it has a name")).with_extension("sh");
+    fs::copy(script, host.path("/srv/home/script.sh")).expect("it can be copied");
+    host.ok(&format!("./holdfast install --prefix /usr > /dev/null; bash script.sh {step}"))
 }

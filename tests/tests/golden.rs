@@ -35,9 +35,9 @@ fn every_feature_of_a_released_cluster_is_unchanged_and_usable(_: &mut Room) {
     for manifest in manifests(&golden::features_directory()) {
         let mut hosts = Hosts::new(1);
         let host = hosts.host(1);
-        golden::unpack(&manifest.with_extension("tar.xz"), &host.path(golden::FEATURES_DATA));
+        golden::unpack(&manifest.with_extension("tar.xz"), &host.path(golden::HOST_DATA));
         fs::copy(&manifest, host.path("/srv/home/expected")).unwrap();
-        golden::run_features(host, "check");
+        golden::run_script(host, &golden::features_directory(), "check");
     }
 }
 

@@ -19,7 +19,7 @@ start() {
 mount_all() {
     for volume in demo plain standby bucket; do
         mkdir -p /mnt/$volume
-        holdfast mount 127.0.0.1/$volume /mnt/$volume -o retry=1min > /dev/null
+        holdfast mount 127.0.0.1/$volume /mnt/$volume -o retry=1min,inline > /dev/null
     done
 }
 
@@ -33,12 +33,24 @@ element() {
     grep -oP "(?<=<$1>)[^<]*"
 }
 
+md5() {
+    printf %s "$1" | openssl md5 -binary | base64
+}
+
+# Whether the archive is of 08d2674 or later.
+has_level_19() {
+    [ -d golden/backups ]
+}
+
 create() {
+    mkdir golden/backups
+    holdfast cluster set --host-grace 2h
     holdfast volume create plain --code 4+2 --quota 10G --asyncdirs
     holdfast volume create standby --code 2+1
     holdfast volume create sealed --code 2+1
     holdfast volume set sealed --mode read-only --yes
-    holdfast volume set demo --compression zstd --trash 10y --change-feed on
+    holdfast volume set demo --compression zstd --trash 10y --trash-size 1G --trash-when-full purge --change-feed on
+    holdfast volume set demo --read-limit 10G --write-limit 5G --ops-limit 1000000
     holdfast class set demo cold --code 4+2
     holdfast snapshot schedule sealed yearly --every 1y --keep 3
     holdfast replication create 127.0.0.1/plain 127.0.0.1/standby --max-lag 1y
@@ -52,6 +64,11 @@ create() {
     s3 PUT 'bucket?policy=' -d '{"Version": "2012-10-17", "Statement": [
         {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"},
         {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::bucket/denied/*"}]}'
+    s3 PUT 'bucket?object-lock=' -d '<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>'
+    s3 PUT 'bucket?publicAccessBlock=' -d '<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls></PublicAccessBlockConfiguration>'
+    s3 PUT 'bucket?ownershipControls=' -d '<OwnershipControls><Rule><ObjectOwnership>BucketOwnerPreferred</ObjectOwnership></Rule></OwnershipControls>'
+    s3 PUT 'bucket?encryption=' -d '<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>
+        <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>'
 }
 
 fill_files() {
@@ -66,11 +83,23 @@ fill_files() {
     holdfast snapshot create "demo/$1" directory
     holdfast clone "demo/$1/cold" "demo/$1/clone"
     rm -r "$top/deleted"
+    holdfast snapshot hold demo "$1" --tag audit
+    # Sealed inline data, and inline data in a batch.
+    for file in "$top/inline" "/mnt/plain/$1-inline"; do echo "$1 inline" | dd of="$file" conv=fsync status=none; done
+    for name in replaced replacement; do echo "$1 $name" > "$top/$name"; done
+    mv "$top/replacement" "$top/replaced"
+    mkdir -p "$top"/{batch/below,undone}
+    touch "$top"/{batch/below/{a,b},undone/before}
+    holdfast rm -r "$top/batch"
+    holdfast snapshot create "demo/$1/undone" wanted
+    mv "$top"/undone/{before,after}
+    holdfast snapshot rollback "demo/$1/undone" wanted --yes
     for copy in a b; do seq -f "$1 %g" 30000 | dd of="/mnt/plain/$1-$copy" conv=fsync bs=1M status=none; done
     holdfast dedupe run plain
     holdfast image create "plain/$1.img" --size 4M
     holdfast blob put "$top/file" --volume demo > "golden/$1.blob"
     holdfast replication run 127.0.0.1/plain --once
+    holdfast snapshot create standby "$1"
     holdfast volume export-metadata plain "golden/$1.metadata" --hold 1h
     for name in kept revoked; do
         holdfast credential create "$1-$name" --volume demo --directory "/$1" --read-only --out "golden/$1-$name.pem"
@@ -83,6 +112,12 @@ fill_objects() {
         s3 PUT "bucket/$1/object" -d "$1 $version" -H 'content-type: text/x-golden' -H "x-amz-meta-version: $version" \
             -H "x-amz-tagging: version=$version"
     done
+    for mode in COMPLIANCE GOVERNANCE; do
+        s3 PUT "bucket/$1/$mode" -d "$mode" -H "x-amz-object-lock-mode: $mode" \
+            -H 'x-amz-object-lock-retain-until-date: 2200-01-01T00:00:00Z' -H "content-md5: $(md5 "$mode")"
+    done
+    s3 PUT "bucket/$1/held" -d held -H 'x-amz-object-lock-legal-hold: ON' -H "content-md5: $(md5 held)"
+    for key in "$1//escaped" "$1/object/below"; do s3 PUT "bucket/$key" -d "$key" -H 'x-amz-website-redirect-location: /moved'; done
     s3 PUT "bucket/$1/deleted" -d deleted
     s3 DELETE "bucket/$1/deleted"
     for key in completed pending; do
@@ -101,16 +136,36 @@ complete_upload() {
 write_checkpoints() {
     local zeros
     zeros=0s$(head -c 60K /dev/zero | base64 -w 0)
+    # From 4 MiB on, a checkpoint has a page file.
+    mkdir /mnt/demo/paged
+    touch /mnt/demo/paged/{1..80}
+    setfattr -n user.filler -v "$zeros" /mnt/demo/paged/*
     for volume in demo plain bucket; do
         for _ in $(seq 1120); do echo /mnt/$volume; done | xargs setfattr -n user.filler -v "$zeros"
         setfattr -x user.filler /mnt/$volume
     done
     until [ "$(find golden/data -name '*.snap' | wc -l)" = 3 ]; do sleep 0.2; done
+    compgen -G 'golden/data/meta-1/consensus/snapshots/*.pages'
+}
+
+write_backups() {
+    holdfast backup create demo checkpointed --output golden/backups/full.tar --allow-unencrypted
+    holdfast backup create demo logged --since checkpointed --output golden/backups/incremental.tar --split 1M --allow-unencrypted
+    holdfast snapshot create bucket archived
+    holdfast backup create bucket archived --output golden/backups/bucket.tar --allow-unencrypted
+    holdfast volmgr backup golden/backups/volmgr.backup
+}
+
+# On a busy machine, 'volume show' leaves out the settings of a table that answers late.
+answer() {
+    local json
+    while json=$(holdfast "$@" --json) && [[ $json = *'"mode":null'* ]]; do sleep 0.2; done
+    [ -n "$json" ] && echo "$json"
 }
 
 # facts FILTER COMMAND...: the values and array lengths in a command's JSON.
 facts() {
-    holdfast "${@:2}" --json | jq -r --arg command "${*:2}" "$1"' | path(..) as $path | getpath($path)
+    answer "${@:2}" | jq -r --arg command "${*:2}" "$1"' | path(..) as $path | getpath($path)
         | select(type != "object") | "\($command) .\($path | join(".")) = \(if type == "array" then length else . end)"'
 }
 
@@ -128,8 +183,17 @@ describe_objects() {
         echo "$path latest: $(element IsLatest <<< "$version")"
         [[ $version = '<Version>'* ]] || continue
         echo "$path contains $(s3 GET "$path" -D headers), tagged $(s3 GET "${path/\?/?tagging=\&}" | element Value)"
-        grep -iE '^(etag|content-type|last-modified|x-amz-meta)' headers | tr -d '\r' | sed "s|^|$path |"
+        grep -iE '^(etag|content-type|last-modified|x-amz-(meta|object-lock|website))' headers | tr -d '\r' | sed "s|^|$path |"
     done
+}
+
+describe_level_19() {
+    for query in object-lock publicAccessBlock ownershipControls encryption; do echo "bucket $query $(s3 GET "bucket?$query=" | tr -d '\n')"; done
+    echo "attributes $(cd /mnt/demo/paged && getfattr -d -e hex -- * | cksum)"
+    facts '{rate_limits, trash_limit_bytes, trash_when_full}' volume show demo
+    facts '{object_locks}' volume show bucket
+    facts '.healing | {host_grace_ms}' status
+    for top in /mnt/standby/.snapshots/{checkpointed,logged}; do tree "$top"; done
 }
 
 describe() {
@@ -152,6 +216,7 @@ describe() {
         echo "blob $part $(holdfast blob get "$(cat golden/$part.blob)" --volume demo | cksum)"
     done
     describe_objects
+    if has_level_19; then describe_level_19; fi
 }
 
 fill() {
@@ -167,6 +232,7 @@ fill() {
         write_checkpoints
         fill_files logged
         fill_objects logged
+        write_backups
     } >&2
     describe | sort
     umount /mnt/{demo,plain,standby,bucket}
@@ -208,6 +274,38 @@ use() {
     umount "/mnt/$1"
 }
 
+use_level_19() {
+    refused 'held|hold' holdfast snapshot delete demo logged --yes
+    refused 'Object Lock' holdfast volume delete bucket --yes --force
+    for file in /mnt/bucket/{checkpointed,logged}/{COMPLIANCE,GOVERNANCE,held}; do refused 'not permitted' rm "$file"; done
+    holdfast backup verify golden/backups/{full.tar,incremental.tar.*}
+    for volume in restored restored-bucket; do holdfast volume create $volume --code 2+1 --encrypt; done
+    holdfast backup restore restored golden/backups/{full.tar,incremental.tar.*}
+    holdfast backup restore restored-bucket golden/backups/bucket.tar
+    mkdir /mnt/restored
+    holdfast mount 127.0.0.1/restored /mnt/restored
+    diff <(tree /mnt/demo/.snapshots/logged | cut -d ' ' -f 2- | sort) <(tree /mnt/restored | cut -d ' ' -f 2- | sort)
+    umount /mnt/restored
+    [ "$(s3 GET restored-bucket/logged//escaped)" = logged//escaped ]
+    holdfast volume show restored-bucket --json | jq -e '.object_locks == 6'
+}
+
+# The backup replaces the first volume manager, with its admin credential, and fences the other two.
+restore_volume_managers() {
+    refused 'Object Lock' holdfast destroy --dir golden/data --yes
+    rm -r golden/data/volmgr
+    holdfast volmgr restore golden/backups/volmgr.backup --dir golden/data/volmgr --yes
+    start
+    mount_all
+    seq -f 'logged cold %g' 3000 | cmp - /mnt/demo/logged/cold/file
+    [ "$(s3 GET bucket/logged/held)" = held ]
+    local id
+    until id=$(holdfast status | grep -oP "'restored-bucket' .*volume discard \K\d+") || [ -n "$id" ]; do sleep 0.2; done
+    refused 'protected by Object Lock' holdfast volume discard "$id" --yes
+    holdfast volume adopt "$id"
+    stop
+}
+
 check() {
     compare
     stop
@@ -218,7 +316,9 @@ check() {
     holdfast replication run 127.0.0.1/plain --once --json | jq -e '.sent_bytes == 4'
     diff -r /mnt/plain /mnt/standby
     for volume in demo plain standby bucket; do holdfast fsck $volume --verify-data; done
+    if has_level_19; then use_level_19; fi
     stop
+    if has_level_19; then restore_volume_managers; fi
 }
 
 "$1"

@@ -39,7 +39,7 @@ fn make(archive: &std::path::Path, manifest: &std::path::Path) -> Result<()> {
 fn make_features(name: &str) -> Result<()> {
     let (mut hosts, stem) = (Hosts::new(1), golden::features_directory().join(name));
     let host = hosts.host(1);
-    let description = golden::run_features(host, "fill");
-    golden::pack(&host.path(golden::FEATURES_DATA), &stem.with_extension("tar.xz"));
+    let description = golden::run_script(host, &golden::features_directory(), "fill");
+    golden::pack(&host.path(golden::HOST_DATA), &stem.with_extension("tar.xz"));
     std::fs::write(stem.with_extension("manifest"), description).context("cannot write the manifest")
 }

@@ -1,4 +1,4 @@
-//! A table and disks of the previous release that are large enough for page files and shard logs.
+//! A table and disks of an earlier release that are large enough for page files and shard logs.
 
 use super::ballast::{Ballast, Shards};
 use super::mixed::{Mixed, admin};
@@ -24,7 +24,7 @@ const ATTRIBUTES: u32 = 80;
 const ATTRIBUTE: &[u8] = b"user.filler";
 
 pub(super) fn large_tables_and_disks_are_converted_node_by_node_and_survive_kills(room: &mut Room) {
-    let (old, new, root) = (previous::binary(), holdfast_binary(), room.local_directory());
+    let (old, new, root) = (previous::before_pages(), holdfast_binary(), room.local_directory());
     let mut cluster = Mixed::start(root.clone(), &old);
     admin(&old, "volume create ballast --code 4+2").ok();
     LARGE_DATANODES.for_each(|node| Ballast::connect().put(node, OLD_SHARDS));

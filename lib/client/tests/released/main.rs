@@ -7,5 +7,6 @@
 mod calls;
 mod f335d94;
 mod seams;
+mod since_08d2674;
 mod since_0a5a01f;
 mod types;

@@ -10,6 +10,7 @@ use std::process::ExitStatus;
 const CLAIMS: &[Claim] = &claims![
     300 => every_feature_of_a_released_cluster_is_unchanged_and_usable,
     360 => what_former_builds_wrote_reads_back_equal,
+    120 => volumes_that_a_long_name_has_stopped_start_with_nothing_lost,
     60 => a_directory_of_a_newer_format_is_refused_with_a_sentence,
 ];
 
@@ -39,6 +40,13 @@ fn every_feature_of_a_released_cluster_is_unchanged_and_usable(_: &mut Room) {
         fs::copy(&manifest, host.path("/srv/home/expected")).unwrap();
         golden::run_script(host, &golden::features_directory(), "check");
     }
+}
+
+fn volumes_that_a_long_name_has_stopped_start_with_nothing_lost(_: &mut Room) {
+    let (mut hosts, directory) = (Hosts::new(1), golden::directory().join("stopped"));
+    let host = hosts.host(1);
+    golden::unpack(&directory.join("08d2674.tar.xz"), &host.path(golden::HOST_DATA));
+    golden::run_script(host, &directory, "check");
 }
 
 fn a_directory_of_a_newer_format_is_refused_with_a_sentence(room: &mut Room) {

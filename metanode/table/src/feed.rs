@@ -38,9 +38,10 @@ impl Table {
             let is_directory = attr?.kind() == Kind::Directory;
             Some(Change { kind: kind.into(), path: path?, inode: attr?.inode, is_directory, ..Change::default() })
         };
-        let of = |kind, inode| change(kind, self.get_attr(InodeId(inode)).ok(), self.path_of(InodeId(inode)));
-        let created =
-            |parent, name: &Bytes| change(Create, self.lookup(InodeId(parent), name).ok(), self.path_in(parent, name));
+        let of = |kind, inode| change(kind, self.get_attr(InodeId(inode)).ok(), self.recorded_path(InodeId(inode)));
+        let created = |parent, name: &Bytes| {
+            change(Create, self.lookup(InodeId(parent), name).ok(), self.recorded_path_in(parent, name))
+        };
         let only = match op {
             Op::Create(op) if !op.unnamed && response.attr.is_some_and(|it| it.btime_ns == time_ns) => {
                 created(op.parent, &op.name)
@@ -59,12 +60,13 @@ impl Table {
                     None
                 }
             },
-            Op::Unlink(op) => change(Delete, response.other_attr, self.path_in(op.parent, &op.name)),
+            Op::Unlink(op) => change(Delete, response.other_attr, self.recorded_path_in(op.parent, &op.name)),
             // Between two names of one file, a rename changes nothing.
             Op::Rename(op)
                 if response.attr.is_some_and(|it| it.inode != self.entry(InodeId(op.parent), &op.name).inode) =>
             {
-                let (old, new) = (self.path_in(op.parent, &op.name), self.path_in(op.new_parent, &op.new_name));
+                let (old, new) =
+                    (self.recorded_path_in(op.parent, &op.name), self.recorded_path_in(op.new_parent, &op.new_name));
                 let moved = |attr, from: &Option<Bytes>, to: &Option<Bytes>| {
                     Some(Change { old_path: from.clone()?, ..change(Rename, attr, to.clone())? })
                 };

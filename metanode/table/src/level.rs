@@ -36,7 +36,8 @@
 //! a tighter quota of the volume raises a barrier; transactions leave files uncharged; names are removed in batches;
 //! sessions have a kind, and remembered refusals a reason; Object Lock; tenures |
 //! | 20 | allocations end at 2^63 bytes in all; reservations and whiteouts are refused when inode numbers run out;
-//! the feed reports directories that a replica recreates; an import brings a replica's settings in several records |
+//! the feed reports directories that a replica recreates, and any path beyond its limit as unrecorded;
+//! an import brings a replica's settings in several records |
 
 use super::{Outcome, Table, broken};
 use holdfast_proto::classes::STORAGE_LEVEL;

@@ -2,6 +2,7 @@
 
 use super::Table;
 use super::item::{Item, Part};
+use super::level::LIMITS_LEVEL;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
@@ -30,15 +31,23 @@ impl Table {
     }
 
     /// `None` if the name is outside its snapshot's directory.
-    pub(super) fn path_through(&self, mut link: Link) -> Option<Bytes> {
-        let mut names = Vec::new();
+    pub(super) fn path_through(&self, link: Link) -> Option<Bytes> {
+        self.path_end(link, usize::MAX)
+    }
+
+    /// Of a path beyond `max_bytes`, only an end that is beyond it too. That begins with a slash, unlike a whole path.
+    fn path_end(&self, mut link: Link, max_bytes: usize) -> Option<Bytes> {
+        let (mut names, mut bytes) = (Vec::new(), 0);
         // The bound guards against a cycle in a damaged table.
         while names.len() <= self.inodes.len() + self.versions.bytes() {
-            names.push(match tag_of(link.0) {
+            let name = match tag_of(link.0) {
                 0 => Bytes::copy_from_slice(self.cookies.get(&link)?.name()),
                 _ => self.past().value(link.0, Part::Cookie, &link.1.to_be_bytes())?,
-            });
-            if self.is_top(link.0) {
+            };
+            bytes += names.push_mut(name).len() + 1;
+            let is_top = self.is_top(link.0);
+            if is_top || bytes > max_bytes {
+                names.extend((!is_top).then(Bytes::new));
                 names.reverse();
                 return Some(names.join(&b'/').into());
             }
@@ -49,14 +58,26 @@ impl Table {
 
     /// One of its paths.
     pub(super) fn path_of(&self, inode: InodeId) -> Option<Bytes> {
+        self.path_within(inode, usize::MAX)
+    }
+
+    /// The same for the trash and the feed. It stops beyond [`PATH_BYTES_MAX`], so that a deep tree cannot stall the table.
+    pub(super) fn recorded_path(&self, inode: InodeId) -> Option<Bytes> {
+        self.path_within(inode, if self.feature_level() >= LIMITS_LEVEL { PATH_BYTES_MAX } else { usize::MAX })
+    }
+
+    fn path_within(&self, inode: InodeId, max_bytes: usize) -> Option<Bytes> {
         self.is_top(inode)
             .then(Bytes::new)
-            .or_else(|| self.links_from(inode, Link::default()).find_map(|link| self.path_through(link)))
+            .or_else(|| self.links_from(inode, Link::default()).find_map(|link| self.path_end(link, max_bytes)))
     }
 
     pub(super) fn path_in(&self, directory: u64, name: &[u8]) -> Option<Bytes> {
-        let above = self.path_of(InodeId(directory))?;
-        Some([&above[..], if above.is_empty() { b"" } else { b"/" }, name].concat().into())
+        Some(joined(&self.path_of(InodeId(directory))?, name))
+    }
+
+    pub(super) fn recorded_path_in(&self, directory: u64, name: &[u8]) -> Option<Bytes> {
+        Some(joined(&self.recorded_path(InodeId(directory))?, name))
     }
 
     /// The path from the volume's root to the file of a past extent, in the latest snapshot that shows it.
@@ -82,6 +103,10 @@ impl Table {
         }
         self.path_of(inode).and(self.snapshots.snapshot_of(inode)).map(|snapshot| InodeId(snapshot.directory))
     }
+}
+
+fn joined(above: &[u8], name: &[u8]) -> Bytes {
+    [above, if above.is_empty() { b"" } else { b"/" }, name].concat().into()
 }
 
 /// Whether it belongs to an unfinished S3 upload, which is neither protected nor reported.

@@ -36,7 +36,7 @@ impl Table {
     ) {
         if self.policy().trash_s > 0
             && self.replica().is_none()
-            && let Some(path) = self.path_in(parent.0, name).filter(|path| is_kept(path))
+            && let Some(path) = self.recorded_path_in(parent.0, name).filter(|path| is_kept(path))
         {
             let removed_ns = self.retention_time(removed_ns);
             let id = self.governance.last_trashed.saturating_add(1);

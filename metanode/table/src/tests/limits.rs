@@ -4,13 +4,14 @@ use super::{Fixture, ROOT, create};
 use crate::Table;
 use holdfast_common::InodeId;
 use holdfast_common::limits::{FILE_BYTES_MAX, NAME_BYTES_MAX};
+use holdfast_common::meter::records_read;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Fallocate, Kind, OwnerIds, Rename, ReserveInodes, ReserveQuota, SetXattr, Unlink};
 use holdfast_proto::snapshot::VersionRecord;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::manage::Change;
-use holdfast_proto::volume::{Account, Quota, Snapshot};
+use holdfast_proto::volume::{Account, Policy, Quota, Snapshot};
 
 const LONG: &[u8] = &[0xFF; NAME_BYTES_MAX];
 const INODES_END: u64 = 1 << 44;
@@ -87,4 +88,25 @@ fn stored_records_with_overlong_keys_are_refused() {
         let mut table: Table = fixture.table.clone();
         assert!(table.restore_record(record).is_err() && table == fixture.table);
     }
+}
+
+#[test]
+fn the_trash_and_the_feed_follow_a_path_only_as_far_as_they_store_it() {
+    let (mut fixture, mut chain) = (Fixture::new(), vec![ROOT]);
+    for _ in 0..200 {
+        chain.push(fixture.create(chain[chain.len() - 1], LONG, Kind::Directory));
+    }
+    fixture.set_policy(Policy { trash_s: 100, has_feed: true, ..Policy::default() });
+    let mut remove = |parent: u64, name: &'static [u8]| {
+        fixture.create(parent, name, Kind::File);
+        let command = fixture.next_command(Op::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }));
+        let (before, trashed) = (records_read(), fixture.table.trash().count());
+        fixture.table.apply(&command).unwrap();
+        let cost = records_read() - before;
+        let path = fixture.table.events_after(0).last().unwrap().change.map(|it| it.path.len());
+        (path, fixture.table.trash().count() - trashed, cost)
+    };
+    let (longest, longer) = (remove(chain[15], &[b'f'; 255]), remove(chain[16], b"f"));
+    assert_eq!([(longest.0, longest.1), (longer.0, longer.1)], [(Some(4095), 1), (None, 0)]);
+    assert_eq!(remove(chain[200], b"f"), remove(chain[20], b"f"));
 }

@@ -52,7 +52,7 @@ impl State {
     /// The start of the next scheduled run, in seconds since the Unix epoch. `None` during a run.
     #[must_use]
     pub fn next_s(&self) -> Option<i64> {
-        let pause_s = self.schedule?.interval_s.min(RETRY_S_MAX);
+        let pause_s = self.schedule.filter(|_| self.running().is_none())?.interval_s.min(RETRY_S_MAX);
         let failed = self.run.as_ref().filter(|run| run.phase() == Phase::Failed && run.updated_ns > self.scheduled_ns);
         Some(
             self.planned_s()?.max(failed.map_or(0, |run| (run.updated_ns / NS_PER_S).saturating_add_unsigned(pause_s))),
@@ -65,17 +65,44 @@ impl State {
         self.next_s().is_some_and(|next_s| next_s <= now_s)
     }
 
-    /// Whether scheduled runs keep failing, or nothing starts them.
+    /// Whether scheduled runs keep failing, or nothing starts them. Once a whole interval was missed, only a completed run ends this:
+    /// runs that are always interrupted would otherwise hide it.
     #[must_use]
     pub fn is_overdue(&self, now_s: i64) -> bool {
-        self.planned_s().is_some_and(|planned_s| now_s.saturating_sub(planned_s) > OVERDUE_S)
+        let Some((schedule, planned_s)) = self.schedule.zip(self.planned_s()) else { return false };
+        match self.running() {
+            Some(run) => {
+                let late_s = (run.begun_ns / NS_PER_S).saturating_sub(planned_s);
+                late_s > OVERDUE_S && late_s.unsigned_abs() > schedule.interval_s
+            }
+            None => now_s.saturating_sub(planned_s) > OVERDUE_S,
+        }
     }
 
-    /// As [`Self::next_s`], regardless of failures.
+    /// As [`Self::next_s`], regardless of runs and failures.
     fn planned_s(&self) -> Option<i64> {
-        let interval_s = self.schedule.filter(|_| self.running().is_none())?.interval_s;
+        let interval_s = self.schedule?.interval_s;
         let regular_s =
             (self.succeeded_ns != 0).then(|| (self.succeeded_ns / NS_PER_S).saturating_add_unsigned(interval_s));
         regular_s.max(Some(self.scheduled_ns / NS_PER_S))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dedupe::Schedule;
+
+    #[test]
+    fn a_run_that_begins_again_and_again_is_overdue_and_a_long_one_is_not() {
+        const DAY_S: i64 = 86_400;
+        let running_since = |begun_s: i64| State {
+            schedule: Some(Schedule { interval_s: DAY_S.unsigned_abs(), ..Schedule::default() }),
+            run: Some(Run { begun_ns: begun_s * NS_PER_S, ..Run::default() }),
+            succeeded_ns: NS_PER_S,
+            ..State::default()
+        };
+        let overdue = [1, 2, 3].map(|days| running_since(days * DAY_S).is_overdue(10 * DAY_S));
+        assert_eq!(overdue, [false, false, true]);
     }
 }

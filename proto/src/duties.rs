@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::time::Duration;
 
 pub use crate::duty::Severity;
-use crate::duty::{Failure, Report};
+use crate::duty::{Failure, Pass, Report};
 
 /// Most entries of one reporter. Failures displace successes.
 pub const REPORTS_MAX: usize = 256;
@@ -12,6 +13,7 @@ pub const REPORTS_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 400;
 /// Longest name, title or subject.
 const NAME_BYTES_MAX: usize = 128;
+const PASS_REMEDY: &str = "check the load and the log of the process, or of the volume's leader";
 
 /// A kind of background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,6 +104,20 @@ impl Key {
     }
 }
 
+/// The state of a duty's pass: the work that was outstanding when the pass began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PassState {
+    /// No work is outstanding, or it waits for a reason that is reported elsewhere.
+    Idle,
+    /// Begins a pass, unless one has begun.
+    Unfinished {
+        /// The time that it may take. The highest limit of a pass counts.
+        limit_ms: u64,
+    },
+    /// A success, unless the duty is failing.
+    Complete,
+}
+
 /// The duties of one reporter.
 #[derive(Clone, Debug, Default)]
 pub struct DutyLog {
@@ -111,7 +127,10 @@ pub struct DutyLog {
 
 #[derive(Clone, Debug, Default)]
 struct Entry {
-    succeeded_ms: Option<u64>,
+    /// Negative if it was before the start of the clock.
+    succeeded_ms: Option<i64>,
+    /// When the unfinished pass began, and its limit.
+    pass: Option<(u64, u64)>,
     failing_since_ms: Option<u64>,
     last_error: Option<Fault>,
     /// Takes effect at its time, unless an outcome is recorded first.
@@ -144,8 +163,33 @@ impl Entry {
 impl DutyLog {
     /// Records a success, which ends a failure.
     pub fn succeeded(&mut self, now_ms: u64, key: impl Into<Key>) {
+        self.succeeded_before(now_ms, key, 0);
+    }
+
+    /// Records a success of this age, which may be that of an earlier process.
+    pub fn succeeded_before(&mut self, now_ms: u64, key: impl Into<Key>, age_ms: u64) {
         if let Some(entry) = self.entry(now_ms, key.into()) {
-            (entry.succeeded_ms, entry.failing_since_ms, entry.overdue) = (Some(now_ms), None, None);
+            entry.succeeded_ms = Some(now_ms.cast_signed().saturating_sub_unsigned(age_ms));
+            (entry.failing_since_ms, entry.overdue, entry.pass) = (None, None, None);
+        }
+    }
+
+    /// Follows a duty whose passes have many steps. The outcomes of steps do not extend the limit of a pass.
+    pub fn note_pass(&mut self, now_ms: u64, key: impl Into<Key>, state: PassState) {
+        let key = key.into();
+        match state {
+            PassState::Unfinished { limit_ms } => {
+                if let Some(entry) = self.entry(now_ms, key) {
+                    let (_, limit) = entry.pass.get_or_insert((now_ms, 0));
+                    *limit = limit_ms.max(*limit);
+                }
+            }
+            PassState::Complete if !self.is_failing(now_ms, key.clone()) => self.succeeded(now_ms, key),
+            PassState::Complete | PassState::Idle => {
+                if let Some(entry) = self.entries.get_mut(&key) {
+                    entry.pass = None;
+                }
+            }
         }
     }
 
@@ -160,13 +204,13 @@ impl DutyLog {
     /// Makes it a failure if no outcome is recorded in time. An earlier deadline stays.
     pub fn expect(&mut self, now_ms: u64, key: impl Into<Key>, within_ms: u64, remedy: impl Display) {
         if let Some(entry) = self.entry(now_ms, key.into()) {
-            let limit = humantime::format_duration(std::time::Duration::from_millis(within_ms));
+            let limit = humantime::format_duration(Duration::from_millis(within_ms));
             let due_ms = now_ms.saturating_add(within_ms);
             entry.overdue.get_or_insert_with(|| Fault::new(due_ms, format!("no progress within {limit}"), remedy));
         }
     }
 
-    /// Ends a failure without a success, because no work is left.
+    /// Ends a failure without a success, because a step has worked or no work is left.
     pub fn idle(&mut self, key: impl Into<Key>) {
         if let Some(entry) = self.entries.get_mut(&key.into()) {
             (entry.failing_since_ms, entry.overdue) = (None, None);
@@ -195,7 +239,7 @@ impl DutyLog {
         Some(&entry.last_error.as_ref()?.error)
     }
 
-    /// The duties that have had an outcome, failing ones first.
+    /// The duties that have had an outcome or have begun a pass, failing ones first.
     #[must_use]
     pub fn reports(&self, now_ms: u64) -> Vec<Report> {
         let age = |then_ms| now_ms.saturating_sub(then_ms);
@@ -205,7 +249,8 @@ impl DutyLog {
             disk: key.disk,
             subject: key.subject.clone(),
             title: key.duty.title.to_owned(),
-            success_age_ms: entry.succeeded_ms.map(age),
+            success_age_ms: entry.succeeded_ms.map(|then_ms| now_ms.saturating_sub_signed(then_ms)),
+            pass: entry.pass.map(|(begun_ms, limit_ms)| Pass { age_ms: age(begun_ms), limit_ms }),
             failure: entry.overdue_at(now_ms).or(entry.last_error.as_ref()).map(|fault| Failure {
                 error: fault.error.clone(),
                 remedy: fault.remedy.clone(),
@@ -215,7 +260,8 @@ impl DutyLog {
                 severity: key.duty.severity.into(),
             }),
         });
-        let mut reports: Vec<_> = reports.filter(|it| it.success_age_ms.is_some() || it.failure.is_some()).collect();
+        let has_news = |it: &Report| it.success_age_ms.is_some() || it.failure.is_some() || it.pass.is_some();
+        let mut reports: Vec<_> = reports.filter(has_news).collect();
         reports.sort_by_key(|report| std::cmp::Reverse(report.failing_ms()));
         reports
     }
@@ -224,7 +270,10 @@ impl DutyLog {
     fn entry(&mut self, now_ms: u64, key: Key) -> Option<&mut Entry> {
         if self.entries.len() >= REPORTS_MAX && !self.entries.contains_key(&key) {
             let working = self.entries.iter().filter(|(_, entry)| entry.failing_since_ms(now_ms).is_none());
-            let oldest = working.min_by_key(|(_, entry)| (entry.overdue.is_some(), entry.succeeded_ms))?.0.clone();
+            let oldest = working
+                .min_by_key(|(_, entry)| (entry.overdue.is_some() || entry.pass.is_some(), entry.succeeded_ms))?
+                .0
+                .clone();
             self.entries.remove(&oldest);
         }
         Some(self.entries.entry(Box::new(key)).or_default())
@@ -244,7 +293,22 @@ impl Report {
         self.failure.as_ref().filter(|failure| failure.failing_ms >= Some(failure.tolerance_ms))
     }
 
-    /// The report as it reads after this much more time.
+    /// Turns a pass that has exceeded its limit into a failure, unless the duty has a problem already.
+    #[must_use]
+    pub fn judged(mut self) -> Self {
+        if let Some(pass) = self.pass.filter(|pass| pass.age_ms >= pass.limit_ms && self.problem().is_none()) {
+            let limit = humantime::format_duration(Duration::from_secs(pass.limit_ms / 1000));
+            self.failure = Some(Failure {
+                error: format!("no pass was completed within {limit}"),
+                remedy: PASS_REMEDY.to_owned(),
+                failing_ms: Some(pass.age_ms - pass.limit_ms),
+                ..Failure::default()
+            });
+        }
+        self
+    }
+
+    /// The report as it reads after this much more time. A pass ages only while its reporter runs.
     #[must_use]
     pub fn aged(mut self, elapsed_ms: u64) -> Self {
         let of_failure = self.failure.iter_mut().flat_map(|it| it.failing_ms.iter_mut().chain([&mut it.age_ms]));

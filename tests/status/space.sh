@@ -23,4 +23,4 @@ reported no_room "holdfast trash empty demo"
 holdfast trash empty demo --yes
 healthy
 write other 8
-query '[.duties[] | select(.success_age_ms).duty] | contains(["file_deletion", "shard_deletion"])' status
+within 60 '[.duties[] | select(.success_age_ms).duty] | contains(["file_deletion", "shard_deletion"])'

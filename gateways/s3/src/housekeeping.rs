@@ -13,7 +13,7 @@ use holdfast_client::{Error, Lock};
 use holdfast_common::InodeId;
 use holdfast_control::{Outcome, Periodic};
 use holdfast_metrics::{Layer, Stopwatch};
-use holdfast_proto::duties::Duty;
+use holdfast_proto::duties::{Duty, PassState};
 use holdfast_proto::meta::Event;
 use holdfast_proto::volume::Mode;
 use s3s::StdError;
@@ -27,6 +27,10 @@ use crate::store::Bucket;
 
 const LIFECYCLE: Duty = Duty::new("s3_lifecycle", "applying lifecycle rules").tolerating_ms(60_000);
 const EVENTS: Duty = Duty::new("s3_events", "event delivery").tolerating_ms(15_000);
+/// A sweep may take a week. That suffices for a billion versions at 2,000 a second.
+const UNFINISHED_SWEEP: PassState = PassState::Unfinished { limit_ms: 7 * 86_400_000 };
+/// A slice that takes this long hangs.
+const SLICE_OVERDUE_MS: u64 = 3_600_000;
 /// A failed sweep is repeated after this pause, or after this multiple of its duration if that is longer.
 const REPEAT_PAUSE: Duration = Duration::from_secs(20);
 const REPEAT_FACTOR: u32 = 10;
@@ -189,33 +193,42 @@ async fn sweep_or_report(periodic: &mut Periodic, gateway: &Gateway, name: &str)
     let key = LIFECYCLE.on_volume(name);
     let remedy = format!("check the gateway's log, the bucket's rules and 'holdfast class list {name}'");
     let work = Box::pin(sweep(gateway, name, gateway.duties.is_failing(key.clone())));
-    periodic.run(key, &remedy, work.map_ok(|()| Outcome::Idle)).await;
+    gateway.duties.expect(key.clone(), SLICE_OVERDUE_MS, &remedy);
+    let outcome_of = |state| {
+        gateway.duties.note_pass(key.clone(), state);
+        if state == PassState::Complete { Outcome::Done } else { Outcome::Idle }
+    };
+    periodic.run(key.clone(), &remedy, work.map_ok(outcome_of)).await;
 }
 
-async fn sweep(gateway: &Gateway, name: &str, has_failed: bool) -> Result<(), StdError> {
+async fn sweep(gateway: &Gateway, name: &str, has_failed: bool) -> Result<PassState, StdError> {
     let has_work =
         |bucket: &Arc<Bucket>| bucket.known_settings().directory.is_some() && !bucket.known_settings().stored.is_sealed;
     let Some(bucket) = gateway.bucket(name).await?.filter(has_work) else {
         gateway.duties.remove(EVENTS.on_volume(name));
-        return Ok(());
+        return Ok(PassState::Idle);
     };
     let work = async {
         let mode = bucket.mode().await?;
         if mode >= Mode::ReadOnly {
-            return Ok(());
+            return Ok(PassState::Idle);
         }
-        if Box::pin(slices::advance(gateway, &bucket, mode, has_failed)).await? {
+        let slice = Box::pin(slices::advance(gateway, &bucket, mode, has_failed)).await?;
+        if slice.has_run {
             let settings = bucket.known_settings();
             for class in &transition::classes(&settings.lifecycle) {
                 bucket.class_named(class).await?;
             }
-            gateway.duties.succeeded(LIFECYCLE.on_volume(name));
         }
         deliver_or_report(gateway, &bucket, 1).await;
-        Ok::<(), StdError>(())
+        Ok::<_, StdError>(match (slice.is_unfinished, slice.has_run) {
+            (true, _) => UNFINISHED_SWEEP,
+            (false, true) => PassState::Complete,
+            (false, false) => PassState::Idle,
+        })
     };
     tokio::select! {
         outcome = work => outcome,
-        () = gateway.buckets.replaced(&bucket) => Ok(()),
+        () = gateway.buckets.replaced(&bucket) => Ok(PassState::Idle),
     }
 }

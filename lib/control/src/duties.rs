@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_proto::control::admin_client::AdminClient;
-use holdfast_proto::duties::{DutyLog, Key};
+use holdfast_proto::duties::{DutyLog, Key, PassState};
 use holdfast_proto::duty::{Report, ReportDutiesRequest};
 use holdfast_proto::security::claims::Grant;
 use parking_lot::Mutex;
@@ -41,6 +41,16 @@ impl Duties {
     /// See [`DutyLog::succeeded`].
     pub fn succeeded(&self, key: impl Into<Key>) {
         self.log.lock().succeeded(self.now_ms(), key);
+    }
+
+    /// See [`DutyLog::succeeded_before`].
+    pub fn succeeded_before(&self, key: impl Into<Key>, age: Duration) {
+        self.log.lock().succeeded_before(self.now_ms(), key, age.as_millis().try_into().unwrap_or(u64::MAX));
+    }
+
+    /// See [`DutyLog::note_pass`].
+    pub fn note_pass(&self, key: impl Into<Key>, state: PassState) {
+        self.log.lock().note_pass(self.now_ms(), key, state);
     }
 
     /// See [`DutyLog::failed`].

@@ -13,6 +13,7 @@
 
 mod compared;
 mod findings;
+mod pass;
 mod scope;
 mod visit;
 
@@ -32,6 +33,7 @@ use holdfast_proto::data::{
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFloor, Swept};
 use holdfast_table::{Member, Sabotage, Table, Wanting};
+use pass::Pass;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use visit::{Stage, Visit, rebuilt_count};
@@ -114,6 +116,7 @@ pub(crate) struct Collector {
     compared: BTreeMap<DiskId, Compared>,
     visits: BTreeMap<Member, Visit>,
     findings: Findings,
+    pass: Option<Pass>,
     asked: BTreeSet<Member>,
     backoff: Backoff,
     /// Disks that got nothing of what they lack.
@@ -186,7 +189,10 @@ impl Collector {
         let questions = self.questions(view, secret);
         match &mut self.asks {
             Some(asks) if !questions.is_empty() && *asks < ASKS_PER_ROUND_MAX => *asks += 1,
-            _ => return self.rest(),
+            _ => {
+                self.follow_pass(view);
+                return self.rest();
+            }
         }
         self.asked = questions.iter().map(|(member, _)| *member).collect();
         Step::Ask(questions)
@@ -376,6 +382,10 @@ impl Collector {
         let mut visits = Vec::from_iter(&self.visits);
         visits.retain(|(member, _)| !self.backoff.is_paused(member.1, view.now_ms()));
         visits.sort_by_key(|(_, visit)| visit.turn());
+        // One long comparison always goes on. With many busy disks, the short ones never end.
+        if let Some(long) = visits.iter().position(|(_, visit)| visit.can_wait()).filter(|at| *at >= DISKS_AT_ONCE) {
+            visits[DISKS_AT_ONCE - 1..=long].rotate_right(1);
+        }
         visits.into_iter().filter_map(question).take(DISKS_AT_ONCE).collect()
     }
 }

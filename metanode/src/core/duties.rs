@@ -1,13 +1,16 @@
-//! The background duties of a table's leader, as `holdfast status` reports them.
+//! The background duties of a table's leader, as `holdfast status` reports them. A step that works ends a failure, and only a
+//! completed pass is a success.
 
+use super::clock;
 use super::view::View;
-use holdfast_common::{DiskId, Term};
+use holdfast_common::{ChunkId, DiskId, Term};
 use holdfast_proto::data::Status;
-use holdfast_proto::duties::{Duty, DutyLog};
+use holdfast_proto::duties::{Duty, DutyLog, PassState};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::snapshots::{RESTORE_HOLD, ROLLBACK_HOLD};
 use holdfast_proto::volume::manage::Change;
+use holdfast_table::{Freed, Table};
 use std::collections::BTreeMap;
 
 /// Outlasts elections, restarts and a busy log.
@@ -18,6 +21,14 @@ const DISK_TOLERANCE_MS: u64 = 180_000;
 const _: () = assert!(REPEATED_WITHIN_MS < DISK_TOLERANCE_MS, "a single failure is no problem");
 /// Several passes, which are minutes apart.
 const REWRITE_TOLERANCE_MS: u64 = 600_000;
+/// A pass may take this long, and as long again for each [`PASS_METADATA_BYTES`] of its table: about 200 records a second.
+const PASS_LIMIT_MS: u64 = 3_600_000;
+const PASS_METADATA_BYTES: u64 = 64 << 20;
+/// A pass that moves data shares the disks with other volumes. It gets a day more, and the time to move all data at this rate.
+const MOVING_LIMIT_MS: u64 = 86_400_000;
+const MOVING_BYTES_PER_S: u64 = 1 << 20;
+/// The table puts this many entries of the trash into a purge if more are due.
+const FULL_PURGE_COUNT: usize = 1024;
 
 pub(crate) const SCHEDULES: Duty = Duty::new("snapshot_schedule", "taking scheduled snapshots");
 const ROLLBACK: Duty = Duty::new("rollback", "a rollback");
@@ -78,7 +89,7 @@ impl TermDuties {
         }
         self.failed.remove(&request);
         if !self.is_failing(duty) {
-            self.log.succeeded(now_ms, duty);
+            self.log.idle(duty);
         }
     }
 
@@ -92,6 +103,47 @@ impl TermDuties {
 
     fn is_failing(&self, duty: Duty) -> bool {
         self.failed.keys().any(|request| request.duty == duty)
+    }
+}
+
+/// Records that a duty has completed a pass.
+pub(crate) fn complete_pass(view: &impl View, duty: Duty) {
+    view.duties(|log, now_ms| log.note_pass(now_ms, duty, PassState::Complete));
+}
+
+/// Records whether a duty has an unfinished pass. Its limit grows with the volume.
+pub(crate) fn follow_pass(view: &impl View, duty: Duty, is_unfinished: bool) {
+    let limit_ms = |table: &Table| {
+        let moving_ms = || MOVING_LIMIT_MS + table.whole_fill().stored_bytes / MOVING_BYTES_PER_S * 1000;
+        let moves_data = [REBUILD, REPACK, CONVERSION].contains(&duty);
+        PASS_LIMIT_MS * (1 + table.memory_bytes() / PASS_METADATA_BYTES) + if moves_data { moving_ms() } else { 0 }
+    };
+    let state = if is_unfinished { PassState::Unfinished { limit_ms: view.table(limit_ms) } } else { PassState::Idle };
+    view.duties(|log, now_ms| log.note_pass(now_ms, duty, state));
+}
+
+/// Judges shard deletion by the table alone: a pass is complete when the chunks that were freed at its beginning are forgotten.
+#[derive(Debug, Default)]
+pub(crate) struct DeletionPass {
+    chunks: Option<Freed>,
+    /// All of them up to here are forgotten.
+    after: (i64, ChunkId),
+}
+
+impl DeletionPass {
+    pub(crate) fn follow(&mut self, view: &impl View) {
+        const START: (i64, ChunkId) = (i64::MIN, ChunkId(0));
+        if let Some(chunks) = &self.chunks {
+            // A frozen copy: nobody waits while it is read.
+            if let Some(oldest) = view.table(Table::clone).still_freed(chunks, self.after, 1).first() {
+                self.after = (oldest.freed_ns, ChunkId(oldest.record.chunk.saturating_sub(1)));
+                return follow_pass(view, DELETION, true);
+            }
+            complete_pass(view, DELETION);
+        }
+        let chunks = view.table(|table| (!table.freed_chunks(START, 1).is_empty()).then(|| table.freed()));
+        *self = Self { chunks, after: START };
+        follow_pass(view, DELETION, self.chunks.is_some());
     }
 }
 
@@ -140,6 +192,8 @@ pub(crate) struct EntryDuties {
     proposed: Option<Duty>,
     /// The first error of each duty that had work.
     errors: BTreeMap<Duty, Option<String>>,
+    /// A purge took all that was due. Under steady deletion more is due a moment later.
+    has_purged_all: bool,
 }
 
 impl EntryDuties {
@@ -147,12 +201,10 @@ impl EntryDuties {
         self.proposed = match op {
             Op::ReapOrphans(_) | Op::FreeDead(_) => Some(FILE_DELETION),
             Op::ExpireSessions(_) | Op::ExpireHolds(_) => Some(EXPIRY),
-            Op::Maintain(it) => match it.change {
-                Some(Change::Purge(_) | Change::ChargePurged(_)) => Some(TRASH),
-                Some(Change::DeleteSnapshot(_) | Change::MergeHistory(_)) => Some(SNAPSHOT_DELETION),
-                Some(Change::CountQuota(_)) => Some(QUOTAS),
-                _ => None,
-            },
+            Op::Maintain(it) => {
+                self.has_purged_all |= matches!(&it.change, Some(Change::Purge(it)) if it.ids.len() < FULL_PURGE_COUNT);
+                it.change.as_ref().and_then(duty_of)
+            }
             _ => None,
         };
     }
@@ -167,17 +219,38 @@ impl EntryDuties {
         }
     }
 
-    /// Every round repeats what has failed, so a duty without an entry has no work left.
-    pub(crate) fn end_round(&mut self, view: &impl View) {
-        view.duties(|log, now_ms| {
-            for duty in [FILE_DELETION, EXPIRY, TRASH, SNAPSHOT_DELETION, QUOTAS] {
-                match self.errors.remove(&duty) {
-                    Some(Some(error)) => log.failed(now_ms, duty, error, RESTART_LEADER),
-                    Some(None) => log.succeeded(now_ms, duty),
-                    None => log.idle(duty),
-                }
-            }
-        });
+    /// Every round repeats what has failed, so a duty without an entry has no work left. `has_files_left`: the round has not come to the
+    /// end of the deleted and truncated files.
+    pub(crate) fn end_round(&mut self, view: &impl View, has_files_left: bool) {
+        let Self { mut errors, has_purged_all, .. } = std::mem::take(self);
+        let is_due = |duty| {
+            let now = clock::present(view);
+            view.table(|table| table.due_maintenance(now).any(|change| duty_of(&change) == Some(duty)))
+        };
+        let has_work_left = |duty| match duty {
+            FILE_DELETION => has_files_left,
+            TRASH if has_purged_all => false,
+            _ => is_due(duty),
+        };
+        for duty in [FILE_DELETION, EXPIRY, TRASH, SNAPSHOT_DELETION, QUOTAS] {
+            let outcome = errors.remove(&duty);
+            let is_unfinished = outcome.as_ref().is_some_and(|error| error.is_some() || has_work_left(duty));
+            view.duties(|log, now_ms| match outcome {
+                Some(Some(error)) => log.failed(now_ms, duty, error, RESTART_LEADER),
+                Some(None) if !is_unfinished => log.succeeded(now_ms, duty),
+                Some(None) | None => log.idle(duty),
+            });
+            follow_pass(view, duty, is_unfinished);
+        }
+    }
+}
+
+fn duty_of(change: &Change) -> Option<Duty> {
+    match change {
+        Change::Purge(_) | Change::ChargePurged(_) => Some(TRASH),
+        Change::DeleteSnapshot(_) | Change::MergeHistory(_) => Some(SNAPSHOT_DELETION),
+        Change::CountQuota(_) => Some(QUOTAS),
+        _ => None,
     }
 }
 

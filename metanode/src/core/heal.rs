@@ -9,6 +9,7 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
+use super::duties::{self, REBUILD};
 use super::known::Known;
 use super::patience::Patience;
 use super::view::View;
@@ -118,6 +119,8 @@ pub(crate) struct Healer {
     repairs: BTreeMap<SlotKey, Repair>,
     queue: Queue,
     proposed: Option<SlotKey>,
+    /// Shards were ordered since a slot was last healed. That is a pass of this duty.
+    has_ordered: bool,
     /// Questions of this round, and the most that were open at once.
     asks: usize,
     peak_asks: usize,
@@ -153,7 +156,10 @@ impl Healer {
         let mut questions = Vec::new();
         self.queue.wake(view.now_ms());
         let is_over = self.asks >= ASKS_PER_ROUND_MIN.max(self.peak_asks * ASKS_PER_OPEN_ASK);
-        let slots_max = if is_over || view.known(Known::is_healing_paused) { 0 } else { SLOTS_PER_STEP_MAX };
+        let is_paused = view.known(Known::is_healing_paused);
+        self.has_ordered &= !is_paused;
+        duties::follow_pass(view, REBUILD, self.has_ordered);
+        let slots_max = if is_over || is_paused { 0 } else { SLOTS_PER_STEP_MAX };
         for _ in 0..slots_max {
             let Some(repair) = self.queue.first().and_then(|slot| self.repairs.get_mut(&slot)) else { break };
             let wound = repair.wound;
@@ -170,6 +176,7 @@ impl Healer {
                 Want::Nothing => {}
             }
         }
+        self.has_ordered |= questions.iter().any(|(_, question)| matches!(question, Question::Rebuild(..)));
         self.asks += questions.len();
         self.peak_asks = self.peak_asks.max(self.queue.asked_count());
         if !questions.is_empty() {
@@ -255,6 +262,9 @@ impl Healer {
             let repair = Repair { wound, care, sources, parity_shards };
             self.queue.set(wound.slot, repair.ticket());
             self.repairs.insert(wound.slot, repair);
+        }
+        if !former.is_empty() && std::mem::take(&mut self.has_ordered) {
+            duties::complete_pass(view, REBUILD);
         }
         former.into_keys().for_each(|slot| self.queue.remove(slot));
     }

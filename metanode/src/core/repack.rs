@@ -22,7 +22,7 @@ mod targets;
 #[cfg(test)]
 mod tests;
 
-use super::duties::{CHECK_DISKS, CONVERSION, REPACK, SPILL, outcome_of};
+use super::duties::{self, CHECK_DISKS, CONVERSION, REPACK, SPILL, outcome_of};
 use super::heal::Answer;
 use super::known::Known;
 use super::patience::Patience;
@@ -148,7 +148,14 @@ impl Repacker {
         if step == Step::Rest {
             self.compactor.looks = 0;
         }
+        self.follow_passes(view);
         step
+    }
+
+    fn follow_passes(&self, view: &impl View) {
+        duties::follow_pass(view, SPILL, view.table(Table::inline_bytes) > 0);
+        duties::follow_pass(view, REPACK, self.compactor.pass.is_some() && !view.known(Known::is_healing_paused));
+        duties::follow_pass(view, CONVERSION, self.converter.is_unfinished());
     }
 
     /// A failure lasts until a chunk of its kind is rewritten, or none is left to rewrite.
@@ -166,7 +173,7 @@ impl Repacker {
                     Purpose::Convert | Purpose::Protect => CONVERSION,
                 };
                 match outcome {
-                    Ok(()) => log.succeeded(now_ms, duty),
+                    Ok(()) => log.idle(duty),
                     Err(error) => log.failed(now_ms, duty, error, CHECK_DISKS),
                 }
             }
@@ -182,7 +189,9 @@ impl Repacker {
             if let Some(step) = self.order(view, is_free, secret) {
                 return step;
             }
-            if is_free && self.batches().all(|batch| batch.purpose.converts()) && self.compactor.end_pass(view) {
+            // Under steady small writes a spill is always under way.
+            let is_compacting = self.batches().any(|batch| !batch.is_spill() && !batch.purpose.converts());
+            if is_free && !is_compacting && self.compactor.end_pass(view) {
                 return self.go_on(view, secret);
             }
         }

@@ -81,6 +81,12 @@ impl Rig {
         }
     }
 
+    /// The age of a duty's last completed pass, and whether `status` would show a problem of it.
+    pub(crate) fn standing_of(&self, duty: &str) -> (Option<u64>, bool) {
+        let report = self.duties.borrow().reports(self.now_ms).into_iter().find(|report| report.duty == duty);
+        report.map_or((None, false), |report| (report.success_age_ms, report.judged().problem().is_some()))
+    }
+
     /// Applies what was encoded for the log.
     pub(crate) fn apply_encoded(&mut self, command: &[u8]) -> MutateResponse {
         self.table.apply(&TableCommand::decode(command).unwrap()).unwrap()

@@ -4,7 +4,7 @@
 mod groups;
 
 use super::clock;
-use super::duties::{self, EntryDuties};
+use super::duties::{self, DeletionPass, EntryDuties};
 use super::known::Known;
 use super::schedules::Scheduler;
 use super::view::View;
@@ -108,6 +108,7 @@ pub(crate) struct Upkeep {
     dead_entries: usize,
     scheduler: Scheduler,
     entries: EntryDuties,
+    deletion: DeletionPass,
     /// Versions of block groups and of news by which no disk had moved.
     followed: (u64, u64),
     /// Configuration that the table refused: it is proposed and complained of once.
@@ -137,8 +138,10 @@ impl Upkeep {
                 Stage::FreeDead => self.free_dead(view),
                 Stage::Schedules => self.next_scheduled(view),
                 Stage::Rest => {
+                    let has_dead_left = self.dead_entries == DEAD_ENTRIES_PER_ROUND_MAX;
+                    self.entries.end_round(view, has_dead_left || self.orphans_after != InodeId(0));
+                    self.deletion.follow(view);
                     (self.stage, self.dead_entries) = (Stage::Configure, 0);
-                    self.entries.end_round(view);
                     return Step::Rest;
                 }
             };

@@ -39,3 +39,27 @@ fn a_full_log_keeps_its_failures_and_bounds_their_texts() {
     assert_eq!((reports.len(), reports[1].volume.as_str()), (REPORTS_MAX, "late"));
     assert_eq!(reports[0].problem().unwrap().error, format!(" {}", "é".repeat(199)));
 }
+
+#[test]
+fn steps_that_work_do_not_hide_a_pass_that_never_ends() {
+    let mut log = DutyLog::default();
+    let problem = |log: &DutyLog, now_ms| Some(log.reports(now_ms).remove(0).judged().problem()?.error.clone());
+    for (now_ms, limit_ms) in [(0, 1_000), (500, 2_000), (1_500, 1_000)] {
+        log.note_pass(now_ms, BACKUP, PassState::Unfinished { limit_ms });
+        log.idle(BACKUP);
+    }
+    assert_eq!(problem(&log, 1_999), None);
+    assert_eq!(problem(&log, 2_000).unwrap(), "no pass was completed within 2s");
+    log.note_pass(3_000, BACKUP, PassState::Complete);
+    assert_eq!((problem(&log, 9_000), log.reports(9_000)[0].success_age_ms), (None, Some(6_000)));
+    log.failed(9_000, BACKUP, "refused", "retry");
+    log.note_pass(9_500, BACKUP, PassState::Complete);
+    assert_eq!(problem(&log, 9_500).unwrap(), "refused");
+}
+
+#[test]
+fn a_success_may_be_older_than_the_process() {
+    let mut log = DutyLog::default();
+    log.succeeded_before(10, BACKUP, 5_000);
+    assert_eq!(log.reports(20)[0].success_age_ms, Some(5_010));
+}

@@ -27,6 +27,8 @@ const PROCESSES_MAX: usize = 1024;
 const PROCESS_NAME_BYTES_MAX: usize = 128;
 /// How long a failure under a table's former leader stands while the new one has no outcome.
 const INHERITED_MS: u64 = 60_000;
+/// A table whose leader reports less often than this has had none, and that time does not count against its passes.
+const REPORT_GAP_MS_MAX: u64 = 10_000;
 
 #[derive(Debug, Default)]
 struct Received {
@@ -40,7 +42,7 @@ impl Received {
     }
 
     fn at(&self, now_ms: u64) -> impl Iterator<Item = Report> {
-        self.reports.iter().map(move |report| report.clone().aged(now_ms.saturating_sub(self.at_ms)))
+        self.reports.iter().map(move |report| report.clone().aged(now_ms.saturating_sub(self.at_ms)).judged())
     }
 
     fn is_recent(&self, now_ms: u64) -> bool {
@@ -110,14 +112,15 @@ impl DutyBoard {
         }
         // A table sleeps only when no work is left.
         let inherits = !table.asleep && now_ms < known.term_since_ms + INHERITED_MS;
-        let mut reports = table.duties.clone();
+        let (mut reports, elapsed_ms) = (table.duties.clone(), now_ms.saturating_sub(known.at_ms));
         for mut earlier in known.at(now_ms) {
             let is_same =
                 |it: &&mut Report| (&it.duty, it.disk, &it.subject) == (&earlier.duty, earlier.disk, &earlier.subject);
             match reports.iter_mut().find(is_same) {
-                Some(report) => continue_from(report, earlier),
+                Some(report) => continue_from(report, earlier, inherits, elapsed_ms),
                 None => {
                     earlier.failure.iter_mut().filter(|_| !inherits).for_each(|failure| failure.failing_ms = None);
+                    earlier.pass.take_if(|_| !inherits);
                     reports.push(earlier);
                 }
             }
@@ -190,16 +193,22 @@ impl DutyBoard {
     }
 }
 
-/// Adds the history that the reporter lacks, so that frequent elections cannot keep a failure below its tolerance.
-fn continue_from(report: &mut Report, earlier: Report) {
-    if report.success_age_ms.is_none() {
+/// Adds the history that the reporter lacks, so that frequent elections keep neither a failure below its tolerance nor a pass below its limit.
+fn continue_from(report: &mut Report, earlier: Report, inherits: bool, elapsed_ms: u64) {
+    let has_succeeded = report.success_age_ms.is_some();
+    if !has_succeeded {
         report.success_age_ms = earlier.success_age_ms;
         if let Some(failing_ms) = report.failure.as_mut().and_then(|failure| failure.failing_ms.as_mut()) {
             *failing_ms = earlier.failing_ms().unwrap_or(0).max(*failing_ms);
         }
+        if let Some((pass, earlier)) = report.pass.as_mut().zip(earlier.pass) {
+            pass.age_ms = pass.age_ms.max(earlier.age_ms.saturating_add(elapsed_ms.min(REPORT_GAP_MS_MAX)));
+            pass.limit_ms = pass.limit_ms.max(earlier.limit_ms);
+        }
     }
     if report.failure.is_none() {
-        report.failure = earlier.failure.map(|failure| Failure { failing_ms: None, ..failure });
+        let stands = inherits && !has_succeeded;
+        report.failure = earlier.failure.map(|it| Failure { failing_ms: it.failing_ms.filter(|_| stands), ..it });
     }
 }
 
@@ -215,7 +224,7 @@ impl Manager {
         let (tables, next) = page(board.tables.range(VolumeId(request.from)..), request.limit);
         let tables = tables.into_iter().filter_map(|(volume, it)| {
             let info = state.volumes().get(volume).filter(|info| info.state != VolumeState::Deleting)?;
-            let reports = it.at(now_ms).map(|report| Report { volume: info.name.clone(), ..report });
+            let reports = it.at(now_ms).map(|report| Report { volume: info.name.clone(), ..report.judged() });
             Some(Reporter { reports: reports.collect(), ..Reporter::default() })
         });
         let reporters = nodes
@@ -230,7 +239,7 @@ impl Manager {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_proto::duties::{Duty, DutyLog};
+    use holdfast_proto::duties::{Duty, DutyLog, PassState};
 
     const PURGE: Duty = Duty::new("purge", "purge");
 
@@ -279,9 +288,28 @@ mod tests {
         assert_eq!(after_election(&log, 9_000, false), (Some(8_000), Some(9_000)));
         assert_eq!(after_election(&log, 9_000, true), (None, Some(9_000)));
         assert_eq!(after_election(&log, 65_000, false), (None, Some(65_000)));
+        log.note_pass(3_000, PURGE, PassState::Unfinished { limit_ms: 60_000 });
+        assert_eq!(after_election(&log, 9_000, false), (Some(8_000), Some(9_000)), "beginning is no outcome");
         log.failed(4_000, PURGE, "refused", "retry");
         assert_eq!(after_election(&log, 99_000, false), (Some(98_000), Some(99_000)));
         log.succeeded(5_000, PURGE);
         assert_eq!(after_election(&log, 9_000, false), (None, Some(4_000)));
+    }
+
+    #[test]
+    fn a_pass_that_each_leader_begins_anew_is_a_problem_and_time_without_a_leader_is_not() {
+        let mut board = DutyBoard::default();
+        let mut is_problem_after = |term, from_s: u64, state| {
+            let mut log = DutyLog::default();
+            for now_ms in (from_s..from_s + 20).map(|second| second * 1_000) {
+                log.note_pass(now_ms, PURGE, state);
+                board.note_table(now_ms, &TableReport { term, duties: log.reports(now_ms), ..Default::default() });
+            }
+            board.tables[&VolumeId(0)].at(u64::MAX).any(|report| report.judged().problem().is_some())
+        };
+        let unfinished = PassState::Unfinished { limit_ms: 60_000 };
+        let terms = [(1, 0), (2, 9_000), (3, 9_020)].map(|(term, from_s)| is_problem_after(term, from_s, unfinished));
+        assert_eq!(terms, [false, false, true]);
+        assert!(!is_problem_after(4, 9_040, PassState::Complete) && !is_problem_after(5, 9_060, unfinished));
     }
 }

@@ -36,8 +36,15 @@ fn is_due(last: &Entry, day: Duration) -> bool {
     }
 }
 
-/// Works on one slice if one is due, and returns whether it did. An unfinished sweep is noted in the gateway.
-pub(super) async fn advance(gateway: &Gateway, bucket: &Bucket, mode: Mode, has_failed: bool) -> Result<bool> {
+/// The result of [`advance`].
+pub(super) struct Slice {
+    /// This gateway has worked on the sweep.
+    pub(super) has_run: bool,
+    pub(super) is_unfinished: bool,
+}
+
+/// Works on one slice if one is due. An unfinished sweep is noted in the gateway.
+pub(super) async fn advance(gateway: &Gateway, bucket: &Bucket, mode: Mode, has_failed: bool) -> Result<Slice> {
     let come_back = || gateway.unfinished_sweeps.lock().insert(bucket.name.clone());
     let mut last = bucket.task_file(SWEEP).await?;
     let (is_wanted, former) = (has_failed || is_due(&last, gateway.config.day), last.record.sweep.take());
@@ -49,11 +56,11 @@ pub(super) async fn advance(gateway: &Gateway, bucket: &Bucket, mode: Mode, has_
         if former.is_some() {
             come_back();
         }
-        return Ok(false);
+        return Ok(Slice { has_run: false, is_unfinished: former.is_some() });
     }
     let is_complete = Box::pin(run_slice(gateway, bucket, mode, &mut sweep)).await?;
     if is_complete && last.record.sweep.is_none() {
-        return Ok(true);
+        return Ok(Slice { has_run: true, is_unfinished: false });
     }
     // Another gateway may have taken over, and gone further.
     let mut now = bucket.task_file(SWEEP).await?;
@@ -68,7 +75,7 @@ pub(super) async fn advance(gateway: &Gateway, bucket: &Bucket, mode: Mode, has_
     } else if is_stored && former.is_some() {
         tracing::info!(target: EVENT_TARGET, "the lifecycle run of bucket '{name}' is complete after {count} versions");
     }
-    Ok(true)
+    Ok(Slice { has_run: true, is_unfinished: !is_complete })
 }
 
 /// Returns whether the sweep is complete. Each stage has its own count.

@@ -28,7 +28,7 @@ const SHORT_PAGES_MAX: usize = 16;
 pub(super) struct Visit {
     /// The result so far.
     pub(super) outcome: Compared,
-    begun_ms: u64,
+    pub(super) begun_ms: u64,
     /// Entries of the disk's debt when it began: only these are settled.
     pub(super) owed_entries: u64,
     /// Slots whose member the disk was.
@@ -127,7 +127,7 @@ impl Visit {
     }
 
     /// A complete comparison of a large disk takes minutes, and may wait for hours.
-    fn can_wait(&self) -> bool {
+    pub(super) fn can_wait(&self) -> bool {
         let repairs = self.asks_for_damage || self.damaged.start().is_some();
         self.pages_count >= SHORT_PAGES_MAX && matches!(self.stage, Stage::List(_)) && !repairs
     }

@@ -1,8 +1,9 @@
 use super::*;
-use crate::core::testing::Rig;
+use crate::core::testing::{Rig, commit_of, create, unlink};
 use crate::core::upkeep::Upkeep;
 use crate::core::upkeep::tests::round;
-use holdfast_proto::volume::{Purge, Schedule, Snapshot, SnapshotHold};
+use holdfast_proto::meta::{ForgetChunks, ReserveChunks};
+use holdfast_proto::volume::{Policy, Purge, Schedule, Snapshot, SnapshotHold};
 
 fn problems(log: &DutyLog, now_ms: u64) -> Vec<String> {
     log.reports(now_ms).iter().filter_map(|it| Some(format!("{}: {}", it.duty, it.problem()?.error))).collect()
@@ -81,9 +82,9 @@ fn an_entry_that_keeps_failing_is_a_problem_until_it_is_not_needed() {
     let (mut rig, mut entries) = (Rig::configured(), EntryDuties::default());
     entries.proposing(&Op::Maintain(Change::Purge(Purge::default()).into()));
     entries.answered(None);
-    entries.end_round(&rig.view());
+    entries.end_round(&rig.view(), false);
     assert!(problems(&rig.duties.borrow(), TOLERANCE_MS)[0].starts_with("trash_purge"));
-    entries.end_round(&rig.view());
+    entries.end_round(&rig.view(), false);
     assert!(problems(&rig.duties.borrow(), TOLERANCE_MS).is_empty());
 }
 
@@ -99,4 +100,78 @@ fn good_disks_do_not_hide_a_bad_one() {
     assert_eq!(problems(&duties.log, DISK_TOLERANCE_MS), ["shard_deletion: cannot delete shards on disk 1: timed out"]);
     duties.end_round(DISK_TOLERANCE_MS + REPEATED_WITHIN_MS, DELETION, false);
     assert!(problems(&duties.log, u64::MAX).is_empty());
+}
+
+/// Writes and deletes a file, and lets a minute pass. Returns its chunk.
+fn churn(rig: &mut Rig, upkeep: &mut Upkeep) -> u64 {
+    let session = rig.open_session(b"mount");
+    let inode = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
+    let chunk = rig.mutate(session, Op::ReserveChunks(ReserveChunks { count: 1 })).first_chunk;
+    assert_eq!(rig.mutate(session, Op::Commit(commit_of(inode, chunk, 0))).commits[0].code, 0);
+    rig.mutate(session, unlink(b"f"));
+    for _ in 0..3 {
+        rig.now_ms += 20_000;
+        round(upkeep, rig);
+    }
+    assert!(rig.table.freed_chunks((i64::MIN, ChunkId(0)), 9).iter().any(|it| it.record.chunk == chunk));
+    chunk
+}
+
+fn forget(rig: &mut Rig, chunk: u64) {
+    let op = ForgetChunks { chunks: vec![chunk], epochs: vec![1], ..ForgetChunks::default() };
+    assert_eq!(rig.apply_own(Op::ForgetChunks(op)).code(), Code::Ok);
+}
+
+#[test]
+fn deletion_completes_passes_under_churn_and_newer_chunks_do_not_hide_one_that_stays() {
+    let (mut rig, mut upkeep) = (Rig::configured(), Upkeep::default());
+    round(&mut upkeep, &mut rig);
+    let mut oldest = churn(&mut rig, &mut upkeep);
+    for _ in 0..70 {
+        let next = churn(&mut rig, &mut upkeep);
+        forget(&mut rig, std::mem::replace(&mut oldest, next));
+    }
+    for duty in ["shard_deletion", "file_deletion"] {
+        assert!(matches!(rig.standing_of(duty), (Some(..=180_000), false)), "{duty}");
+    }
+    for _ in 0..70 {
+        let next = churn(&mut rig, &mut upkeep);
+        forget(&mut rig, next);
+    }
+    assert!(matches!(rig.standing_of("shard_deletion"), (Some(PASS_LIMIT_MS..), true)));
+    forget(&mut rig, oldest);
+    round(&mut upkeep, &mut rig);
+    assert_eq!(rig.standing_of("shard_deletion"), (Some(0), false));
+}
+
+#[test]
+fn a_purge_completes_a_pass_only_if_it_takes_all_that_is_due() {
+    let (mut rig, mut entries) = (Rig::configured(), EntryDuties::default());
+    round(&mut Upkeep::default(), &mut rig);
+    rig.apply_own(Op::Maintain(Change::SetPolicy(Policy { trash_s: 1, ..Policy::default() }).into()));
+    let session = rig.open_session(b"mount");
+    let mut purge_after = |rig: &mut Rig, deleted_count: usize| {
+        for _ in 0..deleted_count {
+            rig.mutate(session, create(b"f", false));
+            rig.mutate(session, unlink(b"f"));
+        }
+        (rig.now_ms, rig.ahead_ns) = (rig.now_ms + PASS_LIMIT_MS, rig.ahead_ns + 3_600_000_000_000);
+        rig.apply_own(Op::Maintain(Change::Tick(true).into()));
+        let now = clock::present(&rig.view());
+        let op = Op::Maintain(rig.table.due_maintenance(now).next().unwrap().into());
+        entries.proposing(&op);
+        // Only the answer counts here, so the same entries stay due.
+        entries.answered(Some(&MutateResponse::default()));
+        entries.end_round(&rig.view(), false);
+        rig.standing_of("trash_purge")
+    };
+    let standings = [FULL_PURGE_COUNT - 1, 2, 0].map(|count| purge_after(&mut rig, count));
+    assert_eq!(standings, [(Some(0), false), (Some(PASS_LIMIT_MS), false), (Some(2 * PASS_LIMIT_MS), true)]);
+}
+
+#[test]
+fn a_volume_without_work_has_no_pass() {
+    let (mut rig, mut upkeep) = (Rig::configured(), Upkeep::default());
+    round(&mut upkeep, &mut rig);
+    assert!(rig.duties.borrow().reports(u64::MAX).iter().all(|report| report.pass.is_none()));
 }

@@ -235,6 +235,7 @@ fn a_lost_disk_is_replaced_by_one_that_has_every_live_chunk() {
     assert_eq!(world.shards[&SPARE.1], chunks.into_iter().collect());
     assert!(world.told.contains(&SPARE.1));
     world.run(5_000);
+    assert_eq!(world.rig.standing_of("rebuild"), (Some(6_000), false));
     assert_eq!((world.entries.len(), world.member()), (3, SPARE.1));
 }
 

@@ -8,6 +8,7 @@ use super::hidden::HiddenWaste;
 use super::pacing::{self, Outcome};
 use super::reclaim::{Choice, Reclaimer, Space};
 use super::splits::Orderer;
+use crate::core::duties::{self, REPACK};
 use crate::core::patience::Patience;
 use crate::core::view::View;
 use holdfast_common::ChunkId;
@@ -164,6 +165,9 @@ impl Compactor {
         let Pass { gatherer, stuck_bytes, repacked_count, is_partial, is_out_of_space, unreadable, .. } = pass;
         let (volume, chunks, failures) = (view.volume(), gatherer.chunks_count(), gatherer.failures);
         tracing::info!(%volume, chunks, repacked_count, failures, is_out_of_space, "repack pass finished");
+        if repacked_count > 0 {
+            duties::complete_pass(view, REPACK);
+        }
         if gatherer.is_ordering() {
             let has_failed = repacked_count == 0 && (failures > 0 || !unreadable.is_empty());
             self.orderer.ended(view.now_ms(), unreadable, has_failed);

@@ -11,6 +11,7 @@ use super::hidden::PAUSE_FACTOR;
 use super::order::{has_key, place};
 use super::targets::{Demand, now_ns};
 use super::{ROUND_INTERVAL_MS, pacing};
+use crate::core::duties::{self, CONVERSION};
 use crate::core::known::Known;
 use crate::core::patience::{PAUSE_MS_MIN, Patience};
 use crate::core::view::View;
@@ -144,6 +145,11 @@ impl Converter {
         self.obstacle.is_some()
     }
 
+    /// Whether work is outstanding that nothing holds back.
+    pub(super) fn is_unfinished(&self) -> bool {
+        !self.is_held_back() && (self.survey.is_some() || self.backlog.pending_bytes > 0)
+    }
+
     pub(super) fn is_running(&self) -> bool {
         self.pass.is_some()
     }
@@ -271,6 +277,7 @@ impl Converter {
         (self.surveyed_ns, self.unreadable.1) = (None, now_ms + patience.pause_ms_max);
         if has_advanced {
             self.pauses = None;
+            duties::complete_pass(view, CONVERSION);
         } else {
             let pauses = self.pauses.get_or_insert_with(|| Pauses::from_ms(PAUSE_MS_MIN, patience.pause_ms_max));
             self.next_pass_ms = now_ms + pauses.next_ms();

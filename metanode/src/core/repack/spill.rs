@@ -2,6 +2,7 @@
 
 use super::ROUND_INTERVAL_MS;
 use super::batch::{Batch, INLINE_BATCH_BYTES, Purpose, file_bytes};
+use crate::core::duties::{self, SPILL};
 use crate::core::view::View;
 use holdfast_proto::classes::Target;
 use holdfast_table::{Remnant, Table};
@@ -18,6 +19,7 @@ pub(super) struct Spill {
     left: Vec<(Target, Remnant)>,
     /// Time since which inline chunks wait for a turn.
     waiting_since_ms: Option<u64>,
+    is_in_turn: bool,
     next_turn_ms: u64,
     busy_until_ms: u64,
     /// The last turn ended early. The next one waits as little data does: each attempt may leave orphans.
@@ -28,6 +30,9 @@ impl Spill {
     /// Begins a turn over all inline chunks, if they fill a batch or have waited for `delay_ms`, and says so. Not to be called while a
     /// batch is under way: its extents would be gathered again.
     pub(super) fn begin_turn(&mut self, view: &impl View, delay_ms: u64) -> bool {
+        if self.left.is_empty() && std::mem::take(&mut self.is_in_turn) && !self.has_failed {
+            duties::complete_pass(view, SPILL);
+        }
         let (now_ms, inline_bytes) = (view.now_ms(), view.table(Table::inline_bytes));
         if inline_bytes == 0 {
             *self = Self { busy_until_ms: self.busy_until_ms, ..Self::default() };
@@ -44,7 +49,7 @@ impl Spill {
             left.sort_by_key(|(target, _)| *target);
             left.reverse();
             let busy_until_ms = if inline_bytes >= BUSY_BYTES { now_ms + ROUND_INTERVAL_MS } else { 0 };
-            *self = Self { left, busy_until_ms, ..Self::default() };
+            *self = Self { left, busy_until_ms, is_in_turn: true, ..Self::default() };
             self.next_turn_ms = now_ms + self.interval_ms(now_ms) / 2;
         }
         begins

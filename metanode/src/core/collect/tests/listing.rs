@@ -88,3 +88,37 @@ fn a_long_comparison_goes_on_after_a_failure() {
     world.silent.clear();
     assert_eq!(world.pages_of(11), 101);
 }
+
+#[test]
+fn passes_end_while_chunks_are_written_and_one_that_cannot_end_is_a_problem() {
+    let mut world = World::with_pages(2);
+    assert!(matches!(world.rig.standing_of("collection"), (Some(_), false)));
+    let mut after_minutes = |count, silent: &[u64]| {
+        world.silent = silent.iter().copied().collect();
+        for _ in 0..count {
+            world.reserve(1);
+            world.run(60_000);
+        }
+        world.rig.standing_of("collection")
+    };
+    assert!(matches!(after_minutes(70, &[]), (Some(..=300_000), false)));
+    assert!(matches!(after_minutes(70, &[14]), (Some(3_600_000..), true)));
+    assert!(matches!(after_minutes(3, &[]), (Some(..=180_000), false)));
+}
+
+#[test]
+fn a_long_comparison_ends_although_short_ones_keep_all_other_disks_busy() {
+    let mut world = World::new(Sabotage::None);
+    let patience = Patience { raise_interval_ms: 1_000, mark_interval_ms: 1_000, ..Patience::default() };
+    world.collector = Collector::new(patience, Sabotage::None);
+    // Shards above the floor are listed each time: 15 pages on five disks, and 100 on disk 16.
+    for disk in 11..=16 {
+        let count = if disk == 16 { 300 } else { 45 };
+        world.shards.insert(disk, (0..count).map(|it| (1_000_000 + it, 0, 1)).collect());
+    }
+    for _ in 0..200 {
+        world.reserve(1);
+        world.run(1_000);
+    }
+    assert!(matches!(world.rig.standing_of("collection"), (Some(_), false)));
+}

@@ -140,6 +140,7 @@ impl World {
     }
 
     fn assert_at_rest(&mut self) {
+        assert!(self.rig.duties.borrow().reports(0).iter().all(|it| it.duty != "conversion" || it.pass.is_none()));
         let orders_count = self.orders.len();
         self.settle();
         assert_eq!(self.orders.len(), orders_count);

@@ -138,3 +138,38 @@ fn rounds_are_more_frequent_only_while_much_is_spilled() {
         assert_eq!(world.repacker.pause_ms(world.rig.now_ms), ROUND_INTERVAL_MS);
     }
 }
+
+#[test]
+fn repacking_completes_its_pass_although_a_spill_is_always_under_way() {
+    let mut world = World { carries: taken, ..World::new() };
+    world.write(100);
+    let mut open = Vec::new();
+    for _ in 0..30 {
+        (1_000..1_130).for_each(|page| write(&mut world, page, 1));
+        for (chunk, question) in std::mem::take(&mut open) {
+            let answer = world.carry_out(chunk, &question);
+            world.repacker.answered(chunk, answer);
+        }
+        world.rig.now_ms += ROUND_INTERVAL_MS;
+        loop {
+            match world.repacker.next(&world.rig.view(), &SECRET) {
+                Step::Propose(op) => world.propose(op),
+                Step::Ask(questions) => open.extend(questions),
+                Step::Wait => break,
+                Step::Rest => panic!("no spill is under way"),
+            }
+        }
+    }
+    assert!(matches!(world.rig.standing_of("spill"), (Some(..=2_000), false)));
+    assert!(matches!(world.rig.standing_of("repack"), (Some(_), false)));
+}
+
+#[test]
+fn a_spill_that_fails_completes_no_pass() {
+    let mut world = World { carries: |_| None, ..with_pages(2) };
+    world.run(60_000);
+    assert_eq!(world.rig.standing_of("spill"), (None, false));
+    world.carries = taken;
+    world.run(20_000);
+    assert!(matches!(world.rig.standing_of("spill"), (Some(_), false)));
+}

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::disk::Disk;
 use crate::service::DataService;
-use crate::store::scrub::Scrub;
+use crate::store::scrub::{Scrub, Timing};
 
 /// Pause between looks whether shards are due.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,6 +47,23 @@ impl Drop for Listed<'_> {
     }
 }
 
+/// Records the outcome of a step.
+fn report(duties: &Duties, disk: u64, timing: Timing) {
+    let key = SCRUB.on_disk(disk);
+    // Only once while it is overdue, or the failure would begin anew with each step.
+    if !(timing.is_overdue() && duties.is_failing(key.clone())) {
+        match timing.age {
+            Some(age) => duties.succeeded_before(key.clone(), age),
+            None => duties.idle(key.clone()),
+        }
+    }
+    if timing.is_overdue() {
+        let remedy =
+            "see 'holdfast scrub status'; reduce the disk's load, or raise 'holdfast cluster set --scrub-period'";
+        duties.failed(key, "no pass was completed within two scrub periods", remedy);
+    }
+}
+
 /// Runs until it is dropped.
 pub(crate) async fn run(service: &DataService, disk: &Disk, duties: &Duties) -> Infallible {
     let scrub = loop {
@@ -55,6 +72,8 @@ pub(crate) async fn run(service: &DataService, disk: &Disk, duties: &Duties) -> 
             Err(_) => sleep(LOOK_INTERVAL).await,
         }
     };
+    // The cluster's last known period applies until a volume manager answers.
+    let noted_period = scrub.timing().period;
     let scrub = Arc::new(Mutex::new(scrub));
     let (key, remedy) =
         (SCRUB.on_disk(disk.id.0), format!("check the disk, and consider 'holdfast disk drain {}'", disk.id));
@@ -62,21 +81,21 @@ pub(crate) async fn run(service: &DataService, disk: &Disk, duties: &Duties) -> 
     let (budget, mut yielding) = (service.rebuilder.disk(disk.id.0), Yielding::default());
     loop {
         duties.expect(key.clone(), STEP_OVERDUE_MS, &remedy);
-        let (period, round) = *service.scrub.lock();
+        let (period, round) = service.scrub.lock().unwrap_or((noted_period, 0));
         let (step, pace) = (scrub.clone(), &budget.pace);
         let begun = pace.begin(Instant::now());
         let stepped = disk.run(move |reader| {
             let mut scrub = step.lock();
             scrub.ask(round);
-            let (passes, started) = (scrub.passes(), Instant::now());
-            (scrub.step(reader, period), scrub.hurries(), scrub.passes() > passes, started.elapsed())
+            let started = Instant::now();
+            (scrub.step(reader, period), scrub.hurries(), scrub.timing(), started.elapsed())
         });
-        let (more, hurries, has_passed, took) = stepped.await.unwrap_or_default();
-        if has_passed {
-            duties.succeeded(key.clone());
-        } else {
-            duties.idle(key.clone());
-        }
+        // The deadline stands while the disk takes no steps.
+        let Ok((more, hurries, timing, took)) = stepped.await else {
+            sleep(LOOK_INTERVAL).await;
+            continue;
+        };
+        report(duties, disk.id.0, timing);
         if hurries && more {
             pace.end(begun, Instant::now());
             if let Some(until) = pace.rest_until() {
@@ -99,5 +118,16 @@ mod tests {
         let mut yielding = Yielding::default();
         let rests = [0, 5, 6, 6].map(|count| yielding.rest(Duration::from_millis(25), count).as_millis());
         assert_eq!(rests, [0, 100, 100, 0]);
+    }
+
+    #[test]
+    fn an_overdue_scrub_is_a_problem_that_shows_its_last_pass() {
+        let (duties, day) = (Duties::default(), Duration::from_secs(86_400));
+        let standings = [1, 3, 4, 0].map(|days| {
+            report(&duties, 7, Timing { period: day, age: Some(day * days), waited: day * days });
+            let report = duties.reports().remove(0);
+            (report.success_age_ms.unwrap() / 86_400_000, report.problem().is_some())
+        });
+        assert_eq!(standings, [(1, false), (3, true), (3, true), (0, false)]);
     }
 }

@@ -41,8 +41,9 @@ pub(crate) struct DataService {
     keyring: Keyring,
     pub(crate) disks: Bays,
     pub(crate) rebuilder: Rebuilder,
-    /// The time in which every shard is verified once (zero: none is), and the last round that people asked for.
-    pub(crate) scrub: Mutex<(Duration, u64)>,
+    /// The time in which every shard is verified once (zero: none is), and the last round that people asked for. `None` until
+    /// a volume manager has answered.
+    pub(crate) scrub: Mutex<Option<(Duration, u64)>>,
     /// Callers of a lower protocol level are refused.
     minimum_level: AtomicU32,
 }
@@ -54,7 +55,7 @@ impl DataService {
             keyring,
             disks,
             rebuilder: Rebuilder::new(client),
-            scrub: Mutex::new((Duration::from_millis(SCRUB_PERIOD_MS), 0)),
+            scrub: Mutex::default(),
             minimum_level: AtomicU32::new(0),
         }
     }
@@ -62,7 +63,7 @@ impl DataService {
     /// Takes the cluster's settings from the answer to a heartbeat.
     pub(crate) fn follow(&self, response: &HeartbeatResponse) {
         let period = Duration::from_millis(response.scrub_period_ms.unwrap_or(SCRUB_PERIOD_MS));
-        *self.scrub.lock() = (period, response.scrub_round);
+        *self.scrub.lock() = Some((period, response.scrub_round));
         self.minimum_level.fetch_max(response.minimum_client_level, Ordering::Relaxed);
         // 0: it was not said.
         if response.share_percent > 0 {

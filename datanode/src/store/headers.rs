@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_common::DiskId;
-use holdfast_storage::{Directory, DiskFile};
+use holdfast_storage::{BLOCK_BYTES, Directory, DiskFile};
 
 use super::Shared;
 use super::checkpoint::Checkpoint;
@@ -18,10 +18,9 @@ use super::index::{Phase, SegmentState};
 use super::lazy::LazyFile;
 use super::scan::{ScanError, scan};
 use super::segment::{
-    DATA_START, HeaderError, Segment, SegmentHeader, SegmentKind, is_unreadable, parse_file_name, read_header,
-    write_header,
+    COPIES_AT, DATA_START, HeaderError, Segment, SegmentHeader, SegmentKind, file_name, is_unreadable, parse_file_name,
+    read_copies, read_header, write_header,
 };
-use super::types::ShardKey;
 use super::units::to_usize;
 
 /// Bytes read at a time to see whether a file is empty.
@@ -157,19 +156,53 @@ fn rewrite(Segment { header, file, .. }: &Segment) -> io::Result<()> {
 }
 
 impl Shared {
-    /// Checks the header of a segment that the start did not open, after this shard in it has verified.
-    pub(super) fn check_header(&self, key: &ShardKey) {
+    /// Rewrites the damaged copies of a segment's header. The header in memory may come from an outdated checkpoint, so either the
+    /// other copy must confirm it, or a shard that `has_verified` against it.
+    pub(super) fn check_header(&self, number: u32, has_verified: bool) {
         let state = self.state.read();
-        let Some(segment) = state.index.get(key).map(|entry| state.segments[&entry.at.segment].clone()) else { return };
+        let is_needed = state.index.segments.get(&number).is_some_and(|it| it.live_bytes > 0);
+        let Some(segment) = state.segments.get(&number).filter(|_| is_needed).cloned() else { return };
         // Recycling waits for it before it writes another header.
         let _pin = segment.readers.read();
         drop(state);
-        if segment.is_header_unread.swap(false, Ordering::Relaxed)
-            && let Ok(Err(HeaderError::Blank | HeaderError::Damaged)) = read_header(&*segment.file)
-            && let Err(error) = rewrite(&segment)
-        {
-            segment.is_header_unread.store(true, Ordering::Relaxed);
-            self.unchanged("restoring a segment header", &error);
+        segment.file.forget_cached(0, DATA_START);
+        let Ok(copies) = read_copies(&*segment.file) else { return };
+        segment.is_header_unread.store(false, Ordering::Relaxed);
+        let own = segment.header;
+        let is_bad = |copy: &Result<SegmentHeader, HeaderError>| match *copy {
+            // A crash interrupted the recycling.
+            Ok(other) => {
+                other.generation < own.generation && SegmentHeader { generation: own.generation, ..other } == own
+            }
+            Err(error) => error != HeaderError::Unsupported,
+        };
+        if !(copies.contains(&Ok(own)) || (has_verified && copies.iter().all(is_bad))) {
+            return;
         }
+        for (at, _) in COPIES_AT.into_iter().zip(copies).filter(|(_, copy)| is_bad(copy)) {
+            if let Err(error) = self.rewrite_copy(&own, at) {
+                self.unchanged("restoring a segment header", &error);
+                return;
+            }
+        }
+    }
+
+    fn rewrite_copy(&self, header: &SegmentHeader, at: u64) -> io::Result<()> {
+        let name = file_name(header.kind, header.number);
+        // A descriptor of its own: a sync on the writer's could take the report of an error away from a commit.
+        let file = match self.directory.open(&name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened?,
+        };
+        if self.directory.identity()? != self.identity {
+            return Ok(());
+        }
+        // The whole block, so that the kernel need not read an unreadable one first.
+        let mut block = header.encode();
+        block.resize(to_usize(BLOCK_BYTES), 0);
+        file.write_at(at, &block)?;
+        file.sync_data()?;
+        tracing::error!(disk = self.disk.0, name, at, "restored a damaged copy of a segment header; check the disk");
+        Ok(())
     }
 }

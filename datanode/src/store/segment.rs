@@ -33,7 +33,7 @@ pub(crate) const BULK_SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Numbers of segments stay below: a disk has written 2^53 bytes by then.
 pub(crate) const SEGMENT_NUMBER_MAX: u32 = 1 << 31;
 
-const COPIES_AT: [u64; 2] = [0, BLOCK_BYTES];
+pub(super) const COPIES_AT: [u64; 2] = [0, BLOCK_BYTES];
 
 /// Whether the disk cannot read a place, rather than the machine any.
 pub(super) fn is_unreadable(error: &io::Error) -> bool {
@@ -226,23 +226,26 @@ pub(crate) fn write_header(file: &dyn DiskFile, header: &SegmentHeader) -> io::R
 /// # Errors
 /// I/O errors outside, what is wrong with the content inside.
 pub(crate) fn read_header(file: &dyn DiskFile) -> io::Result<Result<SegmentHeader, HeaderError>> {
+    Ok(match read_copies(file)? {
+        [Ok(a), Ok(b)] => Ok(if b.generation > a.generation { b } else { a }),
+        [_, Err(HeaderError::Unsupported)] | [Err(HeaderError::Unsupported), _] => Err(HeaderError::Unsupported),
+        [Ok(a), Err(_)] | [Err(_), Ok(a)] => Ok(a),
+        [Err(a), Err(b)] => Err(a.max(b)),
+    })
+}
+
+/// Reads the copies of the header at [`COPIES_AT`].
+pub(super) fn read_copies(file: &dyn DiskFile) -> io::Result<[Result<SegmentHeader, HeaderError>; 2]> {
     let length = file.length_bytes()?;
-    let mut best: Result<SegmentHeader, HeaderError> = Err(HeaderError::Blank);
-    for at in COPIES_AT {
+    let read = |at: u64| {
         let mut sector = [0; SEGMENT_HEADER_BYTES];
-        let mut copy = Err(HeaderError::Blank);
-        if at + SEGMENT_HEADER_BYTES as u64 <= length {
-            copy = match file.read_exact_at(at, &mut sector) {
-                Err(error) if is_unreadable(&error) => Err(HeaderError::Damaged),
-                other => other.map(|()| SegmentHeader::decode(&sector))?,
-            };
+        if at + SEGMENT_HEADER_BYTES as u64 > length {
+            return Ok(Err(HeaderError::Blank));
         }
-        best = match (best, copy) {
-            (Ok(a), Ok(b)) => Ok(if b.generation > a.generation { b } else { a }),
-            (_, Err(HeaderError::Unsupported)) | (Err(HeaderError::Unsupported), _) => Err(HeaderError::Unsupported),
-            (Ok(a), Err(_)) | (Err(_), Ok(a)) => Ok(a),
-            (Err(a), Err(b)) => Err(a.max(b)),
-        };
-    }
-    Ok(best)
+        match file.read_exact_at(at, &mut sector) {
+            Err(error) if is_unreadable(&error) => Ok(Err(HeaderError::Damaged)),
+            other => other.map(|()| SegmentHeader::decode(&sector)),
+        }
+    };
+    Ok([read(COPIES_AT[0])?, read(COPIES_AT[1])?])
 }

@@ -21,32 +21,39 @@ pub(super) fn turn_of(entry: &Entry) -> u64 {
 #[derive(Default)]
 pub(super) struct Window {
     shards: std::vec::IntoIter<(u64, ShardKey)>,
-    /// It is so short that the shards written meanwhile are not worth another walk. They wait for the next pass.
     is_last: bool,
 }
 
 impl Window {
-    /// The turn and the key of the shard that follows `after`; it may have been deleted. `None` ends the pass.
-    pub(super) fn advance(&mut self, after: u64, volumes: impl FnOnce() -> ShardsByVolume) -> Option<(u64, ShardKey)> {
-        if self.shards.as_slice().is_empty() {
-            *self = if self.is_last { Self::default() } else { Self::following(after, &volumes()) };
+    /// The turn and the key of the shard that follows `after`; it may have been deleted. `None` ends the pass. Shards that are newer
+    /// than `last_version` wait for the next pass. If that is 0, it becomes the version of the newest shard.
+    pub(super) fn advance(
+        &mut self,
+        after: u64,
+        last_version: &mut u64,
+        volumes: impl FnOnce() -> ShardsByVolume,
+    ) -> Option<(u64, ShardKey)> {
+        if self.shards.as_slice().is_empty() && !self.is_last {
+            let volumes = volumes();
+            if *last_version == 0 {
+                *last_version = all_shards(&volumes).map(|(_, entry)| entry.version).max().unwrap_or(0);
+            }
+            *self = Self::following(after, *last_version, &volumes);
         }
         self.shards.next()
     }
 
-    fn following(after: u64, volumes: &ShardsByVolume) -> Self {
+    fn following(after: u64, last_version: u64, volumes: &ShardsByVolume) -> Self {
         let all_count: usize = volumes.values().map(|shards| shards.len()).sum();
         let (count, mut first) = (WINDOW_SHARDS_MIN.max(all_count / WINDOWS_MAX), BinaryHeap::new());
-        for shard in all_shards(volumes).map(|(key, entry)| (turn_of(&entry), key)).filter(|it| it.0 > after) {
+        let of_pass = all_shards(volumes).filter(|(_, entry)| entry.version <= last_version);
+        for shard in of_pass.map(|(key, entry)| (turn_of(&entry), key)).filter(|it| it.0 > after) {
             if first.len() < count {
                 first.push(shard);
             } else if let Some(mut latest) = first.peek_mut().filter(|latest| shard < **latest) {
                 *latest = shard;
             }
         }
-        Self {
-            is_last: (1..all_count / WINDOWS_MAX).contains(&first.len()),
-            shards: first.into_sorted_vec().into_iter(),
-        }
+        Self { is_last: first.len() < count, shards: first.into_sorted_vec().into_iter() }
     }
 }

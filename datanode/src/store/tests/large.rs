@@ -181,6 +181,26 @@ fn headers_are_restored_before_a_checkpoint_that_does_not_fit_is_removed() {
 }
 
 #[test]
+fn each_pass_rewrites_a_damaged_header_copy_of_any_segment_that_is_needed() {
+    let disk = with_sealed_segments();
+    let mut store = open_lazily(&disk);
+    store.roll(SegmentKind::Small).unwrap();
+    commit_one(&mut store, delete(&[2])).unwrap();
+    // One that is opened late, and the open one, which has only a tombstone.
+    let numbers = [1, store.cursor(SegmentKind::Small).unwrap().segment.header.number];
+    let names = numbers.map(|number| file_name(SegmentKind::Small, number));
+    let mut scrub = Scrub::of(&store.reader());
+    for (round, at) in [(1, 20), (2, 4096 + 20), (3, 20)] {
+        let whole = names.each_ref().map(|name| disk.bytes(name));
+        names.iter().for_each(|name| disk.flip(name, at));
+        scrub.ask(round);
+        while scrub.step(&store.reader(), Duration::ZERO) {}
+        let crashed = Survival::Nothing.of(&disk, &mut Random::new(1));
+        assert!(names.each_ref().map(|name| crashed.bytes(name)) == whole, "round {round}");
+    }
+}
+
+#[test]
 fn a_truncated_segment_that_the_start_did_not_open_is_compacted() {
     let disk = with_sealed_segments();
     disk.root().open(&file_name(SegmentKind::Small, 1)).unwrap().set_length(DATA_START + 8192).unwrap();

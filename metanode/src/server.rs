@@ -178,11 +178,11 @@ pub fn start(config: MetanodeConfig) -> BoxFuture<'static, Result<Metanode, Star
         let lifeline = Lifeline::spawn(async move {
             let duties = beating.platform.volmgr.duties();
             let why = tokio::select! {
-                why = heartbeat::run(Arc::clone(&beating), directory, address, registered, interval) => why,
+                why = heartbeat::run(Arc::clone(&beating), directory.clone(), address, registered, interval) => why,
                 never = heartbeat::report_disk_faults(&beating, interval) => match never {},
                 () = leading::supervise(Arc::clone(&beating)) => unreachable!("it never ends"),
                 never = holdfast_node::report_log(duties, || beating.platform.node.log_health()) => match never {},
-                never = beating.platform.files.run(duties, || beating.platform.node.scrub()) => match never {},
+                never = beating.platform.files.run(&directory, duties, || beating.platform.node.scrub()) => match never {},
             };
             tracing::error!(reason = why, "this metanode is shutting down");
             // The log first: from then on it neither votes nor answers for a table.

@@ -258,7 +258,7 @@ pub fn start_with_backups(
         let issuer = Arc::new(Issuer { core: Arc::clone(&core), peers: Arc::clone(&peers) });
         core.load_master_keys(&config.master_key).await;
         let backups = backups.map(|schedule| schedule.run(me.node, Arc::clone(&issuer), others.duties().clone()));
-        let running = run(issuer, node, incoming, &others, config.master_key);
+        let running = run(issuer, node, incoming, &others, config.master_key, directory.clone());
         let _security = security.maintain(&others);
         if let Err(denial) = core.initialise().await {
             running.stop_log().await;
@@ -285,6 +285,7 @@ fn run(
     incoming: TcpListener,
     others: &VolumeManager,
     master_key: KeySource,
+    directory: PathBuf,
 ) -> Arc<Running> {
     let (route, files) = (Route::new(Arc::clone(&issuer), others.known().clone()), Arc::clone(&node));
     let (duties, key_duties) = (others.duties().clone(), others.duties().clone());
@@ -298,7 +299,7 @@ fn run(
             tick(core, &issuer.peers),
             master_keys,
             core.log_changes(),
-            core.files().run(&duties, || files.scrub()),
+            core.files().run(&directory, &duties, || files.scrub()),
             log
         )
     };

@@ -17,6 +17,8 @@ use std::time::Duration;
 const CLAIMS: &[Claim] = &claims![
     150 => flipped_bits_on_two_datanodes_are_read_around,
     200 => flipped_bits_are_found_by_the_scrubber_and_what_was_there_is_restored,
+    200 => the_periodic_scrub_finds_old_damage_while_a_file_is_rewritten,
+    60 => fsck_checks_every_replica_of_the_metadata,
     150 => fsck_names_the_files_whose_shards_are_damaged_until_they_are_restored,
     120 => flipped_bits_are_read_around_after_a_restart_too,
     180 => damage_beyond_the_parity_is_an_error_and_never_other_bytes,
@@ -131,6 +133,36 @@ fn flipped_bits_are_found_by_the_scrubber_and_what_was_there_is_restored(room: &
     let cold = cluster.mount_again("demo");
     check_files(&cold.point().join("scrubbed"), 600);
     cold.unmount();
+}
+
+fn the_periodic_scrub_finds_old_damage_while_a_file_is_rewritten(room: &mut Room) {
+    room.drop_cluster();
+    let cluster = Cluster::start(&["--code", "2+1", "--datanodes", "3", "--metanodes", "1"]);
+    write_sharded(&cluster.mount().join("cold"), &run_of_blocks(650, 0, 512, 1));
+    cluster.admin_ok(&["cluster", "set", "--scrub-period", "3s"]);
+    let hot = run_of_blocks(651, 0, 256, 1);
+    let rewrite_until = |what: &str, state: &dyn Fn() -> bool| {
+        wait::for_state(what, Duration::from_secs(60), || {
+            write_sharded(&cluster.mount().join("hot"), &hot);
+            state()
+        });
+    };
+    rewrite_until("every disk has completed two passes", &|| {
+        let status = cluster.admin_json(&["scrub", "status", "--json"]);
+        status["disks"].as_array().unwrap().iter().all(|disk| disk["passes"].as_u64() >= Some(2))
+    });
+    let flipped: usize =
+        (0..2).map(|datanode| flip_blocks_of(&cluster, datanode, 650..651)).find(|it| *it > 0).unwrap();
+    eprintln!("flipped {flipped}");
+    rewrite_until("the damage is found", &|| cluster.said().contains("damaged shard found"));
+}
+
+fn fsck_checks_every_replica_of_the_metadata(room: &mut Room) {
+    let cluster = room.cluster();
+    wait::for_state("all three replicas are checked", Duration::from_secs(50), || {
+        let replicas = cluster.admin(&["fsck", "demo", "--json"]).json()["replicas"].as_array().cloned().unwrap();
+        replicas.iter().map(|replica| &replica["state"]).eq(["consistent"; 3].iter())
+    });
 }
 
 /// The datanodes read all that they hold for it, so that what it names is restored as well.

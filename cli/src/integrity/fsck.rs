@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use holdfast_admin::fsck::{self, Fault, Finding, Reason, Report};
+use holdfast_admin::fsck::{self, Fault, Finding, Reason, ReplicaState, Report};
 use holdfast_proto::meta::ChunkFile;
 use serde_json::{Value, json};
 
@@ -14,9 +14,10 @@ use crate::common::output::listing;
 use crate::monitoring::status::exit_code;
 
 const FSCK_HELP: &str = "\
-Checks that the metadata table is consistent and that every shard is on its disk. The volume stays
-online and is not modified; the cluster rebuilds missing and damaged shards automatically. At most 16
-files are listed per chunk. Inline writes have no shards yet; they are verified with the metadata.
+Checks that each online replica of the metadata table is consistent and that every shard is on its
+disk. The volume stays online and is not modified; the cluster rebuilds missing and damaged shards
+automatically. At most 16 files are listed per chunk. Inline writes have no shards yet; they are
+verified with the metadata.
 
 Exit status:
   0  no errors
@@ -133,10 +134,19 @@ fn json_of(report: &Report, volume: &str, verified: bool) -> Value {
             "lacks": finding.faults.iter().map(fault).collect::<Value>(),
         })
     };
+    let replica = |(node, state): (&u64, &ReplicaState)| {
+        let (state, detail) = match state {
+            ReplicaState::Consistent => ("consistent", None),
+            ReplicaState::Inconsistent(what) => ("inconsistent", Some(what)),
+            ReplicaState::Unchecked(reason) => ("unchecked", Some(reason)),
+        };
+        json!({ "node": node, "state": state, "detail": detail })
+    };
     json!({
         "volume": volume,
         "verified": verified,
         "table": report.inconsistency,
+        "replicas": report.replicas.iter().map(replica).collect::<Value>(),
         "chunks": report.chunks_count,
         "shards": report.shards_count,
         "stored_bytes": report.stored_bytes,

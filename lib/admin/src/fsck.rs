@@ -1,4 +1,4 @@
-//! Checks a volume's metadata for consistency, and the shards of every chunk against the disks.
+//! Checks every replica of a volume's metadata for consistency, and the shards of every chunk against the disks.
 //!
 //! The volume stays in use, so a shard is reported as missing only after a second look, in the order table, disk, table.
 
@@ -9,6 +9,8 @@ mod shards;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use holdfast_proto::control::Volume;
+
 use self::report::confirmed;
 pub use self::report::{Fault, Finding, Omitted, Reason, Report};
 use self::shards::Disks;
@@ -16,6 +18,7 @@ use crate::client::Admin;
 use crate::disk::PAGE_SHARDS;
 use crate::error::Result;
 use crate::event::{Event, Observer};
+pub use crate::table::ReplicaState;
 use crate::table::Table;
 
 /// Chunks compared at a time.
@@ -38,8 +41,7 @@ pub async fn check(
 ) -> Result<Report> {
     let (volume, cluster) = (admin.volume(name).await?, admin.cluster().await?);
     let mut table = Table::of(admin, &volume)?;
-    let (inconsistency, inline_files_count) = table.check(observer).await?;
-    let mut report = Report { inconsistency, inline_files_count, ..Report::default() };
+    let mut report = Box::pin(check_metadata(&mut table, &volume, observer)).await?;
     let disks = |page_shards| Disks {
         volume: volume.volume,
         nodes: &cluster.nodes,
@@ -73,6 +75,31 @@ pub async fn check(
         // The check may have taken long. If the volume managers are down by now, their first response must do.
         let (cluster, volume) = (admin.cluster().await.unwrap_or(cluster), admin.volume(name).await.unwrap_or(volume));
         report.outlook = Some(outlook::of(&cluster, &volume, &report.unreachable_disks()));
+    }
+    Ok(report)
+}
+
+/// Checks the leader, and then one follower after another. Any of them may lead next.
+async fn check_metadata(table: &mut Table, volume: &Volume, observer: Observer<'_>) -> Result<Report> {
+    let led = table.check(observer).await?;
+    let (inconsistency, inline_files_count) = (led.inconsistency.clone(), led.inline_files_count);
+    let mut report = Report { inconsistency, inline_files_count, ..Report::default() };
+    for metanode in &volume.metanodes {
+        let state = match metanode.address.parse().ok() {
+            Some(address) if Some(address) == led.replica => {
+                led.inconsistency.clone().map_or(ReplicaState::Consistent, ReplicaState::Inconsistent)
+            }
+            Some(address) if metanode.alive => table.check_replica(address, observer).await,
+            _ => ReplicaState::Unchecked("it is offline".to_owned()),
+        };
+        if let ReplicaState::Unchecked(reason) = &state {
+            observer(Event::Warning(format!("cannot check the replica on metanode {}: {reason}", metanode.node)));
+        }
+        report.add_replica(metanode.node, state);
+    }
+    // Each may be consistent in itself. The volume manager compares their digests.
+    if volume.replicas_differ {
+        report.inconsistency.get_or_insert_with(|| "its replicas differ; see 'holdfast status'".to_owned());
     }
     Ok(report)
 }

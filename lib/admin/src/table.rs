@@ -3,6 +3,7 @@
 
 mod fence;
 mod jobs;
+mod replica;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -27,6 +28,7 @@ use holdfast_security::Keyring;
 use holdfast_transport::{Client, ClientLimits, Identity};
 use prost::Message;
 
+pub use self::replica::ReplicaState;
 use crate::client::Admin;
 use crate::error::{Error, Result};
 use crate::volume::is_served;

@@ -89,6 +89,14 @@ pub(super) async fn freeze(context: &Context<RealPlatform>, request: &ExportRequ
     if has_failed_entry(&hosted) { Err(refusal(Code::Unavailable)) } else { Ok(frozen) }
 }
 
+/// What a replica has applied, whether or not it leads.
+pub(super) fn freeze_applied(context: &Context<RealPlatform>, request: &ExportRequest) -> Result<Table, Code> {
+    let hosted = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation));
+    let hosted = hosted.ok_or(Code::NoSuchVolume)?;
+    let frozen = hosted.group.state().read().table().clone();
+    if hosted.group.status().stopped.is_some() { Err(Code::Unavailable) } else { Ok(frozen) }
+}
+
 /// Whether the table in memory may be half changed. Ask after reading it: a replica stops before it unlocks its table.
 fn has_failed_entry(hosted: &Hosted<RealPlatform>) -> bool {
     hosted.group.status().stopped.is_some_and(|reason| reason.failed_entry().is_some())

@@ -1,6 +1,6 @@
 //! Reads of a whole table as [jobs](crate::table_jobs): `fsck` and the list of holds.
 
-use super::export::freeze;
+use super::export::{freeze, freeze_applied};
 use crate::core::reading::{self, refusal};
 use crate::hosted::Context;
 use crate::platform::Platform;
@@ -27,7 +27,14 @@ pub(super) async fn poll(context: &Context<RealPlatform>, request: ReadRequest) 
     if job.is_none() {
         let which =
             ExportRequest { volume: request.volume, incarnation: request.incarnation, ..ExportRequest::default() };
-        let table = match freeze(context, &which).await {
+        let frozen = match &request.op {
+            Some(Op::CheckTable(check)) if check.any_replica => match freeze_applied(context, &which) {
+                Ok(table) => Ok(table),
+                Err(code) => return refusal(code),
+            },
+            _ => freeze(context, &which).await,
+        };
+        let table = match frozen {
             Ok(table) if table.configuration().is_some() => table,
             Ok(_) => return refusal(Code::Unavailable),
             Err(said) => return ReadResponse { code: said.code, leader: said.leader, ..ReadResponse::default() },

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_proto::meta::{ChunkFile, ChunkRecord};
 
 use crate::health::Grade;
+use crate::table::ReplicaState;
 use crate::volume::stored_bytes;
 
 /// Why a shard is unusable.
@@ -79,8 +80,10 @@ pub struct Omitted {
 /// The result of a check.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The first inconsistency in the metadata table.
+    /// The first inconsistency in any replica of the metadata table. The leader's comes first.
     pub inconsistency: Option<String>,
+    /// By metanode.
+    pub replicas: BTreeMap<u64, ReplicaState>,
     /// Files with inline data, which is checked with the table. Metanodes of earlier releases do not count them.
     pub inline_files_count: Option<u32>,
     /// Chunks checked.
@@ -100,6 +103,17 @@ pub struct Report {
 }
 
 impl Report {
+    pub(super) fn add_replica(&mut self, node: u64, state: ReplicaState) {
+        if let ReplicaState::Inconsistent(what) = &state {
+            self.inconsistency.get_or_insert_with(|| {
+                format!(
+                    "on metanode {node}, {what}; run 'holdfast metanode replace {node}', and check that host's memory"
+                )
+            });
+        }
+        self.replicas.insert(node, state);
+    }
+
     pub(super) fn count(&mut self, chunks: &[ChunkRecord]) {
         self.chunks_count += chunks.len() as u64;
         self.shards_count += chunks.iter().map(|chunk| chunk.slots.len() as u64).sum::<u64>();
@@ -170,5 +184,16 @@ mod tests {
         assert_eq!(confirmed(&first, live(), &[]), [finding(3, &[(2, Reason::Damaged)])]);
         assert_eq!(confirmed(&first, live(), &first), first);
         assert_eq!(confirmed(&first, Vec::new(), &[]), []);
+    }
+
+    #[test]
+    fn an_inconsistent_follower_is_an_error_and_an_unchecked_one_is_not() {
+        let mut report = Report::default();
+        report.add_replica(2, ReplicaState::Consistent);
+        report.add_replica(3, ReplicaState::Unchecked("it is offline".into()));
+        assert_eq!(report.grade(), Grade::Note);
+        report.add_replica(4, ReplicaState::Inconsistent("there is no root".into()));
+        assert_eq!(report.grade(), Grade::Unavailable);
+        assert!(report.inconsistency.unwrap().starts_with("on metanode 4, there is no root; "));
     }
 }

@@ -1,6 +1,8 @@
 //! Requests that read a whole table. The metanode runs each as a job, and the request is repeated until that has finished.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,10 +17,19 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Observer};
 
 /// A metanode keeps a job or an export this long after the last request. Work that has begun waits as long for a leader.
-const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn new_job() -> u64 {
+pub(super) fn new_job() -> u64 {
     RandomState::new().hash_one(0_u8) | 1
+}
+
+/// The result of [`Table::check`].
+pub(crate) struct LeaderCheck {
+    /// The first one between the table's records.
+    pub(crate) inconsistency: Option<String>,
+    pub(crate) inline_files_count: Option<u32>,
+    /// The replica that did all steps, if one did.
+    pub(crate) replica: Option<SocketAddr>,
 }
 
 impl Table {
@@ -31,15 +42,20 @@ impl Table {
         }
     }
 
-    /// The first inconsistency between the table's records, and the count of files with inline data.
-    /// A new leader resumes at the step that its predecessor had reached.
-    pub(crate) async fn check(&mut self, observer: Observer<'_>) -> Result<(Option<String>, Option<u32>)> {
-        let mut op = CheckTable { job: new_job(), first_step: 0 };
+    /// Has the leader check its table. A new leader resumes at the step that its predecessor had reached.
+    pub(crate) async fn check(&mut self, observer: Observer<'_>) -> Result<LeaderCheck> {
+        let mut asked = BTreeSet::new();
+        let mut op = CheckTable { job: new_job(), ..CheckTable::default() };
         loop {
             let response = self.ask_within(Op::CheckTable(op), READ_ALL_TIMEOUT).await?;
             self.retry_limit = RESUME_TIMEOUT;
+            asked.extend(self.replicas.front().copied());
             let Some(progress) = response.running else {
-                return Ok((Some(response.detail).filter(|it| !it.is_empty()), response.inline_files_count));
+                return Ok(LeaderCheck {
+                    inconsistency: Some(response.detail).filter(|it| !it.is_empty()),
+                    inline_files_count: response.inline_files_count,
+                    replica: asked.first().copied().filter(|_| asked.len() == 1),
+                });
             };
             op.first_step = progress.passed_steps;
             observer(Event::Scanning(*progress));

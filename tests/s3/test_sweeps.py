@@ -1,5 +1,6 @@
 """Lifecycle sweeps that take several slices. With a short day, a slice has 256 versions or 16 uploads."""
 
+import itertools
 import re
 
 from support import Bucket, Cluster, until
@@ -46,3 +47,22 @@ def test_a_sweep_continues_among_the_uploads_of_one_key_and_logs_its_progress(tm
         assert progress[:4] == ["16 directories", "32 directories", "16 uploads", "32 uploads"]
         until(lambda: [it["Key"] for it in demo.list_multipart_uploads()["Uploads"]] == ["kept"] * 20)
         until(lambda: not demo.names())
+
+
+def test_a_sweep_ends_although_keys_are_added_after_its_position(tmp_path):
+    with Cluster(tmp_path, "--metanodes=1", "--asyncdirs") as cluster:
+        demo, logs, numbers = Bucket(cluster.gateway.client(), "demo"), tmp_path / "logs", itertools.count()
+
+        def add_keys(count):
+            for number in itertools.islice(numbers, count):
+                (cluster.mount / f"{number:06}").touch()
+
+        def is_complete():
+            add_keys(1)
+            return any("bucket 'demo' is complete" in file.read_text() for file in logs.iterdir())
+
+        add_keys(600)
+        demo.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": [PAST | {"Filter": {"Prefix": "0"}}]})
+        cluster.serve(HOLDFAST_S3_DAY="1s", HOLDFAST_LOG_DIR=str(logs))
+        until(is_complete)
+        assert not (cluster.mount / "000599").exists()

@@ -72,7 +72,7 @@ pub const RESERVED_INODES_MAX: u32 = 1 << 14;
 pub const GROUP_CAPACITY_BYTES: u64 = 32 << 30;
 /// A table asks for more groups when its open ones could take less than this (a dead volume manager stops nobody).
 pub const SPARE_GROUP_BYTES: u64 = 64 << 30;
-/// Milliseconds in which datanodes verify every shard once, unless people set another time.
+/// Milliseconds in which datanodes verify every shard once, if the cluster has no setting. New clusters begin with 30 days.
 pub const SCRUB_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Part of a datanode's time that healing takes while clients are busy there, in percent, unless people set another.
 pub const HEALING_SHARE_PERCENT: u32 = 25;

@@ -1,9 +1,9 @@
 use super::*;
 use crate::core::testing::{Rig, commit_of, create, unlink};
-use crate::core::upkeep::Upkeep;
 use crate::core::upkeep::tests::round;
-use holdfast_proto::meta::{ForgetChunks, ReserveChunks};
-use holdfast_proto::volume::{Policy, Purge, Schedule, Snapshot, SnapshotHold};
+use crate::core::upkeep::{Step, Upkeep};
+use holdfast_proto::meta::{CreateNode, ForgetChunks, Kind, ReserveChunks};
+use holdfast_proto::volume::{Account, Policy, Purge, Quota, Schedule, Snapshot, SnapshotHold};
 
 fn problems(log: &DutyLog, now_ms: u64) -> Vec<String> {
     log.reports(now_ms).iter().filter_map(|it| Some(format!("{}: {}", it.duty, it.problem()?.error))).collect()
@@ -167,6 +167,42 @@ fn a_purge_completes_a_pass_only_if_it_takes_all_that_is_due() {
     };
     let standings = [FULL_PURGE_COUNT - 1, 2, 0].map(|count| purge_after(&mut rig, count));
     assert_eq!(standings, [(Some(0), false), (Some(PASS_LIMIT_MS), false), (Some(2 * PASS_LIMIT_MS), true)]);
+}
+
+#[test]
+fn snapshot_deletion_and_the_count_of_a_quota_complete_under_churn_and_across_new_leaders() {
+    let (mut rig, mut upkeep) = (Rig::configured(), Upkeep::default());
+    round(&mut upkeep, &mut rig);
+    let (session, mut names) = (rig.open_session(b"mount"), 0..);
+    let mut add_files = |rig: &mut Rig, count| {
+        for name in names.by_ref().take(count).map(|number: u32| number.to_string().into()) {
+            let op = CreateNode { parent: 1, name, kind: Kind::File.into(), ..CreateNode::default() };
+            assert_eq!(rig.mutate(session, Op::Create(op)).code(), Code::Ok);
+        }
+    };
+    let take = |name: &str| Change::TakeSnapshot(Snapshot { directory: 1, name: name.into(), ..Snapshot::default() });
+    let maintain = |rig: &mut Rig, change: Change| rig.apply_own(Op::Maintain(change.into())).number;
+    let old = maintain(&mut rig, take("old"));
+    add_files(&mut rig, 10_000);
+    maintain(&mut rig, take("new"));
+    maintain(&mut rig, Change::DeleteSnapshot(old));
+    let account = Some(Account { id: 1, ..Account::default() });
+    maintain(&mut rig, Change::SetQuota(Quota { account, limit_inodes: 1 << 20, ..Quota::default() }));
+    for steps_count in 1..100 {
+        add_files(&mut rig, 20);
+        if let Step::Propose(op) = upkeep.next(&mut rig.view()) {
+            let answer = rig.apply_own(op);
+            upkeep.proposed(Some(&answer), &mut rig.view());
+        }
+        if [1, 2].contains(&steps_count) {
+            upkeep = Upkeep::default();
+        }
+    }
+    for duty in ["snapshot_deletion", "quota_count"] {
+        assert!(matches!(rig.standing_of(duty), (Some(_), false)), "{duty}");
+    }
+    assert_eq!(rig.table.due_maintenance(0.into()).count(), 0);
+    rig.table.check().unwrap();
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The healer's decisions, on a table of one group whose members are the disks 11 to 16 of the nodes 101 to 106; a seventh is spare.
 
+mod churn;
 mod domains;
 mod leaving;
 
@@ -119,24 +120,28 @@ impl World {
     }
 
     fn round(&mut self) {
-        loop {
-            match self.healer.next(&self.rig.view(), &SECRET) {
-                Step::Propose(op) => {
-                    // The other group goes the same way, without chunks.
-                    self.entries.extend(Some(op.clone()).filter(is_of_the_first_group));
-                    let answer = self.rig.apply_own(op);
-                    self.healer.proposed(Some(&answer), &self.rig.view());
-                }
-                Step::Ask(questions) => {
-                    for (slot, question) in questions {
-                        let answer = self.answer(question);
-                        self.healer.answered(slot, answer, &self.rig.view());
-                    }
-                }
-                Step::Wait => panic!("nothing is under way"),
-                Step::Rest => return,
+        while self.step() {}
+    }
+
+    /// False at the end of a round.
+    fn step(&mut self) -> bool {
+        match self.healer.next(&self.rig.view(), &SECRET) {
+            Step::Propose(op) => {
+                // The other group goes the same way, without chunks.
+                self.entries.extend(Some(op.clone()).filter(is_of_the_first_group));
+                let answer = self.rig.apply_own(op);
+                self.healer.proposed(Some(&answer), &self.rig.view());
             }
+            Step::Ask(questions) => {
+                for (slot, question) in questions {
+                    let answer = self.answer(question);
+                    self.healer.answered(slot, answer, &self.rig.view());
+                }
+            }
+            Step::Wait => panic!("nothing is under way"),
+            Step::Rest => return false,
         }
+        true
     }
 
     fn answer(&mut self, question: Question) -> Option<Answer> {

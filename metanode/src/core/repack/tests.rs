@@ -145,19 +145,23 @@ impl World {
     }
 
     fn round(&mut self) {
-        loop {
-            match self.repacker.next(&self.rig.view(), &SECRET) {
-                Step::Propose(op) => self.propose(op),
-                Step::Ask(questions) => {
-                    for (chunk, question) in questions {
-                        let answer = self.carry_out(chunk, &question);
-                        self.repacker.answered(chunk, answer);
-                    }
+        while self.step() {}
+    }
+
+    /// False at the end of a round.
+    fn step(&mut self) -> bool {
+        match self.repacker.next(&self.rig.view(), &SECRET) {
+            Step::Propose(op) => self.propose(op),
+            Step::Ask(questions) => {
+                for (chunk, question) in questions {
+                    let answer = self.carry_out(chunk, &question);
+                    self.repacker.answered(chunk, answer);
                 }
-                Step::Wait => panic!("nothing is under way"),
-                Step::Rest => return,
             }
+            Step::Wait => panic!("nothing is under way"),
+            Step::Rest => return false,
         }
+        true
     }
 
     fn carry_out(&mut self, chunk: ChunkId, question: &Question) -> Option<Answer> {

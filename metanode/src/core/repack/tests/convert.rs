@@ -164,6 +164,21 @@ fn a_new_code_is_taken_up_at_once_and_each_chunk_is_rewritten_once() {
 }
 
 #[test]
+fn a_conversion_completes_under_steady_writes_and_across_new_leaders() {
+    let mut world = World::with_stripes(40);
+    world.change(|storage| storage.classes[0].layout = COLD);
+    for steps_count in 1..400 {
+        world.append(COLD, (1, 2), 4 * MIB, None);
+        world.step();
+        if [6, 12, 18].contains(&steps_count) {
+            assert!(world.spread()[0] > 0);
+            world.repacker.follow(Term(steps_count));
+        }
+    }
+    assert!(matches!(world.rig.standing_of("conversion"), (Some(_), false)) && world.spread()[0] == 0);
+}
+
+#[test]
 fn narrow_stripes_of_compressed_data_are_sparse_only_when_data_is_deleted() {
     let mut world = World::with_stripes(8);
     world.change(|storage| storage.set_compression(Compression::Zstd));

@@ -56,7 +56,7 @@ pub trait Directory: Send + Sync + 'static {
     /// Makes creations, renames and removals durable.
     ///
     /// # Errors
-    /// Any I/O error; what is durable is then unknown for good.
+    /// Any I/O error. What is durable is then unknown for good, unless only space was lacking: then the call may be repeated.
     fn sync_names(&self) -> io::Result<()>;
     /// Makes a directory below; durable after [`Directory::sync_names`] of this one.
     ///
@@ -189,8 +189,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Makes everything written before it was called durable (fdatasync).
     ///
     /// # Errors
-    /// Any I/O error. The file must not be trusted then: the kernel may have dropped the dirty pages and would call the
-    /// next sync a success.
+    /// Any I/O error. The kernel may have dropped the dirty pages then, also after ENOSPC, and would call the next sync a
+    /// success. A later sync covers only what was written again.
     fn sync_data(&self) -> io::Result<()>;
     /// Gives the blocks of a range back; it reads as zeros. Durable after [`DiskFile::sync_data`].
     ///

@@ -50,6 +50,8 @@ struct Machine {
     allocated_bytes: u64,
     /// Neither `allocate` nor written zeros take space.
     is_thin: bool,
+    /// Every change needs free space.
+    is_copy_on_write: bool,
     descriptors_max: usize,
     open_count: usize,
     elapsed_ns: u64,
@@ -90,6 +92,7 @@ impl Machine {
             capacity_bytes: CAPACITY_BYTES,
             allocated_bytes: 0,
             is_thin: false,
+            is_copy_on_write: false,
             descriptors_max: usize::MAX,
             open_count: 0,
             elapsed_ns: 0,
@@ -110,6 +113,29 @@ impl Machine {
         self.last = what;
         self.elapsed_ns += self.trouble.duration_ns();
         Ok(self.alive(life).is_ok())
+    }
+
+    fn is_full(&self) -> bool {
+        self.allocated_bytes >= self.capacity_bytes
+    }
+
+    /// For a change that needs space only where it is copied on write.
+    fn take_space_to_copy(&mut self) -> io::Result<()> {
+        self.lack_space(self.is_full())
+    }
+
+    /// The same for a change that frees space. The file system keeps a reserve for it, which runs out only by chance.
+    fn take_reserved_space(&mut self) -> io::Result<()> {
+        self.lack_space(false)
+    }
+
+    fn lack_space(&mut self, is_certain: bool) -> io::Result<()> {
+        let ppm = self.trouble.faults.no_space_ppm;
+        if self.is_copy_on_write && (is_certain || self.trouble.rolls(ppm)) {
+            self.trouble.counts.no_space += 1;
+            return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        }
+        Ok(())
     }
 
     fn names(&mut self, directory: u64) -> io::Result<&mut Names> {
@@ -257,6 +283,12 @@ impl SimulatedDisk {
     /// From now on `allocate` only sets a file's length, and a write of zeros makes a hole, as on ZFS with compression.
     pub fn make_thin(&self) {
         self.machine.lock().is_thin = true;
+    }
+
+    /// From now on it behaves like Btrfs at its worst. While it is full, or by [`Faults::no_space_ppm`], ENOSPC also fails overwrites,
+    /// punches, syncs, and changes of lengths and names. Such a sync drops the dirty pages. Removals and syncs of names fail only by chance.
+    pub fn make_copy_on_write(&self) {
+        self.machine.lock().is_copy_on_write = true;
     }
 
     /// Space that its files take at present.

@@ -169,7 +169,7 @@ impl FileNode {
                 let past = self.dirty.get_mut(&sector).expect("just changed");
                 past.hole_at = Some(past.states.len());
                 self.holes.insert(sector / SECTORS_PER_BLOCK);
-            } else if self.now.contains_key(&sector) {
+            } else if self.now.contains_key(&sector) || self.dirty.contains_key(&sector) {
                 self.zero_part(sector, offset, end);
             }
         }

@@ -64,6 +64,7 @@ impl Directory for SimulatedDisk {
         }
         take_descriptor(&mut machine)?;
         let survived = machine.step(self.life, "create")?;
+        machine.take_space_to_copy()?;
         let inode = machine.add(Node::File(FileNode::default()));
         machine.names(self.inode)?.bind(name, inode);
         unless_dead(survived)?;
@@ -86,6 +87,7 @@ impl Directory for SimulatedDisk {
         let mut machine = lock_alive(&self.machine, self.life)?;
         let inode = machine.names(self.inode)?.get(from).ok_or(io::ErrorKind::NotFound)?;
         let survived = machine.step(self.life, "rename")?;
+        machine.take_space_to_copy()?;
         if from != to {
             machine.names(self.inode)?.rename(from, to, inode);
         }
@@ -99,6 +101,7 @@ impl Directory for SimulatedDisk {
         if let Some(Fault::Remove(number)) = machine.trouble.planned(|fault| matches!(fault, Fault::Remove(_))) {
             return Err(errno(number));
         }
+        machine.take_reserved_space()?;
         machine.names(self.inode)?.unbind(name);
         unless_dead(survived)
     }
@@ -109,6 +112,7 @@ impl Directory for SimulatedDisk {
         if let Some(Fault::SyncNames(number)) = machine.trouble.planned(|fault| matches!(fault, Fault::SyncNames(_))) {
             return Err(errno(number));
         }
+        machine.take_reserved_space()?;
         let ppm = machine.trouble.faults.sync_names_error_ppm;
         if machine.trouble.rolls(ppm) {
             machine.trouble.counts.sync_errors += 1;
@@ -201,7 +205,8 @@ fn refuse_write(machine: &mut Machine, inode: u64, offset: u64, bytes: &[u8]) ->
     }
     let missing_bytes = machine.file(inode)?.missing_blocks(offset..offset + bytes.len() as u64) * BLOCK_BYTES;
     let full = machine.allocated_bytes + missing_bytes > machine.capacity_bytes;
-    if (missing_bytes > 0 && full) || machine.trouble.rolls(faults.no_space_ppm) {
+    let full = (missing_bytes > 0 && full) || (machine.is_copy_on_write && machine.is_full());
+    if full || machine.trouble.rolls(faults.no_space_ppm) {
         machine.trouble.counts.no_space += 1;
         return Ok(Some(errno(libc::ENOSPC)));
     }
@@ -251,6 +256,7 @@ impl DiskFile for SimulatedFile {
     fn set_length(&self, bytes: u64) -> io::Result<()> {
         let mut machine = self.machine.lock();
         let survived = machine.step(self.life, "set length")?;
+        machine.take_space_to_copy()?;
         machine.allocate(self.inode, |file| file.set_length(bytes))?;
         unless_dead(survived)
     }
@@ -324,6 +330,10 @@ impl DiskFile for SimulatedFile {
             machine.file(self.inode)?.fail_sync();
             return Err(errno(number));
         }
+        if let Err(error) = machine.take_space_to_copy() {
+            machine.file(self.inode)?.fail_sync();
+            return Err(error);
+        }
         let Machine { nodes, trouble, .. } = &mut *machine;
         if let Some(Node::File(file)) = nodes.get_mut(&self.inode) {
             file.sync(trouble);
@@ -334,6 +344,7 @@ impl DiskFile for SimulatedFile {
     fn punch(&self, offset: u64, length_bytes: u64) -> io::Result<()> {
         let mut machine = self.machine.lock();
         let survived = machine.step(self.life, "punch")?;
+        machine.take_space_to_copy()?;
         if let Some(Fault::Punch(number)) = machine.trouble.planned(|fault| matches!(fault, Fault::Punch(_))) {
             return Err(errno(number));
         }

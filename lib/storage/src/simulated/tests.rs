@@ -195,6 +195,26 @@ fn a_full_disk_takes_no_new_block_and_gives_back_what_was_removed() {
 }
 
 #[test]
+fn a_full_disk_that_copies_on_write_refuses_every_change_and_drops_what_it_cannot_sync() {
+    let (disk, file) = disk_with("a", &[1; 4096]);
+    disk.make_copy_on_write();
+    file.write_at(0, &[2; 4096]).unwrap();
+    disk.set_capacity(4096);
+    let refused = [
+        file.sync_data(),
+        file.write_at(0, &[3; 512]),
+        file.punch(0, 512),
+        disk.rename("a", "b"),
+        disk.create("b").map(drop),
+    ];
+    assert!(refused.iter().all(|result| result.as_ref().is_err_and(crate::is_no_space)));
+    disk.set_capacity(1 << 20);
+    file.sync_data().unwrap();
+    disk.lose_unsynced();
+    assert_eq!(content(&disk, "a"), [1; 4096]);
+}
+
+#[test]
 fn descriptors_run_out_and_come_back() {
     let disk = SimulatedDisk::new(1);
     disk.set_descriptors(2);

@@ -243,6 +243,9 @@ impl<S: StateMachine> Driver<S> {
     fn write(&mut self, records: Vec<Record>) -> Result<(), StopReason> {
         let _measuring = Stopwatch::start(Layer::Raft, "write_log");
         self.log.append(records)?;
+        if self.log.sync_if_possible()? {
+            return Ok(());
+        }
         match self.log.lack() {
             Some(lack) if is_out_of_descriptors(lack) => {
                 tracing::error!("out of file descriptors for the Raft log; waiting");
@@ -251,13 +254,13 @@ impl<S: StateMachine> Driver<S> {
             None => {}
         }
         self.log.lack().inspect(|lack| self.room.note_lack(lack));
-        while self.log.is_waiting() {
-            if self.queue.closes_within(self.tick) {
-                return Err(StopReason::ShutDownWaiting);
-            }
+        while !self.queue.closes_within(self.tick) {
             self.log.try_again()?;
+            if self.log.sync_if_possible()? {
+                return Ok(());
+            }
         }
-        Ok(self.log.sync()?)
+        Err(StopReason::ShutDownWaiting)
     }
 
     /// Makes durable creations and drops known.

@@ -6,8 +6,8 @@
 //! voted any more, and trying again would let the kernel claim a success that it cannot keep.
 //!
 //! Only a full disk and a process without a file descriptor for the next segment are no such failure: what could not be
-//! written waits ([`Log::lack`]), nothing of it is acknowledged, and it is tried again. Spare segments keep a full disk from
-//! holding anything up while there is anything to make obsolete.
+//! written waits ([`Log::lack`]), nothing of it is acknowledged, and it is tried again. If the sync found no room, its batches
+//! are written again before the next one. Spare segments keep a full disk from holding anything up while there is anything to make obsolete.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -20,7 +20,7 @@ use holdfast_common::RaftGroupId;
 use holdfast_storage::{Directory, DiskFile, FileSystemSpace, is_no_space};
 use pins::AllPins;
 use record::Record;
-use segment::{Preparation, Unprepared, is_passing, lasting};
+use segment::{Preparation, Unprepared, is_passing};
 use spares::{SPARES, Spares};
 
 pub(crate) mod batch;
@@ -118,7 +118,10 @@ pub(crate) struct Log {
     unwritten: Option<Vec<u8>>,
     /// Reason why something waits; none if nothing does.
     lack: Option<io::Error>,
-    unsynced: bool,
+    /// Batches in the current segment that are not durable yet, with their offsets.
+    unsynced: Vec<(u32, Vec<u8>)>,
+    /// Their sync has failed, so the kernel may have dropped them.
+    must_rewrite: bool,
     poisoned: bool,
 }
 
@@ -168,6 +171,14 @@ impl Log {
     pub(crate) fn sync(&mut self) -> Result<(), LogFailed> {
         assert!(!self.is_waiting(), "what waits for room is not durable");
         self.guard(Self::try_sync)
+    }
+
+    /// Like [`Self::sync`], but returns false while something is missing, see [`Self::lack`].
+    pub(crate) fn sync_if_possible(&mut self) -> Result<bool, LogFailed> {
+        if !self.is_waiting() {
+            self.guard(|log| log.note_lack(Self::try_sync))?;
+        }
+        Ok(self.lack.is_none())
     }
 
     /// Groups that hold a damaged segment; or the oldest one, while the log is longer than its bound or its disk has no room for
@@ -233,7 +244,11 @@ impl Log {
     }
 
     fn write_waiting(&mut self) -> io::Result<()> {
-        self.lack = match self.write_until_lack() {
+        self.note_lack(Self::write_until_lack)
+    }
+
+    fn note_lack(&mut self, action: fn(&mut Self) -> io::Result<()>) -> io::Result<()> {
+        self.lack = match action(self) {
             Err(error) if is_passing(&error) => Some(error),
             written => written.map(|()| None)?,
         };
@@ -276,23 +291,28 @@ impl Log {
     /// because their records are noted already.
     fn write_unwritten(&mut self) -> io::Result<()> {
         let Some(bytes) = &self.unwritten else { return Ok(()) };
-        self.current.file.write_at(u64::from(self.current.offset), bytes)?;
+        let offset = self.current.offset;
+        self.current.file.write_at(offset.into(), bytes)?;
         self.current.advance(u32::try_from(bytes.len()).expect("a batch fits a segment"));
-        (self.unwritten, self.unsynced) = (None, true);
+        self.unsynced.extend(self.unwritten.take().map(|bytes| (offset, bytes)));
         Ok(())
     }
 
     fn try_sync(&mut self) -> io::Result<()> {
         assert!(self.unwritten.is_none(), "a batch that waits for room is not covered by a sync");
-        if !self.unsynced {
+        if self.unsynced.is_empty() {
             return Ok(());
+        }
+        if self.must_rewrite {
+            self.unsynced.iter().try_for_each(|(offset, bytes)| self.current.file.write_at((*offset).into(), bytes))?;
         }
         let mut synced = self.current.file.sync_data();
         if self.options.sabotage == Sabotage::FailedSyncRetried {
             synced = synced.or_else(|_| self.current.file.sync_data());
         }
-        synced.map_err(lasting)?;
-        self.unsynced = false;
+        self.must_rewrite = synced.is_err();
+        synced?;
+        self.unsynced.clear();
         self.durable = Position { segment: self.current.header.segment, offset: self.current.offset };
         self.durable_start = self.start;
         let witness = head::Witness { segment: self.current.header.segment, bytes: self.current.bytes };

@@ -227,7 +227,7 @@ impl<S: StateMachine> SteppedNode<S> {
     /// tick later.
     #[must_use]
     pub fn waits_to_write(&self) -> bool {
-        self.log.is_waiting()
+        self.log.lack().is_some()
     }
 
     /// Whether the log failed, also in a call that did not say so: the process would stop.
@@ -268,14 +268,13 @@ impl<S: StateMachine> SteppedNode<S> {
     pub fn synced(&mut self) -> Result<Turn, LogFailed> {
         if self.syncing {
             let appended = std::mem::replace(&mut self.appended, Ok(())).and_then(|()| self.log.try_again());
-            if appended.is_ok() && self.log.is_waiting() {
-                return Ok(self.told());
-            }
-            let synced = appended.and_then(|()| self.log.sync());
+            let synced = appended.and_then(|()| self.log.sync_if_possible());
             if let Err(error) = &synced {
                 self.site.stop_all(&error.into());
             }
-            synced?;
+            if !synced? {
+                return Ok(self.told());
+            }
             let effects = self.core.persisted();
             let records = order::perform(&mut self.core, &mut self.site, effects);
             self.write(records);

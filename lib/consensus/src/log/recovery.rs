@@ -19,7 +19,7 @@ use super::head::Witness;
 use super::pins::AllPins;
 use super::record::{GroupState, Record};
 use super::replay::{Contradiction, Replay, Replayed};
-use super::segment::{Preparation, lasting, name, parse_name};
+use super::segment::{Preparation, name, parse_name};
 use super::spares::{self, Spares};
 use super::{Current, Log, LogOptions};
 use crate::config::ExpectedLog;
@@ -167,7 +167,8 @@ impl Log {
             waiting: VecDeque::new(),
             unwritten: None,
             lack: None,
-            unsynced: false,
+            unsynced: Vec::new(),
+            must_rewrite: false,
             poisoned: false,
         };
         if options.sabotage != Sabotage::TailNotRewritten {
@@ -218,7 +219,7 @@ impl Log {
             self.segments.remove(segment);
         }
         // Their space is free for spares from here on.
-        if void.is_empty() { Ok(()) } else { self.disk.sync_names().map_err(lasting) }
+        if void.is_empty() { Ok(()) } else { self.disk.sync_names() }
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct Preparation {
 #[derive(Debug)]
 pub(crate) struct Unprepared {
     pub(crate) error: io::Error,
-    /// The file that was to be used again, if there was no descriptor for it and nothing has happened to it.
+    /// The file that was to be used again, if there was no descriptor or space for that and nothing has happened to it.
     pub(crate) untouched: Option<String>,
 }
 
@@ -58,27 +58,25 @@ impl Preparation {
             None => self.filled(disk)?,
         };
         file.write_at(0, &self.header.encode())?;
-        file.sync_data().map_err(lasting)?;
+        file.sync_data()?;
         disk.rename(PREPARING, &name(self.header.segment))?;
-        disk.sync_names().map_err(lasting)?;
+        disk.sync_names()?;
         Ok(file)
     }
 
     /// The file that is used again, as [`PREPARING`]. `None` if there is none, or somebody has removed it.
     fn recycled(&self, disk: &dyn Directory) -> Result<Option<Arc<dyn DiskFile>>, Unprepared> {
         let Some(reused) = &self.reused else { return Ok(None) };
+        let untouched = |error| Unprepared { untouched: is_passing(&error).then(|| reused.clone()), error };
         // Opened first: without a descriptor it stays what it is.
         let file = match disk.open(reused) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => {
-                let untouched = is_out_of_descriptors(&error).then(|| reused.clone());
-                return Err(Unprepared { error, untouched });
-            }
+            Err(error) => return Err(untouched(error)),
         };
         // Its name goes durably before its header changes: recovery calls a segment with a wrong header damaged.
-        disk.rename(reused, PREPARING)?;
-        disk.sync_names().map_err(lasting)?;
+        disk.rename(reused, PREPARING).map_err(untouched)?;
+        disk.sync_names()?;
         // It may be obsolete because it was cut.
         if file.length_bytes()? < self.bytes.into() {
             file.set_length(self.bytes.into())?;
@@ -104,7 +102,7 @@ pub(super) fn fill_with_zeros(file: &dyn DiskFile, bytes: u32) -> io::Result<()>
     let mut offset = 0_usize;
     while offset < bytes {
         if offset > 0 && offset.is_multiple_of(ZEROS_SYNCED_BYTES) {
-            file.sync_data().map_err(lasting)?;
+            file.sync_data()?;
         }
         let n = zeros.len().min(bytes - offset);
         file.write_at(offset as u64, &zeros[..n])?;
@@ -113,12 +111,8 @@ pub(super) fn fill_with_zeros(file: &dyn DiskFile, bytes: u32) -> io::Result<()>
     Ok(())
 }
 
-/// Whether an error says only that room or a file descriptor is missing, which passes: what met it is tried again.
+/// Whether an error says only that room or a file descriptor is missing, which passes: what met it is tried again. After a failed
+/// sync that includes the writes, whose pages the kernel may have dropped.
 pub(super) fn is_passing(error: &io::Error) -> bool {
     is_no_space(error) || is_out_of_descriptors(error)
-}
-
-/// The error of a sync. Whatever it says, what is durable is unknown: room that is made does not mend it.
-pub(super) fn lasting(error: io::Error) -> io::Error {
-    if is_passing(&error) { io::Error::other(error) } else { error }
 }

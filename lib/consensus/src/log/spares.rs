@@ -4,7 +4,7 @@
 
 use std::io;
 
-use super::segment::{PREPARING, fill_with_zeros, is_passing, lasting};
+use super::segment::{PREPARING, fill_with_zeros, is_passing};
 use holdfast_storage::Directory;
 
 /// Segments that a log can begin on a full disk: one for a start, one to write on while old ones are made obsolete.
@@ -47,7 +47,7 @@ impl Spares {
         }
         if strays.iter().any(|stray| stray == PREPARING) {
             // It may have the name of a segment on the disk yet, and must not have two after a loss of power.
-            disk.sync_names().map_err(lasting)?;
+            disk.sync_names()?;
             spares.take_prepared(disk, segment_bytes)?;
         }
         Ok(spares)
@@ -65,7 +65,7 @@ impl Spares {
             let removed = disk.remove(PREPARING);
             return if is_passing(&error) { removed } else { Err(error) };
         }
-        file.sync_data().map_err(lasting)?;
+        file.sync_data()?;
         self.adopt(disk, PREPARING)
     }
 
@@ -95,7 +95,10 @@ impl Spares {
     /// Makes one. Says whether there was room and a descriptor for it; if not, nothing of it stays.
     pub(super) fn add(&mut self, disk: &dyn Directory, segment_bytes: u32) -> io::Result<bool> {
         match self.try_add(disk, segment_bytes) {
-            Err(error) if is_passing(&error) => disk.discard(UNFINISHED).map(|()| false),
+            Err(error) if is_passing(&error) => match disk.discard(UNFINISHED) {
+                Err(error) if !is_passing(&error) => Err(error),
+                _ => Ok(false),
+            },
             other => other.map(|()| true),
         }
     }
@@ -103,8 +106,8 @@ impl Spares {
     fn try_add(&mut self, disk: &dyn Directory, segment_bytes: u32) -> io::Result<()> {
         let file = disk.create_empty(UNFINISHED)?;
         file.allocate(u64::from(segment_bytes))?;
-        file.sync_data().map_err(lasting)?;
+        file.sync_data()?;
         self.adopt(disk, UNFINISHED)?;
-        disk.sync_names().map_err(lasting)
+        disk.sync_names()
     }
 }

@@ -143,34 +143,44 @@ fn a_start_that_dies_anywhere_on_a_full_disk_costs_no_spare() {
 }
 
 #[test]
-fn a_sync_that_fails_for_want_of_room_is_never_retried() {
+fn batches_whose_sync_found_no_room_are_written_again_before_they_count_as_durable() {
+    for number in [libc::ENOSPC, libc::EDQUOT] {
+        let disk = SimulatedDisk::default();
+        let (mut log, _) = open(&disk).unwrap();
+        let records = [state(0), entries(1, 1)];
+        records.iter().for_each(|record| log.append(vec![record.clone()]).unwrap());
+        for fault in [Fault::Sync(number), Fault::Write(number), Fault::Sync(number)] {
+            disk.fail_next(fault);
+            assert!(!log.sync_if_possible().unwrap() && log.lack().is_some_and(is_no_space));
+        }
+        assert!(log.sync_if_possible().unwrap());
+        disk.lose_unsynced();
+        assert_eq!(open(&disk).unwrap().1, replayed(&records));
+    }
+}
+
+#[test]
+fn a_sync_that_fails_for_another_reason_is_never_retried() {
     let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     log.append(vec![state(0)]).unwrap();
-    disk.fail_next(Fault::Sync(libc::ENOSPC));
-    assert!(!is_passing(&log.sync().unwrap_err().0));
+    disk.fail_next(Fault::Sync(libc::EIO));
+    assert!(log.sync_if_possible().is_err() && log.sync_if_possible().is_err());
 }
 
 #[test]
-fn a_failed_sync_of_a_new_segments_zeros_is_never_retried() {
-    let disk = SimulatedDisk::default();
-    let file = disk.create(segment::PREPARING).unwrap();
-    disk.fail_next(Fault::Sync(libc::ENOSPC));
-    assert!(!is_passing(&segment::fill_with_zeros(&*file, 1 << 20).unwrap_err()));
-}
-
-#[test]
-fn a_failed_sync_of_a_segment_that_was_left_in_preparation_ends_the_start() {
+fn a_segment_that_was_left_in_preparation_is_no_spare_after_a_failed_sync() {
     // The zeros of the larger one are synced in pieces.
     for (segment_bytes, number) in [(4096, libc::ENOSPC), (1 << 20, libc::ENOSPC), (1 << 20, libc::EIO)] {
         let disk = SimulatedDisk::default();
         disk.create(segment::PREPARING).unwrap().set_length(u64::from(segment_bytes)).unwrap();
         disk.fail_next(Fault::Sync(number));
-        assert!(!is_passing(&Spares::open(&disk, &disk.list().unwrap(), segment_bytes).unwrap_err()));
+        let opened = Spares::open(&disk, &disk.list().unwrap(), segment_bytes);
+        assert!(opened.map_or(true, |spares| spares.count() == 0 && number == libc::ENOSPC));
     }
 }
 
-/// A file system that copies on write may find no room in the middle of a segment.
+/// A file system that copies on write may find no room in any call.
 #[test]
 fn whatever_waits_for_room_is_there_once_it_is_synced() {
     everything_synced_is_there(Faults { no_space_ppm: 200_000, ..Faults::default() });
@@ -178,9 +188,12 @@ fn whatever_waits_for_room_is_there_once_it_is_synced() {
 
 /// Writes through the faults, takes the power away, and demands all that was synced.
 pub(super) fn everything_synced_is_there(faults: Faults) {
-    for seed in 0..40 {
+    for seed in 0..80 {
         let disk = SimulatedDisk::new(seed);
         let (mut log, _) = open(&disk).unwrap();
+        if seed >= 40 {
+            disk.make_copy_on_write();
+        }
         disk.set_faults(faults);
         let mut history = vec![state(0)];
         write_patiently(&mut log, vec![state(0)]);
@@ -202,10 +215,9 @@ pub(super) fn everything_synced_is_there(faults: Faults) {
 
 fn write_patiently(log: &mut Log, records: Vec<Record>) {
     log.append(records).unwrap();
-    while log.is_waiting() {
+    while !log.sync_if_possible().unwrap() {
         log.try_again().unwrap();
     }
-    log.sync().unwrap();
 }
 
 /// A process dies while it recycles a segment, and the machine when the next one has made a spare of it: the file system may have kept the later

@@ -220,7 +220,7 @@ pub(crate) enum Command {
     Host(Administer<HostCommand>),
     /// List or evict clients
     Client(Administer<ClientCommand>),
-    /// List, label, add, replace, drain or remove disks
+    /// List, label, add, recover, replace, drain or remove disks
     Disk(Administer<DiskCommand>),
     /// Monitor, throttle or cancel background tasks
     Task(Administer<TaskCommand>),

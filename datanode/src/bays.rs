@@ -10,6 +10,7 @@ use holdfast_common::{DiskId, NodeId};
 use holdfast_node::Lane;
 use holdfast_proto::control::DiskDetail;
 use holdfast_proto::control::disk_detail::Fault;
+use holdfast_proto::data::RecoverDiskRequest;
 use holdfast_proto::node::DiskLocation;
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
@@ -17,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{timeout, timeout_at};
 
 use crate::disk::Disk;
+use crate::disk_check::{Checked, DiskCheck, Progress, refusal};
 use crate::known;
 use crate::memory::Memory;
 use crate::protocol::{Denied, Everywhere, wrong_disk};
@@ -30,6 +32,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Bay {
     pub(crate) path: PathBuf,
+    pub(crate) check: DiskCheck,
     state: Mutex<State>,
     status_lane: Lane,
 }
@@ -44,7 +47,7 @@ impl Bay {
     pub(crate) fn new(path: PathBuf, location: DiskLocation) -> Arc<Self> {
         let detail = DiskDetail { location: Some(location), fault: Fault::Loading.into(), ..DiskDetail::default() };
         let state = Mutex::new(State { serving: None, status: DiskStatus::away(), detail });
-        Arc::new(Self { path, state, status_lane: Lane::default() })
+        Arc::new(Self { path, check: DiskCheck::default(), state, status_lane: Lane::default() })
     }
 
     /// The disk that is or was last here; 0 if there never was one.
@@ -110,10 +113,36 @@ impl Bays {
         self.node
     }
 
+    fn bay_of(&self, id: u64) -> Result<&Arc<Bay>, Denied> {
+        self.all.iter().find(|bay| bay.id().0 == id).ok_or_else(|| wrong_disk(self.node, DiskId(id)))
+    }
+
     /// The disk that a request names.
     pub(crate) fn find(&self, id: u64) -> Result<Arc<Disk>, Denied> {
-        let bay = self.all.iter().find(|bay| bay.id().0 == id).ok_or_else(|| wrong_disk(self.node, DiskId(id)))?;
-        Ok(bay.serving().filter(|disk| disk.id.0 == id).ok_or(ShardError::DiskFailed)?)
+        Ok(self.bay_of(id)?.serving().filter(|disk| disk.id.0 == id).ok_or(ShardError::DiskFailed)?)
+    }
+
+    /// Starts the check of a failed disk, or tells how far it is. Does not wait.
+    pub(crate) fn recover(&self, RecoverDiskRequest { disk, start }: RecoverDiskRequest) -> Checked {
+        let bay = self.bay_of(disk)?;
+        let state = bay.state.lock();
+        if state.detail.fault() == Fault::Hung {
+            return Err(refusal("it is not completing I/O"));
+        }
+        if start && state.status.failed && !state.status.away {
+            bay.check.request();
+        }
+        match bay.check.progress() {
+            Progress::Requested => Err(ShardError::Busy.into()),
+            Progress::Ended(outcome) if !start => outcome,
+            _ if state.serving.is_some() => Ok(None),
+            _ if !start => Err(refusal("its datanode has restarted; run the command again")),
+            _ if state.detail.fault() == Fault::Loading => Err(refusal("it is being loaded, and needs no check")),
+            _ => Err(refusal(format!(
+                "it has not failed, and returns by itself once this is fixed: {}",
+                state.detail.error
+            ))),
+        }
     }
 
     /// Sets a floor or drops a volume on every disk. The node remembers it for those that are out of service.

@@ -21,11 +21,12 @@ use crate::error::{DiskError, StartError, is_newer_format};
 use crate::home::Home;
 use crate::known;
 use crate::memory::Memory;
+use crate::store::check::{Sample, check};
 use crate::store::recover::OpenError;
 use crate::store::surroundings::Surroundings;
 use crate::store::units::to_usize;
 use crate::store::volumes::VolumesError;
-use crate::store::{DiskStatus, Store, StoreOptions};
+use crate::store::{DiskStatus, Store, StoreOptions, failure};
 use crate::superblock::{DiskSuperblock, NODE_KIND};
 
 /// Descriptors that the disks of a node may use, at least: each of its writers holds a few open.
@@ -78,6 +79,23 @@ impl Claimed {
         }
         self.location.disk = id.0;
         Ok(())
+    }
+
+    /// Checks a failed disk on request, or if an earlier release has failed it for lack of space. Blocks.
+    pub(crate) fn check_if_due(
+        &self,
+        is_requested: bool,
+        options: &StoreOptions,
+        surroundings: &Surroundings,
+    ) -> Result<Option<Sample>, StartError> {
+        let (id, directory): (_, Arc<dyn Directory>) = (DiskId(self.location.disk), self.directory.clone());
+        if !is_requested && !failure::is_for_lack_of_space(&*directory, surroundings.witness.as_deref(), id) {
+            return Ok(None);
+        }
+        let sample = check(&directory, id, options.clone(), surroundings)
+            .map_err(|source| Own(DiskError::Disk { path: self.path.clone(), source }))?;
+        tracing::info!(disk = id.0, ?sample, "a failed disk has passed its check");
+        Ok(Some(sample))
     }
 
     /// Recovers the store, and starts its threads. Blocks.

@@ -9,6 +9,7 @@ mod assembly;
 mod bays;
 mod clock;
 mod disk;
+mod disk_check;
 mod disks;
 mod error;
 mod heartbeat;

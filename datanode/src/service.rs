@@ -22,6 +22,7 @@ use holdfast_transport::{Call, Cancellation, Client, Refusal, Reply, Service};
 use parking_lot::Mutex;
 
 use crate::bays::Bays;
+use crate::disk_check;
 use crate::levels;
 use crate::protocol::{self, Denied, Judge, ListQuery, ReadPlan, ReadResult};
 use crate::rebuilding::Rebuilder;
@@ -272,6 +273,12 @@ impl Service for DataService {
                 Reply::message(&protocol::drop_volume_answer(&self.drop_volume(request, deadline).await))
             }
             DataRequest::Reserve(request) => Reply::message(&self.reserve(request).await?),
+            DataRequest::RecoverDisk(request) => {
+                if request.start {
+                    self.keyring.record_action(&call.caller, &format!("recover disk {}", request.disk));
+                }
+                Reply::message(&disk_check::answer(self.disks.recover(request)))
+            }
             DataRequest::Probe(_) => {
                 Reply::message(&protocol::probe_answer(self.disks.node(), self.disks.statuses().await))
             }

@@ -6,10 +6,11 @@
 //! 2. a delete is a tombstone first; space goes when it is durable and running readers have left (R5);
 //! 3. a segment is recycled after its live records were copied, synced, and a checkpoint no longer needs it.
 //!
-//! A failed sync or write takes the disk out of service for good (D6), over restarts too; being full does not, nor does a
-//! missing descriptor. A place that cannot be read is the damage of what stands there.
+//! A failed sync or write takes the disk out of service (D6), over restarts too, until it passes a [`check`]. Lack of space
+//! never does ([`refused`]), nor does a missing descriptor. A place that cannot be read is the damage of what stands there.
 
 mod batch;
+pub(crate) mod check;
 pub(crate) mod checkpoint;
 mod checkpointing;
 mod commit;
@@ -26,6 +27,7 @@ mod read;
 mod recent;
 mod record;
 pub(crate) mod recover;
+mod refused;
 pub(crate) mod runs;
 mod sabotage;
 mod scan;
@@ -197,6 +199,8 @@ pub(crate) struct Store {
     pub(crate) pauses_until: Duration,
     /// The removal of a segment may not be durable: no checkpoint may forget the segment before.
     pub(crate) removal_unsynced: bool,
+    /// Records of a refused batch that may still be on the disk. Nothing is appended until they are erased.
+    refused: Vec<batch::Written>,
     pub(crate) dropping: VecDeque<VolumeKey>,
     pub(crate) records_since_checkpoint: u64,
     checkpoints: checkpointing::Checkpoints,

@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::bays::Bay;
 use crate::disk::{Disk, ReadOptions, WRITER_PANICKED};
+use crate::disk_check::refusal;
 use crate::disks::{CLAIM_TIMEOUT, Claim, Claimed};
 use crate::error::{DiskError, StartError, is_denied, is_newer_format};
 use crate::service::DataService;
@@ -55,8 +56,10 @@ pub(crate) struct Supervisor {
     /// The node's start waits until this is dropped, and fails with what is sent.
     starting: Option<oneshot::Sender<StartError>>,
     open: Option<(Arc<Disk>, Arc<DiskWatch>)>,
-    /// A disk that has failed here for good, and why.
+    /// A disk that has failed here and has not passed a check since, and why.
     failed: Option<(DiskId, String)>,
+    /// The present attempt answers a request for a check.
+    is_checking: bool,
     /// The id of a new disk, until its superblock has it. Each registration would allocate another.
     unsaved_id: Option<DiskId>,
     logged_error: String,
@@ -65,7 +68,16 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     pub(crate) fn new(node: Arc<Context>, bay: Arc<Bay>, starting: oneshot::Sender<StartError>) -> Self {
         let starting = Some(starting);
-        Self { node, bay, starting, open: None, failed: None, unsaved_id: None, logged_error: String::new() }
+        Self {
+            node,
+            bay,
+            starting,
+            open: None,
+            failed: None,
+            is_checking: false,
+            unsaved_id: None,
+            logged_error: String::new(),
+        }
     }
 
     /// Runs until `stop` changes, and then closes the disk unless it is stalled.
@@ -93,7 +105,7 @@ impl Supervisor {
                 let was_loading = matches!(error, Own(DiskError::Disk { .. }));
                 self.report(error).await;
                 if was_loading {
-                    sleep(pauses.next_pause()).await;
+                    let _ = timeout(pauses.next_pause(), self.bay.check.until_requested()).await;
                 }
             }
             self.starting = None;
@@ -106,8 +118,10 @@ impl Supervisor {
 
     /// Serves from the disk for as long as that is possible.
     async fn attempt(&mut self, claim: Claim) -> Result<(), StartError> {
+        self.is_checking = self.bay.check.is_requested();
         let claimed = self.hold(claim).await?;
-        if let Some((_, reason)) = self.failed.clone().filter(|(id, _)| id.0 == claimed.location.disk) {
+        let failed = self.failed.clone().filter(|(id, _)| id.0 == claimed.location.disk && !self.is_checking);
+        if let Some((_, reason)) = failed {
             return Err(Own(DiskError::Disk { path: self.bay.path.clone(), source: OpenError::FailedBefore(reason) }));
         }
         let claimed = self.identify(claimed).await?;
@@ -159,14 +173,21 @@ impl Supervisor {
     }
 
     async fn load(&mut self, claimed: Claimed, watch: &DiskWatch) -> Result<Arc<Disk>, StartError> {
-        let node = self.node.clone();
+        let (node, is_checking) = (self.node.clone(), self.is_checking);
         let open = move || {
-            claimed.open(&node.service.disks.memory, node.options.clone(), node.reads, node.surroundings.clone())
+            let sample = claimed.check_if_due(is_checking, &node.options, &node.surroundings)?;
+            let memory = &node.service.disks.memory;
+            claimed.open(memory, node.options.clone(), node.reads, node.surroundings.clone()).map(|disk| (disk, sample))
         };
-        let disk = tokio::select! {
+        let (disk, sample) = tokio::select! {
             opened = spawn_blocking(open) => opened??,
             never = self.watch_loading(watch) => match never {},
         };
+        self.failed.take_if(|(id, _)| *id == disk.id);
+        // In this order, because a check is requested only of a disk that counts as failed.
+        self.bay.withdraw(Fault::Loading, "", true);
+        self.bay.check.end(Ok(sample));
+        self.is_checking = false;
         let path = self.bay.path.display();
         if self.starting.is_some() && !self.node.is_serving.load(Ordering::Relaxed) {
             tracing::info!(disk = disk.id.0, %path, "disk opened");
@@ -244,6 +265,9 @@ impl Supervisor {
             || spawn_blocking(move || failure::is_witnessed(&*home, id)).await.unwrap_or(false);
         self.bay.describe(|detail| detail.is_denied = is_denied(&error));
         self.bay.withdraw(Fault::Unusable, &text, !is_lost);
+        if self.is_checking {
+            self.bay.check.end(Err(refusal(&text)));
+        }
         if text != self.logged_error {
             tracing::error!(disk = id.0, path = %self.bay.path.display(), %error, "disk out of service");
             self.logged_error = text;

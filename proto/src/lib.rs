@@ -184,6 +184,8 @@ pub mod method {
     pub const DATA_REBUILD: u16 = 0x0208;
     /// [`crate::data::RepackRequest`] to [`crate::data::RepackResponse`].
     pub const DATA_REPACK: u16 = 0x0209;
+    /// [`crate::data::RecoverDiskRequest`] to [`crate::data::RecoverDiskResponse`].
+    pub const DATA_RECOVER_DISK: u16 = 0x020a;
 
     /// The role that answers a method.
     #[must_use]
@@ -209,6 +211,7 @@ pub mod method {
             DATA_PROBE => "probe",
             DATA_REBUILD => "rebuild",
             DATA_REPACK => "repack",
+            DATA_RECOVER_DISK => "recover_disk",
             _ => "unknown",
         }
     }

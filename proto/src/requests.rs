@@ -120,5 +120,6 @@ framed_requests! {
         DATA_PROBE => Probe(data::ProbeRequest),
         DATA_REBUILD => Rebuild(data::RebuildShardsRequest),
         DATA_REPACK => Repack(data::RepackRequest),
+        DATA_RECOVER_DISK => RecoverDisk(data::RecoverDiskRequest),
     }
 }

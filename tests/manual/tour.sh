@@ -44,6 +44,7 @@ follow docs/operate/maintenance.md#rebalancing
 NODE=$(node_at 127.0.0.1:7402)
 DISK=$(query 'map(.id) | max' disk list)
 TASK=1
+follow docs/operate/disk-faults.md#failed-disks
 follow docs/operate/maintenance.md#drain-a-disk-or-datanode 1
 follow docs/operate/maintenance.md#background-tasks
 follow docs/operate/maintenance.md#drain-a-disk-or-datanode 2

@@ -23,6 +23,7 @@ faulty datanode1 /srv/datanode1-disk
 printf writes > fault
 reported failed_disk /srv/datanode1-disk
 failed=$(disk_of datanode1)
+holdfast disk recover "$failed" 2>&1 | grep 'the check failed'
 halt datanode1
 sed -i "s|^disks = .*|disks = ['/srv/datanode1-disk', '/srv/new-disk']|" datanode1.toml
 launch datanode1

@@ -1,14 +1,14 @@
-//! `holdfast disk ...`: lists, adds, drains, replaces and removes the disks of datanodes.
+//! `holdfast disk ...`: lists, adds, drains, recovers, replaces and removes the disks of datanodes.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use holdfast_admin::cluster::{disks_of, label_of, name_of};
 use holdfast_admin::health::DiskState;
 use holdfast_admin::text::{show_size, word};
-use holdfast_admin::{Admin, Error};
+use holdfast_admin::{Admin, Error, RecoveredDisk};
 use holdfast_datanode::NODE_KIND;
 use holdfast_host::config::{CONFIG_DEFAULT, Config};
 use holdfast_host::ownership::give_to_node;
@@ -29,6 +29,7 @@ Examples:
   holdfast disk label ssd 1 2 3
   holdfast disk add --dir /srv/data --disk /disks/c           # on the datanode's host
   holdfast disk replace 12 --dir /srv/data --disk /disks/c    # disk 12 may be working or failed
+  holdfast disk recover 12                                    # after the cause of its failure is fixed
   holdfast disk drain 12 --wait";
 
 #[derive(Args, Debug)]
@@ -49,6 +50,15 @@ const REPLACE_HELP: &str = "\
 A working disk is drained while it stays in service. The data of a failed disk is rebuilt on other
 disks. Afterwards, restart the datanode with the new disk, as the command's output describes.";
 
+const RECOVER_HELP: &str = "\
+Fix the cause of the failure first. The disk's datanode writes and reads a test file, loads the disk,
+and verifies a sample of its shards. If that fails, the disk stays failed and the exit status is 1.
+Data that was rebuilt elsewhere in the meantime stays there.
+
+Examples:
+  holdfast disk recover 12
+  holdfast disk recover 12 --json";
+
 #[derive(Debug, Subcommand)]
 #[command(after_help = DISK_EXAMPLES)]
 pub(crate) enum DiskCommand {
@@ -65,6 +75,13 @@ pub(crate) enum DiskCommand {
     /// Format a new disk for a datanode on this host
     #[command(after_help = ADD_HELP)]
     Add(NewDisk),
+    /// Check a failed disk, and return it to service
+    #[command(after_help = RECOVER_HELP)]
+    Recover {
+        /// Disk ID
+        #[arg(value_name = "DISK")]
+        disk: u64,
+    },
     /// Format a new disk, and drain or remove the old one
     #[command(after_help = REPLACE_HELP)]
     Replace {
@@ -147,6 +164,7 @@ pub(crate) async fn run(args: Administer<DiskCommand>) -> Result<()> {
         DiskCommand::Drain { disk, drain } => {
             tasks::drain(&admin.await?, DrainRequest { disk, ..Default::default() }, drain.wait, json).await
         }
+        DiskCommand::Recover { disk } => recover(&admin.await?, disk, json).await,
         DiskCommand::Replace { old, new } => replace(&admin.await?, old, &new, json).await,
         DiskCommand::Remove { disk } => {
             let (held_data, text) = remove(&admin.await?, disk).await?;
@@ -186,7 +204,7 @@ async fn label(admin: &Admin, DiskLabelArgs { label, disks, nodes }: DiskLabelAr
 async fn find(admin: &Admin, id: u64) -> Result<(Node, Disk)> {
     let nodes = admin.cluster().await?.nodes;
     let found = disks_of(&nodes).find(|(_, disk)| disk.disk == id).map(|(node, disk)| (node.clone(), *disk));
-    found.with_context(|| format!("no disk {id} in this cluster; see 'holdfast disk list'"))
+    Ok(found.ok_or(Error::NoSuchDisk(id))?)
 }
 
 fn text_of(node: &Node, disk: &Disk) -> String {
@@ -232,6 +250,21 @@ fn is_configured(dir: &Path) -> bool {
     let roles =
         Config::read(Path::new(CONFIG_DEFAULT)).and_then(|config| config.roles(None, None, false)).unwrap_or_default();
     std::path::absolute(dir).is_ok_and(|dir| roles.iter().any(|role| role.dir == dir))
+}
+
+async fn recover(admin: &Admin, disk: u64, json: bool) -> Result<()> {
+    let RecoveredDisk { node, was_checked, sampled_shards, damaged_shards } = admin.recover_disk(disk).await?;
+    let value = json!({
+        "disk": disk, "node": node, "checked": was_checked, "sampled_shards": sampled_shards, "damaged_shards": damaged_shards,
+    });
+    let text = match was_checked {
+        true => format!(
+            "disk {disk} of datanode {node} passed its check and is back in service\n\
+             sampled shards: {sampled_shards}, {damaged_shards} damaged; 'holdfast scrub start' verifies all"
+        ),
+        false => format!("disk {disk} of datanode {node} is already in service"),
+    };
+    print(json, value, text)
 }
 
 /// Returns whether the disk held data, and a message.

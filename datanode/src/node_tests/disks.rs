@@ -149,6 +149,47 @@ async fn a_disk_that_failed_for_good_is_not_away_even_if_it_is_not_there() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_was_failed_for_lack_of_space_returns_by_itself_and_another_on_request() {
+    use holdfast_proto::data::{RecoverDiskRequest, RecoverDiskResponse};
+    let rig = Rig::new().await;
+    let node = rig.start().await;
+    rig.put(&node, 11, 1, 8 * KIB).await;
+    rig.put(&node, 12, 2, 8 * KIB).await;
+    node.shutdown().await;
+    let reasons = ["punching: No space left on device (os error 28)", "fdatasync: Input/output error (os error 5)"];
+    for ((disk, path), reason) in [(11, "disk0"), (12, "disk1")].into_iter().zip(reasons) {
+        let note = crate::store::failure::encode(holdfast_common::DiskId(disk), reason);
+        std::fs::write(rig.path(path).join("failed"), &note).unwrap();
+        std::fs::write(rig.path("node").join(format!("failed-{disk}")), &note).unwrap();
+    }
+    let node = rig.start().await;
+    healthy(&rig, &[(11, true), (12, false)]).await;
+    let floor = SetFloorRequest { volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
+    let _: SetFloorResponse = rig.call(&node, method::DATA_SET_FLOOR, floor).await;
+    let recover = async |disk| {
+        let ask = |start| rig.call(&node, method::DATA_RECOVER_DISK, RecoverDiskRequest { disk, start });
+        let mut response: RecoverDiskResponse = ask(true).await;
+        let deadline = std::time::Instant::now() + 6 * TIMEOUT;
+        while response.status() == Status::Busy && std::time::Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            response = ask(false).await;
+        }
+        (response.status(), response.was_checked, response.sampled_shards)
+    };
+    assert_eq!(recover(11).await, (Status::Ok, false, 0));
+    assert_eq!(recover(13).await, (Status::WrongDisk, false, 0));
+    std::fs::rename(rig.path("disk1"), rig.path("away")).unwrap();
+    assert_eq!(recover(12).await, (Status::DiskFailed, false, 0));
+    std::fs::rename(rig.path("away"), rig.path("disk1")).unwrap();
+    assert_eq!(recover(12).await, (Status::Ok, true, 1));
+    healthy(&rig, &[(11, true), (12, true)]).await;
+    let (response, _) = rig.read(&node, vec![range(11, 1, 0, 4096), range(12, 2, 0, 4096)]).await;
+    assert!(response.results.iter().all(|result| status(result.status) == Status::Ok));
+    assert_eq!(status(rig.put(&node, 12, 49, 8 * KIB).await.status), Status::BelowFloor);
+    node.shutdown().await;
+}
+
 async fn healthy(rig: &Rig, expected: &[(u64, bool)]) {
     until("the disks' health is reported", || {
         let script = rig.volmgr.0.lock();

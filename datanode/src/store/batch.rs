@@ -1,6 +1,7 @@
 //! A group commit in memory: the records on their way to each segment, and what each changes once it is durable.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -39,6 +40,12 @@ pub(super) struct Lane {
     pub(super) pending: Vec<usize>,
 }
 
+/// The part of a segment that a batch has written, or tried to write.
+pub(super) struct Written {
+    pub(super) segment: Arc<Segment>,
+    pub(super) range: Range<u64>,
+}
+
 /// One group commit.
 #[derive(Default)]
 pub(super) struct Batch {
@@ -54,7 +61,9 @@ pub(super) struct Batch {
     pub(super) bulk: Lane,
     /// Headers and payloads in turn. A payload is written from the memory in which it arrived.
     pub(super) bulk_pieces: Vec<Bytes>,
-    pub(super) touched: Vec<Arc<Segment>>,
+    pub(super) touched: Vec<Written>,
+    /// There was no space to remove a partial write, so the whole batch is refused.
+    pub(super) is_torn: bool,
 }
 
 impl Batch {
@@ -94,9 +103,10 @@ impl Batch {
         self.planned.push(Planned { change, request, failed: None });
     }
 
-    pub(super) fn touch(&mut self, segment: &Arc<Segment>) {
-        if !self.touched.iter().any(|t| t.header.number == segment.header.number) {
-            self.touched.push(segment.clone());
+    pub(super) fn touch(&mut self, segment: &Arc<Segment>, range: Range<u64>) {
+        match self.touched.iter_mut().find(|known| known.segment.header.number == segment.header.number) {
+            Some(known) => known.range.end = known.range.end.max(range.end),
+            None => self.touched.push(Written { segment: segment.clone(), range }),
         }
     }
 }

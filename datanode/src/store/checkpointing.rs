@@ -76,7 +76,8 @@ impl Store {
     /// A checkpoint that is due, to be written by [`Frozen::write`] on any thread, and then handed to
     /// [`Store::end_checkpoint`]. `None` while there is none to write or one is being written.
     pub(crate) fn plan_checkpoint(&mut self) -> Option<Frozen> {
-        if !self.checkpoint_wanted || self.is_failed() || self.checkpoint_runs || self.pauses() {
+        let must_wait = self.checkpoint_runs || self.pauses() || !self.refused.is_empty();
+        if !self.checkpoint_wanted || self.is_failed() || must_wait {
             return None;
         }
         (self.checkpoint_wanted, self.checkpoint_runs) = (false, true);
@@ -171,6 +172,7 @@ impl Store {
         if self.is_failed() {
             return Err(ShardError::DiskFailed);
         }
+        self.erase_refused()?;
         let frozen = self.freeze_as(may_use_log);
         let written = frozen.write();
         self.end_checkpoint(&frozen, written)

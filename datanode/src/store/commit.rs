@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_common::{ChunkId, Incarnation};
 
-use super::batch::{Batch, Change, Copied, LANE_BYTES, Payload, merge, padded};
+use super::batch::{Batch, Change, LANE_BYTES, Payload, Written, merge, padded};
 use super::index::{Entry, Location};
 use super::record::{self, Body, TOMBSTONE_TARGETS_MAX, encode, shard_bytes, tombstone_bytes};
 use super::scan::read_header;
@@ -57,8 +57,13 @@ impl Store {
             Request::DropVolume { volume } => return vec![self.drop_volume(volume)],
             Request::Put(_) | Request::Delete { .. } => {}
         }
-        self.check_open_segments();
-        let mut batch = Batch::default();
+        let mut batch = match self.begin_batch() {
+            Ok(batch) => batch,
+            Err(error) => {
+                let appends = |request: &&Request| matches!(request, Request::Put(_) | Request::Delete { .. });
+                return requests.iter().take_while(appends).map(|_| Err(error)).collect();
+            }
+        };
         for (number, request) in requests.iter().enumerate() {
             if batch.must_end_before(request) {
                 break;
@@ -306,7 +311,7 @@ impl Store {
         };
         let cursor = cursor.expect("a lane with bytes has a segment");
         let (segment, append) = (cursor.segment.clone(), cursor.append);
-        batch.touch(&segment);
+        batch.touch(&segment, append..append + used as u64);
         let written = match kind {
             SegmentKind::Small => cursor.write_pages(&mut batch.small_buffer),
             SegmentKind::Bulk => {
@@ -320,7 +325,10 @@ impl Store {
             Err(error) if is_no_space(&error) => {
                 // What was written of these records must not be taken for them once their numbers count as durable:
                 // the hole is synced with this batch, before a later record can say so.
-                segment.file.punch(append, used as u64).map_err(|e| self.shared.trouble("punching", &e))?;
+                if let Err(error) = segment.file.punch(append, used as u64) {
+                    batch.is_torn = true;
+                    return Err(self.shared.unchanged("punching", &error));
+                }
                 self.shared.doubt_space();
                 for planned in pending {
                     batch.planned[planned].failed = Some(ShardError::NoSpace);
@@ -342,8 +350,8 @@ impl Store {
 
     /// Writes, syncs, indexes and answers.
     pub(super) fn finish(&mut self, mut batch: Batch) -> Vec<Outcome> {
-        let durable = self.make_durable(&mut batch);
-        if let Err(error) = durable {
+        if let Err(error) = self.make_durable(&mut batch) {
+            self.refuse(batch.touched);
             return batch.outcomes.into_iter().map(|outcome| outcome.unwrap_or(Err(error))).collect();
         }
         let mut results: Vec<Result<Done, ShardError>> = vec![Ok(Done::default()); batch.planned.len()];
@@ -358,10 +366,13 @@ impl Store {
         batch.outcomes.into_iter().map(|o| o.expect("every request was settled or planned")).collect()
     }
 
-    fn make_durable(&mut self, batch: &mut Batch) -> Result<(), ShardError> {
+    pub(super) fn make_durable(&mut self, batch: &mut Batch) -> Result<(), ShardError> {
+        if batch.is_torn && !self.is_failed() {
+            return Err(ShardError::NoSpace);
+        }
         self.flush(batch, SegmentKind::Bulk)?;
         self.flush(batch, SegmentKind::Small)?;
-        for segment in &batch.touched {
+        for Written { segment, .. } in &batch.touched {
             self.sync(batch, segment)?;
         }
         if self.is_failed() {
@@ -382,10 +393,10 @@ impl Store {
         if sabotage == Sabotage::RetryFailedSync {
             synced = synced.or_else(|_| segment.file.sync_data());
         }
-        synced.map_err(|e| self.shared.trouble("fdatasync", &e))
+        synced.map_err(|e| self.shared.unchanged("fdatasync", &e))
     }
 
-    fn apply(&mut self, batch: &Batch, results: &mut [Result<Done, ShardError>]) {
+    pub(super) fn apply(&mut self, batch: &Batch, results: &mut [Result<Done, ShardError>]) {
         let mut state = self.shared.state.write();
         self.shared.unapplied_bytes.store(0, Ordering::Relaxed);
         let index = &mut state.index;
@@ -423,27 +434,6 @@ impl Store {
         for cursor in [&self.small, &self.bulk].into_iter().flatten() {
             index.segment_mut(cursor.segment.header.number).append = cursor.append;
         }
-    }
-
-    /// Appends copies of records for compaction and makes them durable. Their changes are applied like any other.
-    pub(super) fn commit_copies(&mut self, copies: &[Copied]) -> Result<(), ShardError> {
-        self.check_open_segments();
-        let mut batch = Batch::default();
-        for copy in copies {
-            let payload = if copy.payload.is_empty() { Payload::None } else { Payload::Raw(&copy.payload) };
-            let version = Some(copy.version);
-            let (to, _) =
-                self.append(&mut batch, SegmentKind::Small, version, copy.record_bytes, &copy.body, &payload)?;
-            let change = match &copy.body {
-                Body::Shard(meta) => Change::MoveShard { key: meta.key, from: copy.from, to },
-                Body::Tombstone { .. } | Body::Filler => Change::MoveTombstone { version: copy.version, to },
-            };
-            batch.plan(SegmentKind::Small, change, None);
-        }
-        self.make_durable(&mut batch)?;
-        let mut results = vec![Ok(Done::default()); batch.planned.len()];
-        self.apply(&batch, &mut results);
-        results.into_iter().try_for_each(|result| result.map(|_| ()))
     }
 
     fn set_floor(&mut self, volume: &VolumeKey, floor: ChunkId) -> Outcome {

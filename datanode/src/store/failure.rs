@@ -1,5 +1,6 @@
 //! The note that a disk failed in a way that leaves open what is on it: a failed sync, a failed write. A disk with such a note
-//! never serves under its id again, whatever it says of itself after a restart. It is written on the disk, and in its node's
+//! does not serve, whatever it says of itself after a restart, until it passes a [`super::check`].
+//! It is written on the disk, and in its node's
 //! directory, because a disk that just failed may not take it.
 
 use std::io;
@@ -8,7 +9,7 @@ use std::path::PathBuf;
 use bytes::BufMut as _;
 use holdfast_common::DiskId;
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
-use holdfast_storage::Directory;
+use holdfast_storage::{Directory, is_no_space};
 
 use super::fields::FieldReader;
 
@@ -76,6 +77,19 @@ pub(super) fn note(directory: &dyn Directory, witness: Option<&dyn Directory>, d
         }
     }
     noted
+}
+
+/// Removes the notes, durably.
+pub(super) fn clear(directory: &dyn Directory, witness: Option<&dyn Directory>, disk: DiskId) -> io::Result<()> {
+    places(directory, witness, disk)
+        .try_for_each(|(place, name)| place.discard(&name).and_then(|()| place.sync_names()))
+}
+
+/// Whether the disk has a note that names lack of space, as earlier releases wrote them. Its text ends with the error number.
+pub(crate) fn is_for_lack_of_space(directory: &dyn Directory, witness: Option<&dyn Directory>, disk: DiskId) -> bool {
+    let number = |reason: &str| reason.strip_suffix(')')?.rsplit_once("(os error ")?.1.parse().ok();
+    let reason = find(directory, witness, disk).ok().flatten().unwrap_or_default();
+    number(&reason).is_some_and(|number| is_no_space(&io::Error::from_raw_os_error(number)))
 }
 
 /// Whether the directory of a disk's node has the note, be the disk there or not.

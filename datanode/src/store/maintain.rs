@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::batch::Copied;
+use super::batch::{Batch, Change, Copied, Payload};
 use super::index::{Location, Mark, Phase, Punch};
 use super::record::{Body, tombstone_bytes};
 use super::scan::{ScanError, read_header, scan};
-use super::segment::{Segment, SegmentHeader, file_name, write_header};
-use super::types::ShardError;
+use super::segment::{Segment, SegmentHeader, SegmentKind, file_name, write_header};
+use super::types::{Done, ShardError};
 use super::units::to_usize;
 use super::{Sabotage, Store};
 use holdfast_storage::BLOCK_BYTES;
@@ -53,6 +53,7 @@ impl Store {
 
     /// `waits` says whether some of it waits for space: the rest goes on, because it may give space back.
     fn maintain_step(&mut self, idle: bool, waits: &mut bool) -> Result<bool, ShardError> {
+        unless_full(self.erase_refused().map(|()| false), waits)?;
         for work in [
             Self::checkpoint_if_overdue,
             Self::punch_some,
@@ -126,7 +127,7 @@ impl Store {
 
     /// Removes a full bulk segment that nothing lives in any more.
     fn remove_dead_bulk(&mut self) -> Result<bool, ShardError> {
-        let dead = self.shared.state.read().index.least(Mark::DeadBulk, |_| true);
+        let dead = self.shared.state.read().index.least(Mark::DeadBulk, |(_, number)| !self.has_refused_in(*number));
         let Some((_, number)) = dead else { return Ok(false) };
         self.remove_segment(number)?;
         Ok(true)
@@ -218,6 +219,31 @@ impl Store {
         Ok(true)
     }
 
+    /// Appends copies of records and makes them durable. Their changes are applied like any other.
+    fn commit_copies(&mut self, copies: &[Copied]) -> Result<(), ShardError> {
+        let mut batch = self.begin_batch()?;
+        let appended = copies.iter().try_for_each(|copy| self.append_copy(&mut batch, copy));
+        if let Err(error) = appended.and_then(|()| self.make_durable(&mut batch)) {
+            self.refuse(batch.touched);
+            return Err(error);
+        }
+        let mut results = vec![Ok(Done::default()); batch.planned.len()];
+        self.apply(&batch, &mut results);
+        results.into_iter().try_for_each(|result| result.map(|_| ()))
+    }
+
+    fn append_copy(&mut self, batch: &mut Batch, copy: &Copied) -> Result<(), ShardError> {
+        let payload = if copy.payload.is_empty() { Payload::None } else { Payload::Raw(&copy.payload) };
+        let (to, _) =
+            self.append(batch, SegmentKind::Small, Some(copy.version), copy.record_bytes, &copy.body, &payload)?;
+        let change = match &copy.body {
+            Body::Shard(meta) => Change::MoveShard { key: meta.key, from: copy.from, to },
+            Body::Tombstone { .. } | Body::Filler => Change::MoveTombstone { version: copy.version, to },
+        };
+        batch.plan(SegmentKind::Small, change, None);
+        Ok(())
+    }
+
     fn choose_compaction(&self, idle: bool) -> Result<Option<Compaction>, ShardError> {
         let budget = || self.shared.budget(self.shared.now());
         let chosen = match self.emptiest(Mark::Compact) {
@@ -295,7 +321,7 @@ impl super::Shared {
                 punched.map_err(|e| self.unchanged("punching", &e))?;
             }
             for segment in segments.values() {
-                segment.file.sync_data().map_err(|e| self.trouble("fdatasync", &e))?;
+                segment.file.sync_data().map_err(|e| self.unchanged("fdatasync", &e))?;
             }
         }
         Ok(())

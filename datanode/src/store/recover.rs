@@ -47,10 +47,11 @@ pub enum OpenError {
     #[error("the disk's `volumes` file is unusable: {0}; remove the disk so that its data is rebuilt")]
     Volumes(VolumesError),
     /// It failed in an earlier life of its node, in a way that leaves open what is on it.
-    #[error(
-        "the disk failed earlier ({0}) and its contents cannot be trusted; remove the disk so that its data is rebuilt"
-    )]
+    #[error("the disk failed earlier ({0}), and stays out of service until it is recovered")]
     FailedBefore(String),
+    /// A failed disk did not pass its check.
+    #[error("the check failed: {0}")]
+    Check(String),
 }
 
 /// Findings of an opening.
@@ -81,9 +82,9 @@ impl OpenError {
     pub(crate) fn status(&self) -> DiskStatus {
         match self {
             Self::Volumes(VolumesError::Io(error)) if error.kind() == io::ErrorKind::NotFound => DiskStatus::lost(),
-            Self::Volumes(VolumesError::Damaged | VolumesError::Unsupported) | Self::FailedBefore(_) => {
-                DiskStatus::lost()
-            }
+            Self::Volumes(VolumesError::Damaged | VolumesError::Unsupported)
+            | Self::FailedBefore(_)
+            | Self::Check(_) => DiskStatus::lost(),
             Self::Io(_) | Self::Unsupported { .. } | Self::Volumes(VolumesError::Io(_)) => DiskStatus::away(),
         }
     }
@@ -111,10 +112,19 @@ impl Store {
         options: StoreOptions,
         surroundings: Surroundings,
     ) -> Result<(Self, OpenReport), OpenError> {
-        let Surroundings { clock, shelves, witness } = surroundings;
-        if let Some(note) = failure::find(&*directory, witness.as_deref(), disk)? {
-            return Err(OpenError::FailedBefore(note));
+        match failure::find(&*directory, surroundings.witness.as_deref(), disk)? {
+            Some(note) => Err(OpenError::FailedBefore(note)),
+            None => Self::load(directory, disk, options, surroundings),
         }
+    }
+
+    /// Opens it whether or not it has failed before.
+    pub(super) fn load(
+        directory: Arc<dyn Directory>,
+        disk: DiskId,
+        options: StoreOptions,
+        Surroundings { clock, shelves, witness }: Surroundings,
+    ) -> Result<(Self, OpenReport), OpenError> {
         assert!(
             options.bulk_segment_bytes >= DATA_START + RECORD_BYTES_MAX
                 && options.small_segment_bytes_min >= DATA_START + (128 << 10),
@@ -186,6 +196,7 @@ impl Store {
             upkeep_waits: false,
             pauses_until: Duration::ZERO,
             removal_unsynced: false,
+            refused: Vec::new(),
             dropping,
             records_since_checkpoint: report.records_count,
             checkpoints: recovery.checkpoints,

@@ -98,7 +98,7 @@ impl Shared {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// Takes the disk out of service for good (D6): what the kernel holds of it is unknown from now on, so nothing is retried,
+    /// Takes the disk out of service until it passes a check (D6): what the kernel holds of it is unknown from now on, so nothing is retried,
     /// and it is written down so that no later start retries either.
     pub(crate) fn poison(&self, what: &str, error: &std::io::Error) -> ShardError {
         if !self.failed.swap(true, Ordering::AcqRel) {
@@ -177,7 +177,8 @@ impl Shared {
         ShardError::Busy
     }
 
-    /// Translates a failed change that nothing was promised of: without space it is tried again later.
+    /// Translates a failed change that nothing was promised of: without space it is tried again later. After a failed sync,
+    /// the next attempt must repeat the writes too.
     pub(crate) fn unchanged(&self, what: &str, error: &std::io::Error) -> ShardError {
         if !is_no_space(error) || self.sabotage == Sabotage::NoRoomFails {
             return self.trouble(what, error);
@@ -191,6 +192,10 @@ impl Shared {
     pub(crate) fn unread(&self, key: &dyn std::fmt::Debug, error: &std::io::Error) -> ShardError {
         if is_out_of_descriptors(error) || matches!(error.raw_os_error(), Some(libc::EACCES | libc::ESTALE)) {
             return self.trouble("reading", error);
+        }
+        // Opening a segment may extend it.
+        if is_no_space(error) {
+            return ShardError::Busy;
         }
         self.corrupt_reads.fetch_add(1, Ordering::Relaxed);
         tracing::error!(disk = self.disk.0, ?key, %error, "a shard cannot be read");

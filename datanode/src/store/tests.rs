@@ -17,8 +17,10 @@ use super::{Reader, Sabotage, Store, StoreOptions, make_segment};
 use holdfast_common::Random;
 use holdfast_storage::{RealDirectory, SimulatedDisk, simulated::Fault};
 
+mod checked;
 mod damaged;
 mod failing;
+mod full;
 mod headless;
 pub(super) mod large;
 mod remembered;

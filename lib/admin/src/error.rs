@@ -57,6 +57,12 @@ pub enum Error {
     /// The awaited task was cancelled.
     #[error("task {0} was cancelled")]
     TaskCancelled(String),
+    /// No disk has this ID.
+    #[error("no disk {0} in this cluster; see 'holdfast disk list'")]
+    NoSuchDisk(u64),
+    /// A disk was not returned to service.
+    #[error("cannot recover disk {0}: {1}")]
+    DiskNotRecovered(u64, String),
     /// No node has this host label.
     #[error("no host '{0}' in this cluster; see 'holdfast host list'")]
     NoSuchHost(String),

@@ -7,6 +7,7 @@ pub mod classes;
 mod client;
 pub mod cluster;
 mod disk;
+mod disk_recovery;
 mod error;
 mod event;
 pub mod fsck;
@@ -26,6 +27,7 @@ pub mod volume;
 mod volume_changes;
 
 pub use client::{Admin, Poller};
+pub use disk_recovery::RecoveredDisk;
 pub use error::{Error, Result};
 pub use event::{Event, Observer};
 pub use table::{Table, slots_of};

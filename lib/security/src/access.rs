@@ -322,6 +322,7 @@ fn datanode(who: Who<'_>, request: &DataRequest) -> Verdict {
         DataRequest::List(_) | DataRequest::Probe(_) => {
             (who.is_admin() || who.is(Role::Metanode), "list disks and shards")
         }
+        DataRequest::RecoverDisk(_) => (who.is_admin(), "recover disks"),
         DataRequest::Delete(_)
         | DataRequest::SetFloor(_)
         | DataRequest::DropVolume(_)

@@ -282,6 +282,8 @@ impl<'a> View<'a> {
         // Of those that are gone only the ones on which something still depends.
         disks.retain(|disk| is_needed(&DiskId(disk.disk)) || !node.disks[&DiskId(disk.disk)].removed);
         let lost = disks.iter().map(|disk| disk.disk).filter(|disk| self.losses.lost.contains(&DiskId(*disk)));
+        let removed =
+            disks.iter().map(|disk| disk.disk).filter(|disk| node.removed || node.disks[&DiskId(*disk)].removed);
         let label =
             |&Disk { disk, .. }| Some(DiskLabel { disk, label: self.state.disk_labels().get(&DiskId(disk))?.clone() });
         Node {
@@ -291,6 +293,7 @@ impl<'a> View<'a> {
             leaving_disks: self.leaving_of(&disks),
             lost_in_ms: self.lost_in_ms(id, &disks),
             removed: node.removed,
+            removed_disks: removed.collect(),
             clock: self.manager.clocks.offset_of(id, self.manager.me),
             leaving: node.leaving,
             files: self.manager.files.get(&id).copied(),

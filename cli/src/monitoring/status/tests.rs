@@ -159,7 +159,7 @@ fn disks_that_failed_or_are_away_are_named_with_their_node() {
         cluster.nodes[4].lost_in_ms = Some(240_000);
     });
     let text = "DEGRADED: no data at risk
-- disk 5 of datanode 5 at 10.0.0.5:7402 has failed; its data will be rebuilt on other disks; replace it with 'holdfast disk replace 5 --dir DATANODE_DIR --disk NEW_DISK', or give it up with 'holdfast disk remove 5'
+- disk 5 of datanode 5 at 10.0.0.5:7402 has failed; its data will be rebuilt on other disks; if the cause is fixed, return it to service with 'holdfast disk recover 5'; otherwise replace it with 'holdfast disk replace 5 --dir DATANODE_DIR --disk NEW_DISK', or give it up with 'holdfast disk remove 5'
 - disk 6 of datanode 6 at 10.0.0.6:7402 is missing (is its file system mounted and writable?); unless it returns within 4 min, its 3.0 GiB will be rebuilt on other disks; if it is dead, replace it with 'holdfast disk replace 6 --dir DATANODE_DIR --disk NEW_DISK', or give it up with 'holdfast disk remove 6'";
     assert_eq!(said(&out), (text.to_owned(), 3));
 }

@@ -35,7 +35,12 @@ pub(super) fn of_outage(name: &str, node: &Node, disk: &Disk, prospect: &str) ->
             let state = format!("is missing (is its file system mounted and writable?){error}");
             ("away_disk", state, format!("if it is dead, {replace}"))
         }
-        DiskState::Failed => ("failed_disk", format!("has failed{error}"), replace),
+        DiskState::Failed => {
+            let recover = format!("if the cause is fixed, return it to service with 'holdfast disk recover {id}'");
+            let remedy =
+                if node.removed_disks.contains(&id) { replace } else { format!("{recover}; otherwise {replace}") };
+            ("failed_disk", format!("has failed{error}"), remedy)
+        }
         _ => return None,
     };
     if !node.member_disks.contains(&id) {

@@ -228,7 +228,7 @@ fn requests_to_datanodes() {
     table! { DataRequest, |request, allowed| check(Action::Data(&request), allowed);
         Put { header: header() } | Reserve { volume: VOLUME } => WRITERS,
         Put { header: header(), proof: Some(Default::default()) } => "open datanode",
-        Put | Reserve => ADMINS,
+        Put | Reserve | RecoverDisk => ADMINS,
         Read { ranges: vec![range(VOLUME)] } => "open admin datanode client directory squashed read-only",
         Read | Read { ranges: vec![range(VOLUME), range(VOLUME + 1)] } => "open admin datanode",
         List { volume: VOLUME } | Probe => "open admin metanode",

@@ -36,14 +36,17 @@ pub const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 static NEXT_PART: AtomicU64 = AtomicU64::new(1);
 
+pub(crate) fn base_directory() -> PathBuf {
+    std::env::var_os(variables::DIRECTORY).map_or_else(std::env::temp_dir, PathBuf::from)
+}
+
 /// The room's directory, on a real disk: datanodes write with `O_DIRECT`. `HOLDFAST_TEST_DIR`, or the temporary directory.
 ///
 /// # Panics
 /// If it cannot be made.
 #[must_use]
 pub fn room_directory() -> PathBuf {
-    let base = std::env::var_os(variables::DIRECTORY).map_or_else(std::env::temp_dir, PathBuf::from);
-    let root = base.join(format!("holdfast-test-{}", std::process::id()));
+    let root = base_directory().join(format!("holdfast-test-{}", std::process::id()));
     std::fs::create_dir_all(&root).expect("the test directory can be made");
     root.canonicalize().expect("a directory just made has a path")
 }

@@ -88,6 +88,14 @@ impl FaultyDisk {
         fs::write(&self.control, fault.word()).expect("a control file can be written");
     }
 
+    /// From now on it is healthy.
+    ///
+    /// # Panics
+    /// If the control file cannot be written.
+    pub fn end(&self) {
+        fs::write(&self.control, "").expect("a control file can be written");
+    }
+
     /// Calls that have met a fault so far.
     #[must_use]
     pub fn met(&self) -> u64 {

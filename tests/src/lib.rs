@@ -16,6 +16,7 @@ pub mod health;
 pub mod hosts;
 pub mod linearizable;
 pub mod load;
+pub mod loop_disk;
 pub mod manifest;
 pub mod manual;
 pub mod namespace;

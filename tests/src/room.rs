@@ -4,6 +4,7 @@
 
 use crate::Mounted;
 use crate::cluster::Cluster;
+use crate::loop_disk::{self, LoopDisk};
 use crate::selection::Selection;
 use crate::watchdog::Watchdog;
 use crate::{diagnose, namespace, processes, variables};
@@ -16,6 +17,9 @@ use std::time::{Duration, Instant};
 
 /// Multiplies the limit of every test, because suites share the cores and the disk.
 const LOAD_FACTOR: u32 = 2;
+
+/// Size of a suite's own file system, whose image is sparse.
+const FILE_SYSTEM_BYTES: u64 = 32 << 30;
 
 /// One behaviour and what proves it.
 #[derive(Clone, Copy)]
@@ -155,10 +159,11 @@ pub fn run(suites: &[Suite], up_arguments: fn(&str) -> &'static [&'static str], 
     }
     let plain = std::env::var_os(variables::PLAIN_DIRECTORY).map(PathBuf::from);
     let root = crate::cluster::room_directory();
+    let disk = loop_disk::chosen_type().map(|_| LoopDisk::new(FILE_SYSTEM_BYTES, &root));
     let mut room = Room { root: root.clone(), cluster: None, arguments: up_arguments(name), plain, claim: "" };
     let failed = run_all(&mut room, &wanted, claims.len() - wanted.len());
     room.drop_cluster();
-    leave(&root, room.plain.as_deref());
+    leave(&root, disk, room.plain.as_deref());
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::from(101) }
 }
 
@@ -233,13 +238,14 @@ fn print_result(passed: usize, failed: usize, skipped: usize, filtered_out: usiz
 }
 
 /// The last guard: no process with our tag, no mount below our directory, and then no directory.
-fn leave(root: &Path, plain: Option<&Path>) {
+fn leave(root: &Path, disk: Option<LoopDisk>, plain: Option<&Path>) {
     let left = processes::tagged(&processes::room_tag());
     if !left.is_empty() {
         eprintln!("harness: killing what a claim left running: {left:?}");
         processes::kill_all(&left, Duration::from_secs(10));
     }
     namespace::abort_and_detach_below(root);
+    drop(disk);
     crate::cluster::remove_directory(root);
     if let Some(plain) = plain {
         crate::cluster::remove_directory(&plain.join(format!("room-{}", std::process::id())));

@@ -52,10 +52,12 @@ fn name(random: &mut Random, number: usize) -> String {
 }
 
 fn target(random: &mut Random) -> String {
+    // XFS takes targets of less than 1,024 bytes.
+    let bytes_max = if crate::loop_disk::chosen_type().is_some_and(|name| name == "xfs") { 1000 } else { 4000 };
     match random.below(3) {
         0 => "../nowhere".to_owned(),
         1 => "/".repeat(1 + random.index(40)),
-        _ => "x".repeat(1 + random.index(4000)),
+        _ => "x".repeat(1 + random.index(bytes_max)),
     }
 }
 

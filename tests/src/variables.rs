@@ -8,6 +8,9 @@ pub(crate) const KEEP: &str = "HOLDFAST_TEST_KEEP";
 /// Directory in which rooms make theirs, instead of the temporary directory.
 pub(crate) const DIRECTORY: &str = "HOLDFAST_TEST_DIR";
 
+/// Type of file system, such as `xfs`, that each suite makes for its clusters and its small disks.
+pub(crate) const FILE_SYSTEM: &str = "HOLDFAST_TEST_FS";
+
 /// Directory in which claims that need no more than a file system run, instead of on a cluster. It proves the claims themselves
 /// (on ext4, say), and nothing about Holdfast.
 pub(crate) const PLAIN_DIRECTORY: &str = "HOLDFAST_TEST_ON";

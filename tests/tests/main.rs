@@ -40,6 +40,7 @@ mod pytest;
 mod recalls;
 mod released;
 mod restore;
+mod returning_disks;
 mod s3;
 mod safety;
 mod scale;
@@ -103,6 +104,7 @@ const SUITES: &[Suite] = &[
     ("protection", protection::claims),
     ("recalls", recalls::claims),
     ("released", released::claims),
+    ("returning_disks", returning_disks::claims),
     ("s3", s3::claims),
     ("safety", safety::claims),
     ("scale", scale::claims),

@@ -3,8 +3,8 @@
 mod reservations;
 
 use holdfast_tests::block::{Seen, Stamp, run_of_blocks};
-use holdfast_tests::cluster::room_directory;
 use holdfast_tests::health::info_of;
+use holdfast_tests::loop_disk::{self, LoopDisk};
 use holdfast_tests::posix::{errno, fallocate, space, write_synced};
 use holdfast_tests::random;
 use holdfast_tests::shards::Disk;
@@ -148,32 +148,6 @@ fn statfs_of_a_volume_with_a_quota_shows_the_quota(room: &mut Room) {
     assert_eq!(space(mounted.point()).unwrap().0, expected, "what was written is taken off");
 }
 
-/// A file system of its own, in a file: the disks can be filled without filling the machine's.
-struct SmallDisk {
-    point: std::path::PathBuf,
-}
-
-impl SmallDisk {
-    fn new(image: &Path, bytes: u64, point: &Path) -> Self {
-        File::create(image).unwrap().set_len(bytes).unwrap();
-        Run::new("mkfs.ext4").args(["-q", "-m", "0", "-E", "lazy_itable_init=1,nodiscard"]).arg(image).ok();
-        fs::create_dir_all(point).unwrap();
-        // The loop device goes with the mount.
-        Run::new("mount").args(["-o", "loop"]).arg(image).arg(point).ok();
-        fs::remove_dir(point.join("lost+found")).unwrap();
-        Self { point: point.to_owned() }
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let unmounted = Run::new("umount").arg(&self.point).end();
-        if !unmounted.status.is_some_and(|status| status.success()) {
-            eprintln!("harness: {}", unmounted.describe());
-        }
-    }
-}
-
 /// Writes files until write(2) says no; each file's number with the mebibytes that it took.
 fn fill_disks(d: &Path) -> Vec<(u64, u64)> {
     let promised = space(d).unwrap().0 / MEBIBYTE;
@@ -218,6 +192,10 @@ fn fill_and_recover(cluster: &mut Cluster) {
     }
     // The first write waits for the removed shards. On a shared disk the metanodes may need that space for the name.
     wait_for_room("a file can be created", || File::create(d.join("first")).map(drop));
+    // Btrfs reports punched blocks as free only after its next transaction.
+    if loop_disk::chosen_type().is_some_and(|name| name == "btrfs") {
+        wait::for_state("the space is reported", seconds(90), || space(&d).unwrap().0 >= 64 * MEBIBYTE);
+    }
     assert_eq!(fill(&d.join("first"), 9998, 8), (8, None));
     wait_for_room("removed files make room", || {
         let mut file = File::create(d.join("again"))?;
@@ -361,7 +339,7 @@ fn a_file_that_was_written_once_in_random_order_is_put_in_order(room: &mut Room)
 
 fn one_full_disk_under_all_datanodes_is_said_at_write_and_removing_files_makes_room(room: &mut Room) {
     room.drop_cluster();
-    let disk = SmallDisk::new(&room_directory().join("shared.img"), SHARED_DISK_BYTES, &room.local_directory());
+    let disk = LoopDisk::new(SHARED_DISK_BYTES, &room.local_directory());
     let mut cluster = Cluster::prepare(&[]);
     cluster.set_data(&disk.point.join("data"));
     cluster.up();
@@ -403,9 +381,7 @@ fn data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync(r
     wait::for_state("a closed file is lost", seconds(200), || {
         fillers.iter().for_each(|filler| _ = fs::remove_file(filler));
         wait_for_room("the disks have room", || write_synced(&path(0), &run_of_blocks(0, 0, 256, 1)));
-        for (filler, disk) in fillers.iter().zip(&disks) {
-            let _ = fallocate(&File::create(filler).unwrap(), 0, 0, space(&disk.point).unwrap().1);
-        }
+        fillers.iter().for_each(|filler| loop_disk::fill(filler));
         let close = |number| {
             let mut file = File::create(path(number))?;
             file.write_all(&run_of_blocks(number, 0, 256, 1))?;
@@ -430,7 +406,7 @@ fn data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync(r
 }
 
 /// A cluster of which each datanode has a small file system. Bound in this order, it is dropped before them.
-fn on_own_disks(room: &mut Room) -> (Vec<SmallDisk>, Cluster) {
+fn on_own_disks(room: &mut Room) -> (Vec<LoopDisk>, Cluster) {
     room.drop_cluster();
     let base = room.local_directory();
     let mut disks = Vec::new();
@@ -441,7 +417,7 @@ fn on_own_disks(room: &mut Room) -> (Vec<SmallDisk>, Cluster) {
         let place = cluster.role_directory("datanode", datanode).join("disk");
         let kept = base.join(format!("kept-{datanode}"));
         fs::rename(&place, &kept).unwrap();
-        disks.push(SmallDisk::new(&base.join(format!("own-{datanode}.img")), OWN_DISK_BYTES, &place));
+        disks.push(LoopDisk::new(OWN_DISK_BYTES, &place));
         Run::new("cp").arg("-a").arg(kept.join(".")).arg(&place).ok();
     }
     cluster.up();

@@ -12,6 +12,8 @@ use std::time::UNIX_EPOCH;
 
 /// The suites of `cargo xtask torture`.
 const TORTURE_SUITES: [&str; 5] = ["coherence", "damage", "like_ext4", "recalls", "torture"];
+/// The suites that depend on the servers' local file system.
+const DISK_SUITES: [&str; 7] = ["bad_disks", "bitrot", "crash", "damage", "faulty_disks", "returning_disks", "space"];
 /// Cases of each property test, and seeds of each model test.
 const MODEL_CASES: u64 = 2000;
 /// Overwrites of the client's memory test.
@@ -28,6 +30,10 @@ pub(crate) enum Part {
     Bugs,
     /// The long form of every end-to-end suite, torture and the kernel matrix among them
     E2e,
+    /// The disk suites on XFS
+    Xfs,
+    /// The disk suites on Btrfs
+    Btrfs,
     /// The Helm chart with real pods, on a one-node Kubernetes
     Pods,
     /// The soak, on a release build
@@ -61,7 +67,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let selection = &arguments.selection;
     let seed = arguments.seed.map_or_else(fresh_seed, u64::from);
     println!("seed {seed}");
-    if prepare(&stages, selection.wants(Part::E2e)) {
+    if prepare(&stages, [Part::E2e, Part::Xfs, Part::Btrfs].into_iter().any(|part| selection.wants(part))) {
         let stage = |part, name, body: &dyn Fn() -> Result<Tally>| selection.wants(part) && stages.run(name, body);
         let (soak, fuzz) = (arguments.soak_minutes, arguments.fuzz_minutes);
         stage(Part::Unit, "unit", &|| models(seed).tests(&selection.filters).results());
@@ -69,6 +75,8 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         stage(Part::Sim, "campaign", &|| sim::campaign(seed, arguments.seeds));
         stage(Part::Bugs, "bugs", &|| sim::find_injected_bugs(seed));
         stage(Part::E2e, "end to end", &|| suites(seed).jobs(selection.jobs).suite_tests(&selection.filters).results());
+        stage(Part::Xfs, "xfs", &|| disk_suites("xfs", seed, selection));
+        stage(Part::Btrfs, "btrfs", &|| disk_suites("btrfs", seed, selection));
         stage(Part::Pods, "pods", &|| pods::run(&selection.filters));
         stage(Part::Soak, "soak", &|| task("soak", &format!("--strict --seed {seed} --minutes {soak}")));
         stage(Part::Fuzz, "fuzz", &|| task("fuzz", &format!("--jobs 2 --minutes {fuzz}")));
@@ -112,6 +120,11 @@ fn models(seed: u64) -> Run {
 
 fn suites(seed: u64) -> Run {
     long_form("e2e-long").env("HOLDFAST_TEST_SEED", seed)
+}
+
+fn disk_suites(file_system: &str, seed: u64, selection: &Selection<Part>) -> Result<Tally> {
+    let run = suites(seed).env("HOLDFAST_TEST_FS", file_system).suites(&DISK_SUITES);
+    run.jobs(selection.jobs).suite_tests(&selection.filters).results()
 }
 
 /// Runs another task of this program as one check.

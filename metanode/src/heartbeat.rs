@@ -55,6 +55,7 @@ pub(crate) async fn run(
         platform.exports.expire(platform.now_ms());
         platform.export_jobs.expire(platform.now_ms());
         platform.scans.expire(platform.now_ms());
+        platform.inbox.expire();
         if platform.log_disk.has_fault() {
             sleep(interval).await;
             continue;

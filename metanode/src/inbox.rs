@@ -10,7 +10,7 @@ use holdfast_proto::raft::{RaftBatch, SnapshotPiece};
 use parking_lot::Mutex;
 
 /// Messages and snapshots from other metanodes that are not whole yet.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Inbox {
     starts: Mutex<Starts>,
     arrivals: Arrivals,
@@ -48,6 +48,11 @@ impl Inbox {
     /// Whether no later start of the node was heard of; from now on no earlier one is heard.
     pub(crate) fn is_current(&self, from: NodeId, generation: u64) -> bool {
         self.starts.lock().is_current(from, generation)
+    }
+
+    /// Frees the space of snapshots that will not be completed.
+    pub(crate) fn expire(&self) {
+        self.arrivals.expire(std::time::Instant::now());
     }
 
     /// Takes a piece of a snapshot; with the last one the snapshot goes to the node. Blocks on the disk.

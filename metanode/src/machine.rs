@@ -154,6 +154,8 @@ fn op_of(command: &[u8]) -> Option<Op> {
 }
 
 impl StateMachine for TableMachine {
+    const IS_REPLACEABLE: bool = true;
+
     fn apply(&mut self, index: LogIndex, command: &[u8]) -> Result<Bytes, Broken> {
         let command =
             TableCommand::decode(command).map_err(|error| Broken(format!("cannot decode the command: {error}")))?;
@@ -188,6 +190,10 @@ impl StateMachine for TableMachine {
 
     fn frees(command: &[u8]) -> bool {
         op_of(command).is_some_and(|op| frees(&op))
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.table().memory_bytes()
     }
 
     fn digest(&self) -> u64 {

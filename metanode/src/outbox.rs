@@ -161,7 +161,10 @@ mod tests {
             let piece: SnapshotPiece = call.message()?;
             let put = match self.refused_offset {
                 Some(offset) if offset == piece.offset => Err("full".to_owned()),
-                _ => self.arrivals.put(&self.directory, &piece, &call.body, &|| {}).map_err(|error| error.to_string()),
+                _ => self
+                    .arrivals
+                    .put(&self.directory, &piece, &call.body, &|| Ok(None))
+                    .map_err(|error| error.to_string()),
             };
             let (accepted, detail) = match put {
                 Ok(whole) => {

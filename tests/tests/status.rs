@@ -16,6 +16,7 @@ const CLAIMS: &[Claim] = &claims![
 const LONG_CLAIMS: &[Claim] = &claims![
     600 => lost_nodes_are_reported_until_they_are_replaced,
     600 => replicas_that_lag_or_lack_resources_are_reported,
+    600 => damaged_checkpoints_cost_only_their_replicas,
     600 => schedules_at_the_snapshot_limit_are_reported,
     600 => an_unreachable_datanode_is_reported_with_the_work_that_it_blocks,
     600 => storage_classes_without_suitable_disks_are_reported,
@@ -84,6 +85,10 @@ fn run(script: &str) {
     let output =
         host.ok(&format!(r#"for it in manual/prelude status/common status/{script}; do . "$TESTS/$it.sh"; done"#));
     output.lines().filter(|line| line.contains(": reported after")).for_each(|line| eprintln!("{line}"));
+}
+
+fn damaged_checkpoints_cost_only_their_replicas(_: &mut Room) {
+    run("checkpoints");
 }
 
 fn offline_nodes_are_reported_until_they_return(_: &mut Room) {

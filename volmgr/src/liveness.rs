@@ -8,6 +8,8 @@ use holdfast_common::{DiskId, NodeId};
 pub(crate) const LIVENESS_DEADLINE_MS: u64 = 3_000;
 /// Longest time between two ticks that does not mean that this process itself stood still.
 const TICK_GAP_MS_MAX: u64 = 1_000;
+/// A metanode without a log asks every 4 s, and reads what is left of it each time.
+const LOGLESS_MS_MAX: u64 = 15_000;
 
 const _: () = assert!(TICK_GAP_MS_MAX < LIVENESS_DEADLINE_MS);
 
@@ -23,6 +25,8 @@ pub(crate) struct Liveness {
     served_ms: BTreeMap<DiskId, u64>,
     /// When a wider outage last explained each node's silence.
     excused_ms: BTreeMap<NodeId, u64>,
+    /// When each metanode last asked for a new log, unless it was heard since.
+    logless_ms: BTreeMap<NodeId, u64>,
 }
 
 impl Liveness {
@@ -36,6 +40,17 @@ impl Liveness {
     pub(crate) fn heard(&mut self, now_ms: u64, node: NodeId) {
         self.tick(now_ms);
         self.heard_ms.insert(node, now_ms);
+        self.logless_ms.remove(&node);
+    }
+
+    /// Takes note of a metanode that asks for a new log. It runs, but serves nothing, so it stays silent.
+    pub(crate) fn lost_log(&mut self, now_ms: u64, node: NodeId) {
+        self.logless_ms.insert(node, now_ms);
+    }
+
+    #[must_use]
+    pub(crate) fn has_lost_log(&self, now_ms: u64, node: NodeId) -> bool {
+        self.logless_ms.get(&node).is_some_and(|asked| now_ms.saturating_sub(*asked) <= LOGLESS_MS_MAX)
     }
 
     /// Takes note of a node that registers: a new one is silent from now on, not from the start. One that was known may not come as far as to

@@ -15,6 +15,8 @@ use crate::state::{BrokenCommand, ClusterState};
 
 /// The size of the pieces in which a snapshot is written.
 const WRITE_BYTES: usize = 256 << 10;
+/// A rough size of a volume in a snapshot. Only deleting volumes makes the state smaller.
+const VOLUME_BYTES: u64 = 1 << 10;
 
 /// The state machine of the volume manager's Raft group: takes entries of the log and snapshots as the bytes that they come as.
 #[derive(Clone, Debug, Default)]
@@ -81,6 +83,10 @@ impl StateMachine for ClusterMachine {
                 | Op::EndVolmgrChange(_),
             ) => true,
         }
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.state.volumes().len() as u64 * VOLUME_BYTES
     }
 
     fn digest(&self) -> u64 {

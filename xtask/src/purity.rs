@@ -41,6 +41,7 @@ const ROOMS: &[Room] = &[
             "lib/consensus/src/log/pins",
             "lib/consensus/src/log/record",
             "lib/consensus/src/log/replay",
+            "lib/consensus/src/log/shortening",
         ],
         also: &["std::time", "clock::", "static", "Mutex"],
     },

@@ -57,6 +57,17 @@ pub(crate) enum SnapshotError {
     Refused(Broken),
 }
 
+impl SnapshotError {
+    /// Whether the stored bytes are lost. A bad sector gives EIO, and so does a flipped bit on a file system with checksums.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Damaged(_) => true,
+            Self::Io(error) => matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN)),
+            Self::NewerVersion(_) | Self::Refused(_) => false,
+        }
+    }
+}
+
 impl From<SnapshotError> for io::Error {
     fn from(error: SnapshotError) -> Self {
         match error {

@@ -26,7 +26,9 @@ use effects::{Apply, Command, Effects, Install, SnapshotOut};
 use flow::{APPEND_BYTES_MAX, APPENDS_IN_FLIGHT_MAX};
 use reads::{Reads, lease_ns};
 use sleep::Sleep;
+use space::{Footprint, Space};
 use store::EntryStore;
+use transfers::FailedTransfers;
 
 pub(crate) mod backlog;
 mod changes;
@@ -38,8 +40,10 @@ mod reads;
 mod retention;
 mod sleep;
 mod snapshots;
+pub(crate) mod space;
 mod standing;
 mod store;
+pub(crate) mod transfers;
 pub(crate) mod unloaded;
 pub(crate) mod wire;
 
@@ -108,10 +112,12 @@ pub(crate) struct GroupCore<P, R> {
     delivered: Option<SnapshotMark>,
     /// A local snapshot whose record is on its way to the disk.
     written: Option<(SnapshotMark, Members)>,
-    /// Followers that have a snapshot's file and may be restoring it, with the ticks they have left.
+    /// Followers that have a snapshot's file and may be restoring it, or that refused it, with the ticks until it is sent again.
     restoring: BTreeMap<u64, usize>,
     /// Followers that were sent a snapshot and have not caught up, with their ticks of silence.
     recovering: BTreeMap<u64, usize>,
+    failed_transfers: BTreeMap<u64, FailedTransfers>,
+    footprint: Footprint,
     /// Members as of the state that is being written.
     freezing: Option<Members>,
     freeze_wanted: bool,
@@ -147,7 +153,7 @@ impl<P, R> GroupCore<P, R> {
     fn follower(group: RaftGroupId, options: CoreOptions, replayed: Replayed, applied: LogIndex) -> Self {
         let logged = replayed.state.hard;
         let id = ReplicaId::new(NodeId(options.node), replayed.state.earlier_count);
-        let members = replayed.state.members.clone();
+        let (members, damage) = (replayed.state.members.clone(), replayed.damage.clone());
         let (store, unknown) = EntryStore::new(replayed);
         let config = Config {
             id: id.0,
@@ -172,7 +178,6 @@ impl<P, R> GroupCore<P, R> {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&config, store, &logger).expect("the configuration is constant");
-        let stopped = unknown.map(StopReason::UnknownEntry);
         let mut core = Self {
             group,
             options,
@@ -199,14 +204,16 @@ impl<P, R> GroupCore<P, R> {
             written: None,
             restoring: BTreeMap::new(),
             recovering: BTreeMap::new(),
+            failed_transfers: BTreeMap::new(),
+            footprint: Footprint::default(),
             freezing: None,
             freeze_wanted: false,
             freeze_at_bytes: 0,
             freeze_pause_ticks: 0,
             damaged_file: None,
             // What was left out must not be lost by being carried forward.
-            distrusted: stopped.is_some(),
-            stopped,
+            distrusted: unknown.is_some(),
+            stopped: unknown.map(StopReason::UnknownEntry).or(damage.map(StopReason::Damaged)),
         };
         core.draw_patience();
         core
@@ -221,6 +228,7 @@ impl<P, R> GroupCore<P, R> {
         if !self.leads() {
             self.forget_course();
             self.recovering.clear();
+            self.failed_transfers.clear();
             return self.tick_patience();
         }
         self.await_restored();
@@ -292,6 +300,7 @@ impl<P, R> GroupCore<P, R> {
             return;
         }
         let sender = message.from;
+        self.end_snapshot_request(sender);
         self.step(message);
         self.note_recovery(sender);
     }
@@ -305,7 +314,7 @@ impl<P, R> GroupCore<P, R> {
     }
 
     /// Gathers everything there is to do until something has to be made durable first.
-    pub(crate) fn collect(&mut self, now: u64, is_tight: bool, next_file: &mut u64, out: &mut Effects<P, R>) {
+    pub(crate) fn collect(&mut self, now: u64, space: Space, next_file: &mut u64, out: &mut Effects<P, R>) {
         self.take_readies(out);
         self.apply_due(out);
         self.fit_windows();
@@ -319,7 +328,7 @@ impl<P, R> GroupCore<P, R> {
             self.take_readies(out);
         }
         self.follow_readers(out);
-        self.freeze_if_due(is_tight, next_file, out);
+        self.freeze_if_due(space, next_file, out);
         out.touched.insert(self.group);
     }
 
@@ -410,6 +419,7 @@ impl<P, R> GroupCore<P, R> {
         self.raw.on_persist_ready(awaiting.ready);
         if let Some(Installing { new: mark, old }) = awaiting.install {
             self.applied = mark.index;
+            self.footprint.installed();
             self.raw.advance_apply_to(mark.index.0);
             out.remove(self.group, Some(old));
             out.installs.push(Install { group: self.group, mark });

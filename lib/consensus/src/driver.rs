@@ -167,6 +167,7 @@ impl<S: StateMachine> Driver<S> {
             self.room.tend(&mut self.core, &mut self.log)?;
             recalled = order::carry_forward(&mut self.core, &self.log);
         }
+        self.room.watch_log(&mut self.core, &self.log);
         let effects = self.core.step(now, inputs);
         let mut records = self.perform(effects, &controls.created);
         records.append(&mut recalled);

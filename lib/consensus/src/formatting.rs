@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_common::{LogIndex, RaftGroupId, random_bytes};
+use holdfast_common::{RaftGroupId, random_bytes};
 use holdfast_storage::{RealDirectory, create_directories};
 
-use crate::config::{ExpectedLog, LOG_DIRECTORY, SNAPSHOT_DIRECTORY};
+use crate::config::{ExpectedLog, LOG_DIRECTORY};
 use crate::log::replay::Replayed;
 use crate::log::{Log, LogOptions};
-use crate::opening::{log_error, snapshot_error};
+use crate::opening::log_error;
 use crate::sabotage::Sabotage;
-use crate::snapshot;
 use crate::status::OpenError;
 
 /// Size of the first segment, which holds nothing and goes at the first start.
@@ -34,20 +33,13 @@ pub fn format_log(directory: &Path) -> Result<[u8; 16], OpenError> {
     if groups.is_empty() { Ok(log.identity()) } else { Err(OpenError::InUse { path }) }
 }
 
-/// Looks whether a node's log is the one expected, and whole with its snapshots: [`crate::Node::open`] would find it lost otherwise
+/// Looks whether a node's log is the one expected, and whole: [`crate::Node::open`] would find it lost otherwise
 /// ([`OpenError::is_lost`]). Changes nothing. Blocks for as long as reading takes.
 ///
 /// # Errors
 /// [`OpenError`], as opening it would give.
 pub fn examine_log(directory: &Path, expected: ExpectedLog) -> Result<(), OpenError> {
-    let (groups, snapshots) = (read_log(directory, expected)?, directory.join(SNAPSHOT_DIRECTORY));
-    let disk = RealDirectory::new(&snapshots);
-    for (group, mark) in groups.iter().map(|(group, replayed)| (*group, replayed.state.snapshot)) {
-        if mark.index > LogIndex::ZERO {
-            snapshot::verify_current(&disk, group, mark).map_err(|error| snapshot_error(&snapshots, group, error))?;
-        }
-    }
-    Ok(())
+    read_log(directory, expected).map(drop)
 }
 
 pub(crate) fn read_log(directory: &Path, expected: ExpectedLog) -> Result<BTreeMap<RaftGroupId, Replayed>, OpenError> {

@@ -26,8 +26,9 @@ impl SharedHealth {
         self.0.lock().shortage = shortage;
     }
 
-    pub(crate) fn is_short(&self) -> bool {
-        self.0.lock().shortage.is_some()
+    /// The replica is gone, and its failures with it.
+    pub(crate) fn forget(&self, group: RaftGroupId) {
+        self.0.lock().failed_checkpoints.remove(&group);
     }
 
     pub(crate) fn note_checkpoint<T>(&self, group: RaftGroupId, outcome: &io::Result<T>) {

@@ -21,6 +21,7 @@ use holdfast_storage::{Directory, DiskFile, FileSystemSpace, is_no_space};
 use pins::AllPins;
 use record::Record;
 use segment::{Preparation, Unprepared, is_passing};
+use shortening::Shortening;
 use spares::{SPARES, Spares};
 
 pub(crate) mod batch;
@@ -31,6 +32,7 @@ pub(crate) mod record;
 mod recovery;
 pub(crate) mod replay;
 pub(crate) mod segment;
+mod shortening;
 mod spares;
 #[cfg(test)]
 mod tests;
@@ -107,6 +109,7 @@ pub(crate) struct Log {
     damaged: u64,
     /// Added to [`LogOptions::bytes_max`].
     extra_bytes: u64,
+    shortening: Shortening,
     witness: Option<head::Witness>,
     /// The next segment, in the filler's hands.
     next: Option<mpsc::Receiver<Prepared>>,
@@ -181,15 +184,15 @@ impl Log {
         Ok(self.lack.is_none())
     }
 
-    /// Groups that hold a damaged segment; or the oldest one, while the log is longer than its bound or its disk has no room for
-    /// spares: write their state again.
+    /// Groups that hold a damaged segment; or the oldest one, while the log is longer than its bound, is being
+    /// shortened, or has no room for spares: write their state again.
     pub(crate) fn holders(&self) -> Vec<RaftGroupId> {
         if self.damaged >= self.start {
             return self.pins.holders(self.damaged);
         }
         let fits =
             self.bytes() <= self.options.bytes_max.saturating_add(self.extra_bytes) && self.missing_spares() == 0;
-        if fits || self.start >= self.current.header.segment {
+        if (fits && !self.shortening.wants(self.start)) || self.start >= self.current.header.segment {
             return Vec::new();
         }
         self.pins.holders(self.start)
@@ -202,6 +205,26 @@ impl Log {
     /// Lets the log exceed its configured bound. `extra_bytes` is called only while it does.
     pub(crate) fn extend_limit(&mut self, extra_bytes: impl FnOnce() -> u64) {
         self.extra_bytes = if self.bytes() > self.options.bytes_max { extra_bytes() } else { 0 };
+    }
+
+    /// Once a tick. While `is_low`, the log gives up all segments that it can do without.
+    pub(crate) fn shorten(&mut self, is_low: bool) -> Result<(), LogFailed> {
+        if !is_low {
+            self.shortening = Shortening::default();
+            return Ok(());
+        }
+        self.shortening.advance(self.start, self.current.header.segment);
+        self.guard(|log| {
+            let count = log.segments.len();
+            log.remove_surplus(SPARES.saturating_sub(log.spares.count()))?;
+            // The space is free only then.
+            if log.segments.len() < count { log.disk.sync_names().map_err(lasting) } else { Ok(()) }
+        })
+    }
+
+    /// Whether it has used its spares, and half of its last segment. The rest is for records that free space.
+    pub(crate) fn is_running_out(&self) -> bool {
+        self.missing_spares() == SPARES && self.current.offset > self.current.bytes / 2
     }
 
     pub(crate) fn space(&self) -> io::Result<FileSystemSpace> {
@@ -340,7 +363,7 @@ impl Log {
             bytes: self.options.segment_bytes,
             offset: FIRST_BATCH,
         };
-        self.remove_surplus()?;
+        self.remove_surplus(SPARES_MAX)?;
         self.order_next();
         Ok(())
     }
@@ -387,9 +410,9 @@ impl Log {
         Preparation { header, bytes, reused: recycled.map(segment::name) }
     }
 
-    fn remove_surplus(&mut self) -> io::Result<()> {
+    fn remove_surplus(&mut self, kept_count: usize) -> io::Result<()> {
         let obsolete: Vec<u64> = self.segments.range(..self.durable_start).map(|(segment, _)| *segment).collect();
-        for segment in obsolete.iter().skip(SPARES_MAX) {
+        for segment in obsolete.iter().skip(kept_count) {
             self.disk.discard(&segment::name(*segment))?;
             self.segments.remove(segment);
         }

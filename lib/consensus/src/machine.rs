@@ -10,6 +10,10 @@ use crate::checkpoint::{PageReader, PageWriter};
 
 /// A deterministic state machine, driven by committed commands in the order of their indices.
 pub trait StateMachine: Send + Sync + 'static {
+    /// Whether the caller replaces single replicas. Then a damaged snapshot stops only its group, with
+    /// [`crate::StopReason::Damaged`]. Otherwise the node does not open.
+    const IS_REPLACEABLE: bool = false;
+
     /// Applies one committed command and returns its proposer's answer.
     ///
     /// # Errors
@@ -40,6 +44,11 @@ pub trait StateMachine: Send + Sync + 'static {
     fn frees(command: &[u8]) -> bool {
         let _ = command;
         false
+    }
+
+    /// The approximate size of the state, in constant time. A disk that is short of space writes a snapshot when it falls.
+    fn size_bytes(&self) -> u64 {
+        0
     }
 
     /// A digest of the state, equal on all replicas at the same index; 0 if there is none.

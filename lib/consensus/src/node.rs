@@ -23,9 +23,10 @@ use crate::members::Founding;
 use crate::opening;
 use crate::outbox::{GroupMessage, Outbox};
 use crate::queue::{ControlTicket, Item, Queue};
-use crate::reserve::Reserve;
+use crate::reserve::{Reserve, SpaceClaim};
 use crate::room::Room;
 use crate::scrub::DamagedFile;
+use crate::shortfall::Shortfall;
 use crate::status::{GroupError, OpenError};
 use crate::stored::StoredGroup;
 use crate::turn::{Input, NodeCore};
@@ -261,10 +262,22 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Gives the room that is kept for a snapshot to one that could not be put there on a full disk. False if there is none: it
-    /// was given before, and is kept again once there is room.
-    pub fn give_back_reserve(&self) -> bool {
-        self.reserve.give_back()
+    /// Claims the space for a snapshot that another node begins to send. `length_bytes` is 0 if it does not say.
+    ///
+    /// # Errors
+    /// The snapshot does not fit, even in the place of the reserve. [`Self::log_health`] says so until the replica catches up.
+    pub fn admit_snapshot(&self, group: RaftGroupId, length_bytes: u64) -> Result<SpaceClaim, Shortfall> {
+        let claim = self.reserve.admit(length_bytes);
+        self.queue.tell(Input::SnapshotOffered { group, shortfall: claim.as_ref().err().copied() });
+        claim
+    }
+
+    /// Reports that the disk was full after `written_bytes` of an admitted snapshot. Others have taken the space, or a quota hides it.
+    pub fn note_no_space(&self, group: RaftGroupId, length_bytes: u64, written_bytes: u64) {
+        self.reserve.give_back();
+        let needed_bytes = length_bytes.max(written_bytes.saturating_add(1));
+        let shortfall = Some(Shortfall { needed_bytes, room_bytes: written_bytes, is_lasting: false });
+        self.queue.tell(Input::SnapshotOffered { group, shortfall });
     }
 
     /// Reports how an [`Outbox::send_snapshot`] ended.

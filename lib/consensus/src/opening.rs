@@ -25,7 +25,7 @@ use crate::status::OpenError;
 pub(crate) struct Opened<S> {
     pub(crate) log: Log,
     pub(crate) groups: BTreeMap<RaftGroupId, Replayed>,
-    /// State of each Raft group as of its snapshot.
+    /// State of each Raft group as of its snapshot; empty if that is damaged.
     pub(crate) states: BTreeMap<RaftGroupId, S>,
     /// Higher than the numbers of all snapshot files.
     pub(crate) next_file: u64,
@@ -71,10 +71,12 @@ pub(crate) fn open<S: StateMachine>(
     let (log, mut groups) = Log::open(log_disk, options).map_err(|error| log_error(&log_path, error))?;
     let mut states: BTreeMap<RaftGroupId, S> = groups.keys().map(|id| (*id, make(*id))).collect();
     restore_all(&**snapshots, &mut groups, &mut states, threads_count)?;
+    // These may be restored in part.
+    states.extend(groups.iter().filter(|(_, group)| group.damage.is_some()).map(|(id, _)| (*id, make(*id))));
     let io_error = |source| OpenError::Io { path: snapshot_path.clone(), source };
     let next_file = clear_files(&**snapshots, &groups).map_err(io_error)?;
     let reserve = Reserve::open(Arc::clone(snapshots)).map_err(io_error)?;
-    reserve.pages.recover(&**snapshots, &mut groups).map_err(io_error)?;
+    reserve.pages.recover(&**snapshots, &groups).map_err(io_error)?;
     Ok(Opened { log, groups, states, next_file, reserve: Arc::new(reserve) })
 }
 
@@ -85,19 +87,13 @@ fn restore_all<S: StateMachine>(
     states: &mut BTreeMap<RaftGroupId, S>,
     threads_count: usize,
 ) -> Result<(), OpenError> {
-    let mut pending: Vec<_> = groups.values_mut().map(|group| &mut group.state.snapshot).zip(states).collect();
-    pending.sort_by_key(|(mark, _)| mark.bytes);
+    let mut pending: Vec<_> = groups.values_mut().zip(states).collect();
+    pending.sort_by_key(|(replayed, _)| replayed.state.snapshot.bytes);
     let (helpers, pending) = (1..threads_count.min(pending.len()), Mutex::new(pending));
     let restore = || -> Result<(), OpenError> {
         loop {
-            let Some((mark, (id, state))) = pending.lock().pop() else { return Ok(()) };
-            // As much room is kept as the file takes, whatever the log says of it.
-            mark.bytes = match mark.index {
-                LogIndex::ZERO => 0,
-                _ => snapshot::restore_current(disk, *id, *mark, state)
-                    .inspect_err(|_| pending.lock().clear())
-                    .map_err(|error| snapshot_error(&path(disk), *id, error))?,
-            };
+            let Some((replayed, (id, state))) = pending.lock().pop() else { return Ok(()) };
+            restore_one(disk, *id, replayed, state).inspect_err(|_| pending.lock().clear())?;
         }
     };
     std::thread::scope(|scope| {
@@ -105,6 +101,30 @@ fn restore_all<S: StateMachine>(
         restore()?;
         helpers.into_iter().try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
+}
+
+/// Damage is left in `replayed` if the replica can be replaced alone.
+fn restore_one<S: StateMachine>(
+    disk: &dyn Directory,
+    group: RaftGroupId,
+    replayed: &mut Replayed,
+    state: &mut S,
+) -> Result<(), OpenError> {
+    let mark = &mut replayed.state.snapshot;
+    if mark.index == LogIndex::ZERO {
+        mark.bytes = 0;
+        return Ok(());
+    }
+    match snapshot::restore_current(disk, group, *mark, state) {
+        // As much room is kept as the file takes, whatever the log says of it.
+        Ok(restored) => *mark = restored,
+        Err(error) if S::IS_REPLACEABLE && error.is_damage() => {
+            let file = disk.path(&snapshot::damaged_file(disk, group, *mark));
+            replayed.damage = Some(format!("{}: {error}", file.display()));
+        }
+        Err(error) => return Err(snapshot_error(&path(disk), group, error)),
+    }
+    Ok(())
 }
 
 /// The directory's own path, for messages.

@@ -10,6 +10,7 @@ use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 
 use crate::core::backlog::BacklogJob;
 use crate::core::effects::{Apply, Command, Effects, Freeze, Install, SnapshotOut};
+use crate::core::space::Sizes;
 use crate::log::Log;
 use crate::log::record::Record;
 use crate::machine::StateMachine;
@@ -26,7 +27,7 @@ pub(crate) trait Site<P, R> {
     /// lost.
     fn install(&mut self, install: Install) -> bool;
     /// Applies commands, best by [`apply_all`], and answers. An error says why the state broke; nobody reads it then.
-    fn apply(&mut self, apply: Apply<P>) -> Result<(), StopReason>;
+    fn apply(&mut self, apply: Apply<P>) -> Result<Option<Sizes>, StopReason>;
     /// Tells a proposal that it has no answer.
     fn fail(&mut self, ticket: P, error: ProposeError);
     /// Tells of a Raft group that stopped.
@@ -99,8 +100,12 @@ fn perform_apply<P, R>(core: &mut NodeCore<P, R>, site: &mut impl Site<P, R>, ap
         // Committed all the same: the other replicas apply it.
         let tickets = apply.commands.into_iter().filter_map(|command| command.ticket);
         tickets.for_each(|ticket| site.fail(ticket, ProposeError::Unknown));
-    } else if let Err(reason) = site.apply(apply) {
-        core.stop(group, reason);
+        return;
+    }
+    match site.apply(apply) {
+        Ok(Some(sizes)) => core.note_sizes(group, sizes),
+        Ok(None) => {}
+        Err(reason) => core.stop(group, reason),
     }
 }
 
@@ -116,6 +121,8 @@ pub(crate) struct Applied<P> {
     pub(crate) unanswered: Vec<P>,
     /// Reason why the state broke, if it did.
     pub(crate) broken: Option<StopReason>,
+    /// `None` if no command was for the state machine.
+    pub(crate) sizes: Option<Sizes>,
 }
 
 /// Applies commands in their order, up to one that breaks the state; and says of each that it is done.
@@ -124,14 +131,19 @@ pub(crate) fn apply_all<S: StateMachine, P>(
     commands: Vec<Command<P>>,
     mut note: impl FnMut(LogIndex, Bytes),
 ) -> Applied<P> {
-    let mut applied = Applied { answers: Vec::with_capacity(commands.len()), unanswered: Vec::new(), broken: None };
+    let mut applied =
+        Applied { answers: Vec::with_capacity(commands.len()), unanswered: Vec::new(), broken: None, sizes: None };
     for command in commands {
         if applied.broken.is_some() {
             applied.unanswered.extend(command.ticket);
             continue;
         }
+        if !command.data.is_empty() {
+            applied.sizes.get_or_insert_with(|| Sizes::at(state.size_bytes()));
+        }
         match apply_one(state, command.index, &command.data) {
             Ok(answer) => {
+                applied.sizes = applied.sizes.map(|sizes| sizes.then(state.size_bytes()));
                 applied.answers.extend(command.ticket.map(|ticket| (ticket, answer)));
                 note(command.index, command.data);
             }

@@ -14,11 +14,14 @@ use parking_lot::Mutex;
 use crate::checkpoint::pages::PageFiles;
 use crate::config::SNAPSHOT_DIRECTORY;
 use crate::health::SharedHealth;
+use crate::shortfall::Shortfall;
 
 /// Name of the file that keeps room for a snapshot.
 pub(crate) const RESERVE: &str = "reserve";
 /// Most bytes written in one tick, for which the driver waits.
 const WRITE_BYTES_MAX: u64 = 2 << 20;
+/// The file system's own blocks take at most one part in this many of a snapshot.
+const OVERHEAD_PARTS: u64 = 64;
 
 /// A file that takes the room of a snapshot until one needs it.
 pub(crate) struct Reserve {
@@ -33,8 +36,32 @@ struct State {
     held_bytes: u64,
     /// Snapshots being written: what they were given is not taken back before they are done.
     writers: usize,
+    /// What snapshots that are being received have yet to write.
+    claimed_bytes: u64,
     /// Allocating takes no space on this file system.
     must_write: bool,
+}
+
+/// The space for a snapshot that is being received. The reserve does not grow until this is dropped.
+pub struct SpaceClaim {
+    reserve: Arc<Reserve>,
+    bytes: u64,
+}
+
+impl SpaceClaim {
+    /// Takes note of bytes that occupy the disk now.
+    pub fn spend(&mut self, bytes: u64) {
+        let bytes = bytes.min(self.bytes);
+        self.bytes -= bytes;
+        self.reserve.state.lock().claimed_bytes -= bytes;
+    }
+}
+
+impl Drop for SpaceClaim {
+    fn drop(&mut self) {
+        self.spend(self.bytes);
+        self.reserve.state.lock().writers -= 1;
+    }
 }
 
 impl Reserve {
@@ -59,6 +86,45 @@ impl Reserve {
 
     pub(crate) fn missing_bytes(&self, wanted_bytes: u64) -> u64 {
         wanted_bytes.saturating_sub(self.state.lock().held_bytes)
+    }
+
+    /// Gives back what it holds beyond `wanted_bytes`, if that is more than `slack_bytes`.
+    pub(crate) fn trim(&self, wanted_bytes: u64, slack_bytes: u64) {
+        let mut state = self.state.lock();
+        if state.held_bytes.saturating_sub(wanted_bytes) <= slack_bytes {
+            return;
+        }
+        match self.disk.open(RESERVE).and_then(|file| file.set_length(wanted_bytes)) {
+            Ok(()) => state.held_bytes = wanted_bytes,
+            // Tried again with the next tick.
+            Err(error) if is_out_of_descriptors(&error) => {}
+            // It is made anew, in the size that is wanted.
+            Err(_) => {
+                drop(state);
+                self.give_back();
+            }
+        }
+    }
+
+    /// Claims the space for an incoming snapshot, from the reserve if necessary. A length of 0 is unknown, and gets all there is.
+    pub(crate) fn admit(self: &Arc<Self>, length_bytes: u64) -> Result<SpaceClaim, Shortfall> {
+        let needed_bytes = length_bytes.saturating_add(length_bytes / OVERHEAD_PARTS);
+        let mut state = self.state.lock();
+        // If the disk does not say, the write will.
+        let free_bytes =
+            self.space().map_or(u64::MAX, |space| space.available_bytes).saturating_sub(state.claimed_bytes);
+        let room_bytes = free_bytes.saturating_add(state.held_bytes);
+        if needed_bytes > room_bytes {
+            return Err(Shortfall { needed_bytes, room_bytes, is_lasting: state.writers == 0 });
+        }
+        let bytes = length_bytes.min(u64::MAX - state.claimed_bytes);
+        state.claimed_bytes += bytes;
+        state.writers += 1;
+        drop(state);
+        if length_bytes == 0 || needed_bytes > free_bytes {
+            self.give_back();
+        }
+        Ok(SpaceClaim { reserve: Arc::clone(self), bytes })
     }
 
     /// Takes what is missing, or the next part of it, if that much is there.
@@ -163,6 +229,30 @@ mod tests {
         disk.set_capacity(disk.allocated_bytes());
         let write = || disk.create_empty("snapshot")?.write_at(0, &[1; 4 * 4096]);
         reserve.write(write, || disk.remove("snapshot").unwrap()).unwrap();
+    }
+
+    #[test]
+    fn an_incoming_snapshot_keeps_the_reserve_until_it_is_written_and_one_that_cannot_fit_is_refused() {
+        const BLOCK: u64 = 4096;
+        let disk = SimulatedDisk::default();
+        disk.set_capacity(8 * BLOCK);
+        disk.reserve_nothing();
+        let reserve = Arc::new(Reserve::open(disk.root()).unwrap());
+        let refilled = || {
+            reserve.fill(6 * BLOCK, 8 * BLOCK);
+            reserve.missing_bytes(6 * BLOCK) == 0
+        };
+        assert!(refilled());
+        let refusal = reserve.admit(9 * BLOCK).err().unwrap();
+        assert!(refusal.room_bytes == 8 * BLOCK && refusal.is_lasting && reserve.missing_bytes(6 * BLOCK) == 0);
+        for length_bytes in [5 * BLOCK, 0] {
+            let claim = reserve.admit(length_bytes).unwrap();
+            assert!(!refilled(), "{length_bytes}");
+            let second = reserve.admit(4 * BLOCK).err().map(|refusal| refusal.is_lasting);
+            assert_eq!(second, (length_bytes > 0).then_some(false));
+            drop(claim);
+            assert!(refilled());
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::core::space::Space;
 use crate::log::{Log, LogFailed};
 use crate::reserve::Reserve;
 use crate::turn::NodeCore;
@@ -11,6 +12,8 @@ use crate::turn::NodeCore;
 const FREE_SEGMENTS_MIN: u64 = 2;
 /// And the space at which it is taken again, so that one deleted file does not open and shut the door.
 const FREE_SEGMENTS_AGAIN: u64 = 3;
+/// With space to spare, the reserve may be this much more than twice its size. Its size falls with each snapshot, and soon rises again.
+const SLACK_SEGMENTS: u64 = 8;
 
 /// Space of a node's disks, as of the last tick.
 pub(crate) struct Room {
@@ -39,13 +42,33 @@ impl Room {
         self.reserve.fill(wanted_bytes, available_bytes);
         let missing_bytes = log.missing_bytes() + self.reserve.missing_bytes(wanted_bytes);
         self.look(available_bytes, missing_bytes);
-        core.set_tight(self.is_tight);
         let spare_bytes = available_bytes.saturating_sub(FREE_SEGMENTS_AGAIN * self.segment_bytes + missing_bytes);
+        let shortfall = core.tend_refusals();
+        let is_low = spare_bytes == 0 || shortfall.is_some();
+        core.set_space(match (self.is_tight, is_low) {
+            (true, _) => Space::Tight,
+            (false, true) => Space::Low,
+            (false, false) => Space::Ample,
+        });
+        self.reserve.trim(wanted_bytes, if is_low { 0 } else { wanted_bytes + SLACK_SEGMENTS * self.segment_bytes });
+        log.shorten(is_low)?;
         core.tend_backlogs(spare_bytes);
         log.extend_limit(|| core.forced_snapshot_bytes().min(spare_bytes));
-        let shortage = "its disk is nearly full, so only changes that free space are accepted";
-        self.reserve.health.set_shortage(self.is_tight.then(|| shortage.to_owned()));
+        let shortage = shortfall.map(|it| it.to_string()).or_else(|| self.shortage(log).map(str::to_owned));
+        self.reserve.health.set_shortage(shortage);
         Ok(())
+    }
+
+    /// Before each step: a follower that catches up fills a segment within a tick.
+    pub(crate) fn watch_log<P, R>(&self, core: &mut NodeCore<P, R>, log: &Log) {
+        core.set_exhausted(self.is_tight && log.is_running_out());
+    }
+
+    fn shortage(&self, log: &Log) -> Option<&'static str> {
+        self.is_tight.then(|| match log.is_running_out() {
+            true => "its disk is full, so its replicas cannot follow their leaders",
+            false => "its disk is nearly full, so only changes that free space are accepted",
+        })
     }
 
     /// The driver is about to wait, and will not call [`Self::tend`] until that is over.

@@ -42,7 +42,7 @@ pub fn seed_log(directory: &Path, group: RaftGroupId, plan: Plan, state: &dyn Sn
         Log::open(Arc::new(RealDirectory::new(&path)), options).map_err(|error| log_error(&path, error))?;
     let state = GroupState {
         hard: HardState { term, vote: 0, commit: index },
-        snapshot: SnapshotMark { index, term, file, bytes, reused_bytes: 0 },
+        snapshot: SnapshotMark { index, term, file, bytes, reused_bytes: 0, dead_bytes: 0 },
         installed: true,
         earlier_count: 0,
         members: header.members,

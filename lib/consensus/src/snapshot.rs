@@ -2,6 +2,7 @@
 
 pub(crate) use crate::checkpoint::{SNAPSHOT_VERSION, SnapshotError, SnapshotHeader, name, parse_name};
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -51,6 +52,7 @@ fn write_with(
         file,
         bytes: end + pages::live_bytes(&files),
         reused_bytes,
+        dead_bytes: pages::dead_bytes(&files),
     })
 }
 
@@ -62,14 +64,14 @@ pub(crate) fn make_durable(disk: &dyn Directory, file: &dyn DiskFile, sabotage: 
     disk.sync_names()
 }
 
-/// Makes `machine`, which is fresh, the state of a verified file. Returns the snapshot's size.
+/// Makes `machine`, which is fresh, the state of a verified file, and returns its mark.
 fn restore<S: StateMachine>(
     disk: &dyn Directory,
     key: pages::Key,
     file: &Arc<dyn DiskFile>,
-    payload: &Payload,
+    (header, payload): &(SnapshotHeader, Payload),
     machine: &mut S,
-) -> Result<u64, SnapshotError> {
+) -> Result<SnapshotMark, SnapshotError> {
     let content = Cursor::new(&**file, payload.offset).take(payload.state_bytes);
     let mut from = io::BufReader::with_capacity(BUFFER_BYTES, content);
     if payload.files.is_empty() {
@@ -79,29 +81,29 @@ fn restore<S: StateMachine>(
         payload.separate_files().iter().try_for_each(|file| file.verify(disk, key.0))?;
         return Err(SnapshotError::Refused(reason));
     }
-    Ok(payload.end() + pages::live_bytes(&payload.files))
+    let (reused_bytes, dead_bytes) = (pages::live_bytes(&payload.files), pages::dead_bytes(&payload.files));
+    let bytes = payload.end() + reused_bytes;
+    Ok(SnapshotMark { index: header.index, term: header.term, file: key.1, bytes, reused_bytes, dead_bytes })
 }
 
-/// Makes `machine`, which is fresh, the current snapshot of a Raft group; returns its size.
+/// Makes `machine`, which is fresh, the current snapshot of a Raft group. Returns its mark, with the sizes that its files have.
 pub(crate) fn restore_current<S: StateMachine>(
     disk: &dyn Directory,
     group: RaftGroupId,
     mark: SnapshotMark,
     machine: &mut S,
-) -> Result<u64, SnapshotError> {
+) -> Result<SnapshotMark, SnapshotError> {
     let file = open_named(disk, &name(group, mark.file))?;
     let (header, payload) = verify(&*file)?;
     is_of(&header, group, mark)?;
-    restore(disk, (group, mark.file), &file, &payload, machine)
+    restore(disk, (group, mark.file), &file, &(header, payload), machine)
 }
 
-/// Whether all files of a group's current snapshot are whole on the disk.
-pub(crate) fn verify_current(
-    disk: &dyn Directory,
-    group: RaftGroupId,
-    mark: SnapshotMark,
-) -> Result<(), SnapshotError> {
-    verify_main(disk, group, mark)?.iter().try_for_each(|file| file.verify(disk, group))
+/// The name of the file that keeps a group's current snapshot from being restored.
+pub(crate) fn damaged_file(disk: &dyn Directory, group: RaftGroupId, mark: SnapshotMark) -> String {
+    let files = verify_main(disk, group, mark).unwrap_or_default();
+    let damaged = files.iter().find(|file| file.verify(disk, group).is_err());
+    damaged.map_or_else(|| name(group, mark.file), |file| file.name(group))
 }
 
 /// Verifies only the snapshot file, and returns the page files that are left to verify.
@@ -141,34 +143,26 @@ pub(crate) fn receive<S: StateMachine>(
     if !payload.separate_files().is_empty() {
         return Err(SnapshotError::Damaged("its page files are missing"));
     }
-    let bytes = restore(disk, (group, file), &handle, &payload, &mut machine)?;
+    let mark = restore(disk, (group, file), &handle, &(header, payload), &mut machine)?;
     make_durable(disk, &*handle, sabotage)?;
-    Ok((
-        SnapshotMark {
-            index: header.index,
-            term: header.term,
-            file,
-            bytes,
-            reused_bytes: pages::live_bytes(&payload.files),
-        },
-        machine,
-    ))
+    Ok((mark, machine))
 }
 
 /// Writes a frozen state to the file of `mark`, on a full disk in the room that is kept for it. Says whether it is there, with
-/// its length.
+/// its length. With `is_full` it shares no pages with its predecessor.
 pub(crate) fn write_frozen(
     disk: &dyn Directory,
     reserve: &Reserve,
     header: &SnapshotHeader,
     mark: SnapshotMark,
+    is_full: bool,
     state: &dyn Snapshot,
     sabotage: Sabotage,
 ) -> (SnapshotMark, bool) {
     let group = header.group;
     let write = || {
         let mut pages = PageWriter::new(disk, &reserve.pages, (group, mark.file), sabotage);
-        pages.is_full = reserve.health.is_short();
+        pages.is_full = is_full;
         write_with(disk, pages, header, state, sabotage)
     };
     let written = reserve.write(write, || remove(disk, reserve, group, mark.file));
@@ -194,11 +188,11 @@ pub(crate) fn remove(disk: &dyn Directory, reserve: &Reserve, group: RaftGroupId
     }
 }
 
-/// Numbers of the snapshot files of a group.
-pub(crate) fn files_of(disk: &dyn Directory, group: RaftGroupId) -> Vec<u64> {
+/// Numbers of the snapshots of a group, also of one of which only page files are left.
+pub(crate) fn files_of(disk: &dyn Directory, pages: &PageFiles, group: RaftGroupId) -> BTreeSet<u64> {
     let names = disk.list().unwrap_or_default();
     let files = names.iter().filter_map(|name| parse_name(name));
-    files.filter(|(owner, _)| *owner == group).map(|(_, file)| file).collect()
+    files.filter(|(owner, _)| *owner == group).map(|(_, file)| file).chain(pages.checkpoints_of(group)).collect()
 }
 
 #[cfg(test)]

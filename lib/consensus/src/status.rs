@@ -46,6 +46,8 @@ pub struct GroupStatus {
     pub is_asleep: bool,
     /// Reason why it is [`Role::Stopped`].
     pub stopped: Option<StopReason>,
+    /// It cannot catch up, because its disk has room for the leader's snapshot only without this replica's own files.
+    pub is_cramped: bool,
 }
 
 impl GroupStatus {

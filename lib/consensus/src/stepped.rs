@@ -11,6 +11,7 @@ use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 use holdfast_storage::Directory;
 
 use crate::config::NodeConfig;
+use crate::health::LogHealth;
 use crate::log::record::Record;
 use crate::log::{Log, LogFailed};
 use crate::machine::StateMachine;
@@ -185,9 +186,12 @@ impl<S: StateMachine> SteppedNode<S> {
     }
 
     /// Takes a snapshot of another node in: writes, verifies and restores it. One that is damaged or cannot be written is
-    /// dropped.
-    pub fn deliver_snapshot(&mut self, from: NodeId, message: GroupMessage, bytes: &[u8]) {
-        let (group, file) = (message.group, self.core.reserve_file());
+    /// dropped. Returns false if it was refused for lack of space, which its sender would hear.
+    pub fn deliver_snapshot(&mut self, from: NodeId, message: GroupMessage, bytes: &[u8]) -> bool {
+        let (group, claim) = (message.group, self.site.reserve.admit(bytes.len() as u64));
+        self.site.inbox.push_back(Input::SnapshotOffered { group, shortfall: claim.as_ref().err().copied() });
+        let Ok(_claim) = claim else { return false };
+        let file = self.core.reserve_file();
         match self.site.receive(group, file, bytes, (self.make)(group)) {
             Ok(mark) => {
                 self.site.inbox.push_back(Input::SnapshotDelivered { from, group, bytes: message.bytes, mark });
@@ -197,6 +201,7 @@ impl<S: StateMachine> SteppedNode<S> {
                 self.site.remove_file(group, file);
             }
         }
+        true
     }
 
     /// Says whether a snapshot of a [`Turn`] arrived.
@@ -253,6 +258,7 @@ impl<S: StateMachine> SteppedNode<S> {
                 self.room.tend(&mut self.core, &mut self.log)?;
                 recalled = order::carry_forward(&mut self.core, &self.log);
             }
+            self.room.watch_log(&mut self.core, &self.log);
             let effects = self.core.step(now_ns, inputs);
             let mut records = order::perform(&mut self.core, &mut self.site, effects);
             records.append(&mut recalled);
@@ -299,6 +305,12 @@ impl<S: StateMachine> SteppedNode<S> {
     #[must_use]
     pub fn jobs(&self) -> usize {
         self.site.jobs.len()
+    }
+
+    /// See [`crate::Node::log_health`].
+    #[must_use]
+    pub fn log_health(&self) -> LogHealth {
+        self.site.reserve.health.read(|group| self.site.groups.contains_key(group))
     }
 
     /// State machine of a Raft group.

@@ -31,6 +31,9 @@ pub enum StopReason {
     /// The state of a snapshot was gone when the snapshot became current.
     #[error("a delivered snapshot was lost")]
     SnapshotLost,
+    /// Its snapshot was damaged at the start. Its state is empty, and its files are kept until it is dropped.
+    #[error("{0}")]
+    Damaged(String),
     /// A command met a broken invariant (R26).
     #[error("applying entry {index}: {broken}")]
     Broken {

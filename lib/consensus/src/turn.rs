@@ -9,17 +9,21 @@ use holdfast_common::{LogIndex, NodeId, RaftGroupId, Term};
 
 use crate::core::backlog::Outcome;
 use crate::core::effects::Effects;
+use crate::core::space::Space;
 use crate::core::{CoreOptions, GroupCore};
 use crate::log::record::{GroupState, HardState, Record, SnapshotMark};
 use crate::log::replay::Replayed;
 use crate::members::{Founding, Plan};
 use crate::sabotage::Sabotage;
+use crate::shortfall::Shortfall;
 use crate::status::{GroupError, GroupStatus, ProposeError, ReadError, Unapplied};
 use crate::stop::{Panicked, StopReason};
 use replicas::Replicas;
+use space::Refusal;
 
 mod replicas;
 mod retention;
+mod space;
 
 /// Most live entries of one Raft group that are written again when it pins the log; one with more is snapshot instead.
 const CARRY_BYTES_MAX: u64 = 256 << 10;
@@ -64,6 +68,11 @@ pub(crate) enum Input<P, R> {
         from: NodeId,
         group: RaftGroupId,
         bytes: Bytes,
+    },
+    /// The leader began to send a snapshot, or it was refused.
+    SnapshotOffered {
+        group: RaftGroupId,
+        shortfall: Option<Shortfall>,
     },
     /// A snapshot file arrived whole and is durable under its number.
     SnapshotDelivered {
@@ -117,8 +126,9 @@ pub(crate) struct NodeCore<P, R> {
     now: u64,
     /// Raft groups with something to be durable.
     recorded: BTreeSet<RaftGroupId>,
-    /// The disks are nearly full: only what frees is proposed.
-    is_tight: bool,
+    space: Space,
+    is_exhausted: bool,
+    refusals: BTreeMap<RaftGroupId, Refusal>,
     out: Effects<P, R>,
 }
 
@@ -137,24 +147,16 @@ impl<P, R> NodeCore<P, R> {
             next_file,
             now: 0,
             recorded,
-            is_tight: false,
+            space: Space::Ample,
+            is_exhausted: false,
+            refusals: BTreeMap::new(),
             out,
         }
-    }
-
-    /// Says whether the disks have room for what grows.
-    pub(crate) fn set_tight(&mut self, is_tight: bool) {
-        self.is_tight = is_tight;
     }
 
     /// The time until the next tick, relative to the configured one; at least 100.
     pub(crate) fn tick_percent(&self) -> u32 {
         self.groups.tick_percent()
-    }
-
-    /// Whether only what frees is proposed.
-    pub(crate) fn is_tight(&self) -> bool {
-        self.is_tight
     }
 
     /// Length of the longest snapshot that a group may have to write next, about.
@@ -206,7 +208,7 @@ impl<P, R> NodeCore<P, R> {
             earlier_count: founding.earlier_count,
             members: founding.members(),
         };
-        let replayed = Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries: Vec::new() };
+        let replayed = Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries: Vec::new(), damage: None };
         let mut core = GroupCore::new(group, self.options, replayed, false);
         self.out.records.push(core.creation());
         self.groups.insert(group, core);
@@ -219,6 +221,7 @@ impl<P, R> NodeCore<P, R> {
         let Some(mut core) = self.groups.remove(group) else { return false };
         core.stop(StopReason::Dropped, &mut self.out);
         self.recorded.remove(&group);
+        self.refusals.remove(&group);
         self.out.records.push(Record::Drop(group));
         true
     }
@@ -229,7 +232,7 @@ impl<P, R> NodeCore<P, R> {
         let mut touched = std::mem::take(&mut self.stirred);
         // Before any input: a replica must have no output pending when it is unloaded.
         if inputs.iter().any(|input| matches!(input, Input::Tick)) {
-            touched.extend(self.groups.unload_drowsy(!self.is_tight));
+            touched.extend(self.groups.unload_drowsy(!self.is_tight()));
         }
         let mut proposals: BTreeMap<RaftGroupId, Vec<(Bytes, P)>> = BTreeMap::new();
         let mut refused = Vec::new();
@@ -239,7 +242,7 @@ impl<P, R> NodeCore<P, R> {
                     // Whoever does not lead says so: the leader may have room.
                     let leads = self.groups.load(group).is_some_and(|core| core.leads() && !core.is_stopped());
                     let is_taken = frees && self.options.sabotage != Sabotage::FreeingRefused;
-                    match self.is_tight && !is_taken && leads {
+                    match self.is_tight() && !is_taken && leads {
                         true => refused.push((ticket, ProposeError::NoSpace)),
                         false => proposals.entry(group).or_default().push((command, ticket)),
                     }
@@ -287,7 +290,16 @@ impl<P, R> NodeCore<P, R> {
                 None
             }
             Input::Message { from, group, bytes } => {
-                self.with(group, |core, _, out| core.message(now, from.0, &bytes, out))
+                let is_exhausted = self.is_exhausted;
+                self.with(group, |core, _, out| {
+                    if !(is_exhausted && core.declines(from.0, &bytes, out)) {
+                        core.message(now, from.0, &bytes, out);
+                    }
+                })
+            }
+            Input::SnapshotOffered { group, shortfall } => {
+                self.snapshot_offered(group, shortfall);
+                None
             }
             Input::SnapshotDelivered { from, group, bytes, mark } => {
                 let taken = self.with(group, |core, _, out| core.snapshot_delivered(from.0, &bytes, mark, out));
@@ -328,11 +340,11 @@ impl<P, R> NodeCore<P, R> {
     /// records the log has to recall from its segments. A group that was dropped in this turn needs neither: written behind
     /// its drop it would be back after a restart.
     pub(crate) fn carry_forward(&mut self, groups: &[RaftGroupId]) -> Vec<RaftGroupId> {
-        let mut to_recall = Vec::new();
+        let (mut to_recall, bytes_max) = (Vec::new(), self.carry_bytes_max());
         for group in groups.iter().take(CARRY_GROUPS_MAX) {
             // A stopped group too: it must not hold the log for ever.
             let Some(core) = self.groups.load(*group) else { continue };
-            let carried = core.carry_forward(CARRY_BYTES_MAX, &mut self.out);
+            let carried = core.carry_forward(bytes_max, &mut self.out);
             self.stirred.insert(*group);
             to_recall.extend((!carried).then_some(*group));
         }
@@ -349,12 +361,12 @@ impl<P, R> NodeCore<P, R> {
     }
 
     fn collect(&mut self, touched: BTreeSet<RaftGroupId>) -> Effects<P, R> {
-        let (now, is_tight) = (self.now, self.is_tight);
+        let (now, space) = (self.now, self.space);
         for group in touched {
             let records = self.out.records.len();
             let mut has_backlog = false;
             self.with(group, |core, next_file, out| {
-                core.collect(now, is_tight, next_file, out);
+                core.collect(now, space, next_file, out);
                 has_backlog = core.has_backlog();
             });
             self.backlogged.extend(has_backlog.then_some(group));
@@ -401,7 +413,8 @@ impl<P, R> NodeCore<P, R> {
     }
 
     pub(crate) fn status(&self, group: RaftGroupId) -> Option<(GroupStatus, u64)> {
-        self.groups.status(group)
+        let (status, lease_until_ns) = self.groups.status(group)?;
+        Some((GroupStatus { is_cramped: self.is_cramped(group), ..status }, lease_until_ns))
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_common::checksum::crc32c;
 use holdfast_common::{NodeId, RaftGroupId};
-use holdfast_consensus::{GroupMessage, Node, Outgoing, StateMachine};
+use holdfast_consensus::{GroupMessage, Node, Outgoing, Shortfall, SpaceClaim, StateMachine};
 use holdfast_proto::raft::{SnapshotPiece, SnapshotPieceAnswer};
 use holdfast_storage::is_no_space;
 use parking_lot::Mutex;
@@ -72,7 +72,15 @@ pub async fn ship<E, F: Future<Output = Result<SnapshotPieceAnswer, E>>>(
         let bytes =
             spawn_blocking(move || file.read_exact_at(&mut bytes, offset).map(|()| Bytes::from(bytes))).await??;
         let message = if last { head.message.clone() } else { Bytes::new() };
-        let piece = SnapshotPiece { transfer, offset, crc: crc32c(&bytes), last, message, ..head.clone() };
+        let piece = SnapshotPiece {
+            transfer,
+            offset,
+            crc: crc32c(&bytes),
+            last,
+            message,
+            length_bytes: length,
+            ..head.clone()
+        };
         offset += bytes.len() as u64;
         let mut deadline = None;
         let answer = loop {
@@ -104,8 +112,11 @@ pub fn answer_of<E: std::fmt::Display>(taken: Result<(), E>) -> SnapshotPieceAns
     SnapshotPieceAnswer { accepted: detail.is_none(), detail: detail.unwrap_or_default() }
 }
 
+/// Claims the space for a whole snapshot, if anybody keeps account of it.
+pub type Admit<'a> = &'a dyn Fn() -> Result<Option<SpaceClaim>, Shortfall>;
+
 /// Snapshots of which not all pieces have come.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Arrivals(Mutex<Transfers>);
 
 /// Reason why a piece of a snapshot was not taken.
@@ -117,19 +128,21 @@ pub enum PieceRefused {
     /// One before it is missing.
     #[error("the snapshot piece is out of sequence")]
     Gap,
+    /// The whole snapshot would not fit.
+    #[error(transparent)]
+    NoRoom(#[from] Shortfall),
     /// It could not be written.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Transfers {
     /// The latest of each group, with the count at its last piece. A finished one stays, because its last piece may come again.
     by_group: BTreeMap<u64, (u64, Arc<Mutex<Transfer>>)>,
     pieces_count: u64,
 }
 
-#[derive(Debug)]
 struct Transfer {
     /// The sender, its generation, and its number for the transfer.
     source: [u64; 3],
@@ -137,6 +150,9 @@ struct Transfer {
     /// `None` once it is finished.
     file: Option<File>,
     path: PathBuf,
+    /// Likewise.
+    claim: Option<SpaceClaim>,
+    last_piece_at: Instant,
 }
 
 impl Drop for Transfer {
@@ -154,15 +170,27 @@ impl Arrivals {
         piece: &SnapshotPiece,
         body: &[u8],
     ) -> Result<(), PieceRefused> {
-        // On a full disk the sender starts over, and finds room then.
-        if let Some(file) = self.put(&node.snapshot_directory(), piece, body, &|| _ = node.give_back_reserve())? {
-            let message = GroupMessage { group: RaftGroupId(piece.group), bytes: piece.message.clone() };
-            node.deliver_snapshot(NodeId(piece.from), message, file);
+        let group = RaftGroupId(piece.group);
+        let admit = || node.admit_snapshot(group, piece.length_bytes).map(Some);
+        let whole = self.put(&node.snapshot_directory(), piece, body, &admit).inspect_err(|refused| {
+            if matches!(refused, PieceRefused::Io(error) if is_no_space(error)) {
+                node.note_no_space(group, piece.length_bytes, piece.offset);
+            }
+        })?;
+        if let Some(file) = whole {
+            node.deliver_snapshot(NodeId(piece.from), GroupMessage { group, bytes: piece.message.clone() }, file);
         }
         Ok(())
     }
 
-    /// Takes a piece; the path of the whole file if it was the last one. `no_room` is called if the disk is full. Blocks.
+    /// Frees the space of transfers that their senders have given up. Blocks while their files are removed.
+    pub fn expire(&self, now: Instant) {
+        let is_abandoned = |it: &Transfer| now.saturating_duration_since(it.last_piece_at) > PIECE_TIMEOUT;
+        let Some(mut transfers) = self.0.try_lock() else { return };
+        transfers.by_group.retain(|_, (_, transfer)| !transfer.try_lock().is_some_and(|it| is_abandoned(&it)));
+    }
+
+    /// Takes a piece; the path of the whole file if it was the last one. `admit` is asked at the first one. Blocks.
     ///
     /// # Errors
     /// [`PieceRefused`]: the sender must start over.
@@ -171,20 +199,15 @@ impl Arrivals {
         directory: &Path,
         piece: &SnapshotPiece,
         body: &[u8],
-        no_room: &dyn Fn(),
+        admit: Admit<'_>,
     ) -> Result<Option<PathBuf>, PieceRefused> {
         if body.len() > PIECE_BYTES || crc32c(body) != piece.crc {
             return Err(PieceRefused::Damaged);
         }
-        let transfer = self.0.lock().find(directory, piece)?;
+        let transfer = self.0.lock().find(directory, piece, admit)?;
         let taken = transfer.lock().put(piece, body);
-        if let Err(PieceRefused::Io(error)) = &taken {
-            // Its own part goes first: it may be all that is missing.
+        if let Err(PieceRefused::Io(_)) = &taken {
             self.0.lock().by_group.retain(|_, (_, other)| !Arc::ptr_eq(other, &transfer));
-            drop(transfer);
-            if is_no_space(error) {
-                no_room();
-            }
         }
         taken
     }
@@ -192,7 +215,12 @@ impl Arrivals {
 
 impl Transfers {
     /// The transfer of a piece's group. A first piece replaces it.
-    fn find(&mut self, directory: &Path, piece: &SnapshotPiece) -> Result<Arc<Mutex<Transfer>>, PieceRefused> {
+    fn find(
+        &mut self,
+        directory: &Path,
+        piece: &SnapshotPiece,
+        admit: Admit<'_>,
+    ) -> Result<Arc<Mutex<Transfer>>, PieceRefused> {
         self.pieces_count += 1;
         if piece.offset == 0 {
             self.by_group.remove(&piece.group);
@@ -200,7 +228,7 @@ impl Transfers {
             if let Some(oldest) = oldest.filter(|_| self.by_group.len() >= TRANSFERS_MAX) {
                 self.by_group.remove(&oldest);
             }
-            let transfer = Transfer::begin(directory, piece, self.pieces_count)?;
+            let transfer = Transfer::begin(directory, piece, self.pieces_count, admit()?)?;
             self.by_group.insert(piece.group, (0, Arc::new(Mutex::new(transfer))));
         }
         let (used, transfer) = self.by_group.get_mut(&piece.group).ok_or(PieceRefused::Gap)?;
@@ -211,16 +239,24 @@ impl Transfers {
 }
 
 impl Transfer {
-    fn begin(directory: &Path, piece: &SnapshotPiece, serial: u64) -> io::Result<Self> {
+    fn begin(directory: &Path, piece: &SnapshotPiece, serial: u64, claim: Option<SpaceClaim>) -> io::Result<Self> {
         let path = directory.join(format!("incoming-{}-{}-{serial}.part", piece.from, piece.group));
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        Ok(Self { source: [piece.from, piece.generation, piece.transfer], written_bytes: 0, file: Some(file), path })
+        Ok(Self {
+            source: [piece.from, piece.generation, piece.transfer],
+            written_bytes: 0,
+            file: Some(file),
+            path,
+            claim,
+            last_piece_at: Instant::now(),
+        })
     }
 
     fn put(&mut self, piece: &SnapshotPiece, body: &[u8]) -> Result<Option<PathBuf>, PieceRefused> {
         if self.source != [piece.from, piece.generation, piece.transfer] || piece.offset > self.written_bytes {
             return Err(PieceRefused::Gap);
         }
+        self.last_piece_at = Instant::now();
         if piece.offset < self.written_bytes {
             // Its answer was lost.
             return Ok(None);
@@ -238,6 +274,8 @@ impl Transfer {
             Some(whole) => std::fs::rename(&self.path, whole)?,
             None => self.file = Some(file),
         }
+        self.claim.take_if(|_| piece.last);
+        self.claim.iter_mut().for_each(|claim| claim.spend(body.len() as u64));
         self.written_bytes = end;
         Ok(whole)
     }
@@ -249,7 +287,17 @@ mod tests {
 
     fn piece(transfer: u64, offset: u64, body: &[u8], last: bool) -> SnapshotPiece {
         let message = Bytes::new();
-        SnapshotPiece { from: 2, generation: 1, group: 7, transfer, offset, crc: crc32c(body), last, message }
+        SnapshotPiece {
+            from: 2,
+            generation: 1,
+            group: 7,
+            transfer,
+            offset,
+            crc: crc32c(body),
+            last,
+            message,
+            length_bytes: 0,
+        }
     }
 
     #[test]
@@ -257,12 +305,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let arrivals = Arrivals::default();
         let put = |transfer, offset, body: &[u8], last| {
-            arrivals.put(directory.path(), &piece(transfer, offset, body, last), body, &|| {})
+            arrivals.put(directory.path(), &piece(transfer, offset, body, last), body, &|| Ok(None))
         };
         assert_eq!(put(1, 0, b"abc", false).unwrap(), None);
         assert!(put(1, 4, b"x", true).is_err(), "a gap");
         let restarted = SnapshotPiece { generation: 2, ..piece(1, 3, b"def", true) };
-        assert!(arrivals.put(directory.path(), &restarted, b"def", &|| {}).is_err(), "the number of another start");
+        assert!(
+            arrivals.put(directory.path(), &restarted, b"def", &|| Ok(None)).is_err(),
+            "the number of another start"
+        );
         assert_eq!(put(2, 0, b"abc", false).unwrap(), None);
         assert_eq!(put(3, 0, b"123", false).unwrap(), None, "a new transfer replaces the former");
         assert!(put(2, 3, b"def", true).is_err());
@@ -280,9 +331,10 @@ mod tests {
         let (calls_count, wholes) = (AtomicU64::new(0), Mutex::new(Vec::new()));
         let send = |piece: SnapshotPiece, body: Bytes| {
             let _ = std::fs::remove_file(&file);
+            assert_eq!(piece.length_bytes, content.len() as u64);
             let call = calls_count.fetch_add(1, Ordering::Relaxed);
             if call != 1 {
-                wholes.lock().extend(arrivals.put(directory.path(), &piece, &body, &|| {}).unwrap());
+                wholes.lock().extend(arrivals.put(directory.path(), &piece, &body, &|| Ok(None)).unwrap());
             }
             std::future::ready(if [1, 2, 4].contains(&call) { Err("lost") } else { Ok(answer_of::<&str>(Ok(()))) })
         };
@@ -292,9 +344,20 @@ mod tests {
     }
 
     #[test]
+    fn an_abandoned_transfer_gives_its_space_back() {
+        let (directory, arrivals) = (tempfile::tempdir().unwrap(), Arrivals::default());
+        arrivals.put(directory.path(), &piece(1, 0, b"abc", false), b"abc", &|| Ok(None)).unwrap();
+        let left = [Duration::ZERO, 2 * PIECE_TIMEOUT].map(|later| {
+            arrivals.expire(Instant::now() + later);
+            std::fs::read_dir(directory.path()).unwrap().count()
+        });
+        assert_eq!(left, [1, 0]);
+    }
+
+    #[test]
     fn a_damaged_piece_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let wrong = SnapshotPiece { crc: 1, ..piece(1, 0, b"abc", true) };
-        assert!(Arrivals::default().put(directory.path(), &wrong, b"abc", &|| {}).is_err());
+        assert!(Arrivals::default().put(directory.path(), &wrong, b"abc", &|| Ok(None)).is_err());
     }
 }

@@ -52,6 +52,8 @@ struct Machine {
     is_thin: bool,
     /// Every change needs free space.
     is_copy_on_write: bool,
+    /// All free space is reported as available.
+    is_unreserved: bool,
     descriptors_max: usize,
     open_count: usize,
     elapsed_ns: u64,
@@ -93,6 +95,7 @@ impl Machine {
             allocated_bytes: 0,
             is_thin: false,
             is_copy_on_write: false,
+            is_unreserved: false,
             descriptors_max: usize::MAX,
             open_count: 0,
             elapsed_ns: 0,
@@ -289,6 +292,11 @@ impl SimulatedDisk {
     /// punches, syncs, and changes of lengths and names. Such a sync drops the dirty pages. Removals and syncs of names fail only by chance.
     pub fn make_copy_on_write(&self) {
         self.machine.lock().is_copy_on_write = true;
+    }
+
+    /// From now on it reports all free space as available, and not half of it.
+    pub fn reserve_nothing(&self) {
+        self.machine.lock().is_unreserved = true;
     }
 
     /// Space that its files take at present.

@@ -210,6 +210,8 @@ pub(crate) fn table_report(
             None | Some(StopReason::Dropped | StopReason::ShutDown | StopReason::ShutDownWaiting) => String::new(),
             Some(reason) => reason.to_string(),
         },
+        is_damaged: matches!(status.stopped, Some(StopReason::Damaged(_))),
+        is_cramped: status.is_cramped,
         replications: table.policy().replication_reports(),
         dedupe: table.dedupe_state().map(Box::new),
         storage_version: table.storage().version,

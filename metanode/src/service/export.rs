@@ -7,6 +7,7 @@ use crate::platform::Platform;
 use crate::platform::real::RealPlatform;
 use crate::table_jobs::{Job, POLL_WAIT, Polled, Progress};
 use holdfast_common::{Incarnation, VolumeId, random_bytes};
+use holdfast_consensus::StopReason;
 use holdfast_node::pieces::PIECE_BYTES;
 use holdfast_proto::meta::{Code, ExportRequest, ExportResponse};
 use holdfast_proto::record::TableCommand;
@@ -78,6 +79,10 @@ pub(super) async fn freeze(context: &Context<RealPlatform>, request: &ExportRequ
     let hosted = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation));
     let hosted = hosted.ok_or_else(|| refusal(Code::NoSuchVolume))?;
     if request.any_replica {
+        if let Some(StopReason::Damaged(what)) = hosted.group.status().stopped {
+            let detail = format!("this metanode's replica is damaged ({what}); use another one");
+            return Err(ExportResponse { detail, ..refusal(Code::NotPermitted) });
+        }
         return with_whole_log(&context.platform, &hosted).await.ok_or_else(|| refusal(Code::Unavailable));
     }
     if let Err(why) = hosted.led_term() {

@@ -1,6 +1,6 @@
 //! Digests of the replicas of each table, compared (R26). A majority says which contents are right; a leader alone could be the one that is wrong.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_common::{Incarnation, NodeId, ReplicaId, VolumeId};
@@ -20,6 +20,8 @@ struct Said {
     digests: Arc<[TableDigest]>,
     sits_out: bool,
     broken_at: u64,
+    /// It is damaged or cramped.
+    is_unfit: bool,
 }
 
 /// The last digests of all replicas.
@@ -29,6 +31,8 @@ pub(super) struct Digests {
     of: BTreeMap<TableKey, Vec<Said>>,
     /// Tables whose replicas differ, with the one that a majority is against.
     differing: BTreeMap<TableKey, Option<ReplicaId>>,
+    /// Tables with a replica that asks to be replaced.
+    unfit: BTreeSet<TableKey>,
 }
 
 impl Digests {
@@ -42,9 +46,14 @@ impl Digests {
         known.retain(|its| its.replica != replica && voters.contains(&its.replica));
         if voters.contains(&replica) {
             known.reserve_exact(voters.len() - known.len());
-            known.push(Said { replica, digests, sits_out: report.sits_out, broken_at: report.broken_at });
+            let is_unfit = report.is_damaged || report.is_cramped;
+            known.push(Said { replica, digests, sits_out: report.sits_out, broken_at: report.broken_at, is_unfit });
             known.sort_by_key(|its| its.replica);
         }
+        match known.iter().any(|its| its.is_unfit) {
+            true => self.unfit.insert(key),
+            false => self.unfit.remove(&key),
+        };
         let all = || known.iter().flat_map(|its| its.digests.iter().map(move |said| (its.replica, said)));
         let pairs = all().flat_map(|(replica, said)| all().map(move |(_, other)| (replica, said, other)));
         let differences = pairs.filter(|(_, said, other)| said.index == other.index && said.digest != other.digest);
@@ -85,6 +94,15 @@ impl Digests {
         self.differing.iter().filter_map(|(key, odd)| Some((*key, (*odd)?)))
     }
 
+    /// Replicas that ask to be replaced, because they are damaged or leave no room for the leader's checkpoint.
+    pub(super) fn unfit(&self) -> impl Iterator<Item = (TableKey, ReplicaId)> {
+        self.unfit.iter().flat_map(|key| self.unfit_of(*key).map(|replica| (*key, replica)))
+    }
+
+    pub(super) fn unfit_of(&self, key: TableKey) -> impl Iterator<Item = ReplicaId> {
+        self.of.get(&key).into_iter().flatten().filter(|its| its.is_unfit).map(|its| its.replica)
+    }
+
     /// The tables that have reported, of the volumes from `first` to `last`.
     pub(super) fn tables_between(&self, first: VolumeId, last: VolumeId) -> impl Iterator<Item = TableKey> {
         self.of.range((first, Incarnation(0))..=(last, Incarnation(u64::MAX))).map(|(key, _)| *key)
@@ -93,5 +111,6 @@ impl Digests {
     pub(super) fn forget(&mut self, key: &TableKey) {
         self.of.remove(key);
         self.differing.remove(key);
+        self.unfit.remove(key);
     }
 }

@@ -42,6 +42,7 @@ struct Progress {
     /// It reached the previous sample in time, and has not fallen back since.
     has_kept_up: bool,
     stop_reason: Box<str>,
+    is_damaged: bool,
 }
 
 impl TableLag {
@@ -51,6 +52,7 @@ impl TableLag {
             replica.has_kept_up &= report.applied >= replica.applied;
             (replica.applied, replica.is_asleep) = (report.applied, report.asleep);
             replica.stop_reason = line(&report.stop_reason, REASON_BYTES_MAX).into();
+            replica.is_damaged = report.is_damaged;
             if report.applied >= self.target || report.asleep {
                 replica.behind_ms = 0;
             }
@@ -82,6 +84,7 @@ impl TableLag {
             behind_ms: replica.behind_ms,
             entries_count: self.target.saturating_sub(replica.applied),
             stop_reason: replica.stop_reason.to_string(),
+            is_damaged: replica.is_damaged,
         })
     }
 }

@@ -1,15 +1,16 @@
-//! Replicas that begin anew: one that lost its log or differs from the others (R23, R26, decision 25), or all of a table that is restored
+//! Replicas that begin anew: one that lost its log or checkpoint, or differs from the others (R23, R26, decision 25), or all of a table that is restored
 //! (decision 26).
 
 use holdfast_common::limits::FEATURE_LEVEL;
 use holdfast_common::limits::GROUP_CAPACITY_BYTES;
-use holdfast_common::{GroupId, Incarnation, NodeId, VolumeId};
+use holdfast_common::{GroupId, Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_proto::cluster::{RenewNode, RestoreVolume, VolumeKey};
 use holdfast_proto::control::{
     Group, GroupMember, RenewRequest, RestoreVolumeRequest, RestoreVolumeResponse, VolumeState,
 };
 
 use super::moving::tables_of;
+use super::reports::TableKey;
 use super::{Denial, Manager, Now, View};
 use crate::placement::{TABLE_REPLICAS, place_table};
 use crate::state::{ClusterState, GroupInfo, Refusal, VolumeInfo};
@@ -18,7 +19,7 @@ impl Manager {
     /// The entry that gives up a metanode's log. A log that is only mislaid may be all that is left of a table: so not before every table goes on
     /// without it.
     pub(super) fn plan_renewal(
-        &self,
+        &mut self,
         now: Now,
         state: &ClusterState,
         request: &RenewRequest,
@@ -30,11 +31,10 @@ impl Manager {
                 "metanode {node} sent a heartbeat recently: another instance may still be running"
             )));
         }
-        let goes_on = |id: VolumeId, info: &VolumeInfo| {
-            self.is_led(now, id, info)
-                && !state.is_unconfirmed(id)
-                && (self.has_majority_without(now, id, info, node) || self.is_led_alone(now, id, info))
-        };
+        if state.nodes().contains_key(&node) {
+            self.liveness.lost_log(now.ms(), node);
+        }
+        let goes_on = |id, info| !state.is_unconfirmed(id) && self.goes_on_without(now, id, info, node);
         let mut hosted = tables_of(state).filter(|(_, info)| info.replicas.has(node) && !request.force);
         match hosted.find(|(id, info)| !goes_on(*id, info)) {
             None => Ok(RenewNode { node: node.0, generation: request.generation }),
@@ -44,11 +44,17 @@ impl Manager {
         }
     }
 
+    fn goes_on_without(&self, now: Now, id: VolumeId, info: &VolumeInfo, node: NodeId) -> bool {
+        self.is_led(now, id, info)
+            && (self.has_majority_without(now, id, info, node) || self.is_led_alone(now, id, info))
+    }
+
     fn has_majority_without(&self, now: Now, id: VolumeId, info: &VolumeInfo, node: NodeId) -> bool {
         is_majority(info, |other| {
             other != node
                 && self.liveness.is_heard(now.ms(), other)
                 && self.digests.takes_part(id, info, other) == Some(true)
+                && self.digests.unfit_of((id, info.incarnation)).all(|unfit| unfit.node() != other)
         })
     }
 
@@ -60,20 +66,26 @@ impl Manager {
         info.state == VolumeState::Creating || !(self.is_led(now, id, info) || may_elect)
     }
 
-    /// A replica that differs from a majority which can do without it.
+    /// A replica that differs from a majority or asks to be replaced, if its table can do without it.
     pub(super) fn due_renewal(&self, now: Now, state: &ClusterState) -> Option<VolumeKey> {
-        let ((volume, incarnation), replica) = self.digests.outvoted().find(|((id, incarnation), replica)| {
-            let Some(info) = state.volumes().get(id).filter(|it| it.state != VolumeState::Deleting) else {
-                return false;
-            };
-            (info.incarnation, info.replicas.on(replica.node())) == (*incarnation, Some(*replica))
-                && info.replicas.has(replica.node())
-                && !state.is_unconfirmed(*id)
-                && info.replicas.next_on(replica.node()).is_some()
-                && self.settled.is_whole(*id, info)
-                && self.has_majority_without(now, *id, info, replica.node())
-        })?;
-        tracing::error!(%volume, node = %replica.node(), "a replica diverged from the others and is being replaced; check that host's memory");
+        let outvoted = self.digests.outvoted().find(|&(key @ (id, _), replica)| {
+            renewable(state, key, replica).is_some_and(|info| {
+                self.settled.is_whole(id, info) && self.has_majority_without(now, id, info, replica.node())
+            })
+        });
+        // This does not wait for a move to end, which may need that very replica.
+        let is_dispensable = |&(key @ (id, _), replica): &(TableKey, ReplicaId)| {
+            renewable(state, key, replica).is_some_and(|info| {
+                self.leader_of(now.ms(), id, info) != Some(replica.node())
+                    && self.goes_on_without(now, id, info, replica.node())
+            })
+        };
+        let ((volume, incarnation), replica) = outvoted.or_else(|| self.digests.unfit().find(is_dispensable))?;
+        let reason = match outvoted {
+            Some(_) => "a replica diverged from the others and is being replaced; check that host's memory",
+            None => "a replica is damaged or has no room to catch up, and is being replaced; check that host's disk",
+        };
+        tracing::error!(%volume, node = %replica.node(), "{reason}");
         Some(VolumeKey { volume: volume.0, incarnation: incarnation.0, replica: replica.0 })
     }
 
@@ -147,6 +159,17 @@ impl Manager {
         let volume = Some(View::new(self, state, now.ms()).volume(id, info));
         Ok(RestoreVolumeResponse { volume, groups: info.groups.iter().map(group).collect() })
     }
+}
+
+/// The volume of a replica that is still in use, and can get a successor on its node.
+fn renewable(state: &ClusterState, (id, incarnation): TableKey, replica: ReplicaId) -> Option<&VolumeInfo> {
+    state.volumes().get(&id).filter(|info| {
+        info.state != VolumeState::Deleting
+            && (info.incarnation, info.replicas.on(replica.node())) == (incarnation, Some(replica))
+            && info.replicas.has(replica.node())
+            && !state.is_unconfirmed(id)
+            && info.replicas.next_on(replica.node()).is_some()
+    })
 }
 
 fn is_majority(info: &VolumeInfo, counts: impl Fn(NodeId) -> bool) -> bool {

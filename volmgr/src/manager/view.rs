@@ -314,6 +314,7 @@ impl<'a> View<'a> {
             build: self.manager.build_of(id, node).and_then(|it| it.name.clone()),
             protocol_level: self.manager.protocol_level_of(id, node),
             unready: self.is_unready(id, node),
+            has_lost_log: self.manager.liveness.has_lost_log(self.now_ms, id),
             unheard: !self.manager.liveness.was_heard(id),
         }
     }

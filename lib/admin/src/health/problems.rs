@@ -58,7 +58,10 @@ pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume], tasks: &[Task]) 
 fn of_volume(volume: &Volume, nodes: &[Node], healing: &Healing) -> Vec<Problem> {
     let problems = match volume.state() {
         VolumeState::Active => vec![
-            of_failed_entry(volume, nodes).or_else(|| of_leader(volume, nodes)).or_else(|| of_replicas(volume)),
+            of_failed_entry(volume, nodes)
+                .or_else(|| super::replicas::of_lost_quorum(volume))
+                .or_else(|| of_leader(volume, nodes))
+                .or_else(|| of_replicas(volume)),
             of_unreadable(volume),
             of_unwritable(volume),
             of_redundancy(volume),
@@ -215,9 +218,13 @@ fn of_leader(volume: &Volume, nodes: &[Node]) -> Option<Problem> {
     const RECOVER: &str = "see 'holdfast volume recover --help'";
     let offline = is_leaderless(volume).then(|| offline_metanodes(volume, nodes))?;
     let start = format!("start {}, or {RECOVER}", offline.join(" and "));
-    let reason = if !is_electing(volume, nodes) {
+    let has_lost_log = |node: &Node| node.has_lost_log && has_replica_on(volume, node.node);
+    let is_stopped = |node: &Node| !node.alive && !node.has_lost_log && has_replica_on(volume, node.node);
+    let reason = if nodes.iter().any(has_lost_log) && !nodes.iter().any(is_stopped) && !is_electing(volume, nodes) {
+        format!("have no quorum, because {} lost their log; {RECOVER}", offline.join(" and "))
+    } else if !is_electing(volume, nodes) {
         format!("have no quorum; {start}")
-    } else if !volume.replicas_change {
+    } else if !volume.replicas_change && !volume.lagging_replicas.iter().any(|it| it.is_damaged) {
         "are electing a leader".to_owned()
     } else if offline.is_empty() {
         format!("cannot elect a leader; if a majority lost their log, {RECOVER}")
@@ -270,6 +277,12 @@ fn of_offline_node(node: &Node, nodes: &[Node], volumes: &[Volume], prospect: &s
             "removed_datanode",
             format!("{name} was removed; its data {prospect}: see 'holdfast task show rebuild'"),
         );
+    }
+    if node.has_lost_log {
+        let text = format!(
+            "{name} is running, but its log is missing or damaged; it gets a new one once all its volumes have a quorum without it: see its log, and 'holdfast metanode recover --help'"
+        );
+        return Degraded.of("silent_metanode", text);
     }
     let offline = match node.unheard {
         true => format!("{name} has been offline for at least {time}"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::pages::{PageFile, length_bytes, live_bytes};
+use super::pages::{PageFile, dead_bytes, live_bytes};
 
 /// Files are cleaned until there is at most one dead byte for this many live ones.
 const LIVE_PER_DEAD: u64 = 2;
@@ -20,7 +20,7 @@ pub(super) fn file_bytes(state_bytes: u64, small_bytes: u64) -> u64 {
 
 /// The numbers of the files to clean, ascending.
 pub(super) fn victims(files: &[PageFile], file_bytes: u64) -> Vec<u32> {
-    let mut dead_bytes = length_bytes(files) - live_bytes(files);
+    let mut dead_bytes = dead_bytes(files);
     let dead_bytes_max = live_bytes(files) / LIVE_PER_DEAD;
     let mut emptiest_first = files.to_vec();
     emptiest_first.sort_by_key(|file| (u64::from(file.live_bytes) << 32) / u64::from(file.length_bytes));

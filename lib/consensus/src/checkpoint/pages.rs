@@ -70,11 +70,20 @@ pub(crate) fn length_bytes(files: &[PageFile]) -> u64 {
     files.iter().map(|file| u64::from(file.length_bytes)).sum()
 }
 
+pub(crate) fn dead_bytes(files: &[PageFile]) -> u64 {
+    length_bytes(files) - live_bytes(files)
+}
+
 /// The group of a page file, or `None` for any other name.
 pub(crate) fn group_of(name: &str) -> Option<RaftGroupId> {
+    parse_name(name).map(|(group, _)| group)
+}
+
+fn parse_name(name: &str) -> Option<(RaftGroupId, PageFile)> {
     let mut numbers = name.strip_suffix(".pages")?.split('-').map(|digits| u64::from_str_radix(digits, 16).ok());
     let (group, origin, number) = (RaftGroupId(numbers.next()??), numbers.next()??, numbers.next()??.try_into().ok()?);
-    (PageFile { origin, number, ..PageFile::default() }.name(group) == name).then_some(group)
+    let file = PageFile { origin, number, ..PageFile::default() };
+    (file.name(group) == name).then_some((group, file))
 }
 
 /// The page files of a node's checkpoints.
@@ -90,17 +99,22 @@ struct Listed {
 
 impl PageFiles {
     /// Reads the lists of the current checkpoints, which have been verified, and removes all other page files.
-    pub(crate) fn recover(&self, disk: &dyn Directory, groups: &mut BTreeMap<RaftGroupId, Replayed>) -> io::Result<()> {
+    /// A damaged checkpoint keeps all files of its group, because its list may be unreadable.
+    pub(crate) fn recover(&self, disk: &dyn Directory, groups: &BTreeMap<RaftGroupId, Replayed>) -> io::Result<()> {
         let mut unused: BTreeSet<String> = disk.list()?.into_iter().filter(|name| group_of(name).is_some()).collect();
         let paged: BTreeSet<RaftGroupId> = unused.iter().filter_map(|name| group_of(name)).collect();
         for group in paged {
-            let mark = groups.get_mut(&group).map(|replayed| &mut replayed.state.snapshot);
-            let Some(mark) = mark.filter(|mark| mark.index.0 > 0) else { continue };
+            let Some(replayed) = groups.get(&group).filter(|it| it.state.snapshot.index.0 > 0) else { continue };
+            let mark = replayed.state.snapshot;
+            if replayed.damage.is_some() {
+                let names = unused.extract_if(.., |name| group_of(name) == Some(group));
+                self.set(disk, (group, mark.file), names.filter_map(|name| Some(parse_name(&name)?.1)).collect());
+                continue;
+            }
             let (_, payload) = read_header(&*disk.open(&super::name(group, mark.file))?)?;
             for file in payload.separate_files() {
                 unused.remove(&file.name(group));
             }
-            mark.reused_bytes = live_bytes(&payload.files);
             self.set(disk, (group, mark.file), payload.separate_files().to_vec());
         }
         unused.iter().try_for_each(|name| disk.remove(name))
@@ -108,6 +122,11 @@ impl PageFiles {
 
     pub(crate) fn of(&self, key: Key) -> Vec<PageFile> {
         self.0.lock().get(&key).map(|listed| listed.files.clone()).unwrap_or_default()
+    }
+
+    /// The checkpoints of a group that have page files.
+    pub(crate) fn checkpoints_of(&self, group: RaftGroupId) -> Vec<u64> {
+        self.0.lock().range((group, 0)..=(group, u64::MAX)).map(|((_, file), _)| *file).collect()
     }
 
     /// Lists the files of `base` for a new checkpoint too. `None` if the base has been removed.

@@ -38,12 +38,14 @@ pub(crate) struct Freeze {
     pub(crate) group: RaftGroupId,
     pub(crate) mark: SnapshotMark,
     pub(crate) members: Members,
+    /// It is to share no pages, so that all dead ones are freed.
+    pub(crate) is_full: bool,
 }
 
 impl Freeze {
     /// Header of its file.
     pub(crate) fn into_header(self) -> SnapshotHeader {
-        let Self { group, mark, members } = self;
+        let Self { group, mark, members, .. } = self;
         SnapshotHeader { group, index: mark.index, term: mark.term, members }
     }
 }

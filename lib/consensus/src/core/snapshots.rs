@@ -1,24 +1,14 @@
-//! A Raft group's snapshots: frozen when the log asks for it, taken from the leader, shipped to followers.
+//! A Raft group's snapshots: frozen when the log asks for it, or taken from the leader.
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, NodeId, Term};
-use raft::SnapshotStatus;
+use holdfast_common::{LogIndex, Term};
 use raft::eraftpb::MessageType;
 
 use super::effects::{Effects, Freeze};
+use super::space::Space;
 use super::{GroupCore, wire};
-use crate::config::ELECTION_TICKS;
 use crate::log::record::{Record, SnapshotMark};
 use crate::members::Members;
-
-/// Ticks a follower has to restore a snapshot it got; then it is sent another.
-const RESTORE_TICKS: usize = 5 * ELECTION_TICKS;
-/// And one tick more for each of these: 5 MiB a second at the default tick, which a slow disk checks and a table decodes even
-/// while others do the same.
-const RESTORE_TICK_BYTES: u64 = 512 << 10;
-
-/// Ticks between two tries to write a snapshot that the log asks for: a large state is not written in vain all the time.
-const FREEZE_PAUSE_TICKS: usize = 3 * ELECTION_TICKS;
 
 /// Applied entries after which a snapshot is due, however short they are: each takes about 250 bytes of memory beside its data.
 const ENTRIES_MAX: u64 = 64 << 10;
@@ -47,33 +37,6 @@ impl<P, R> GroupCore<P, R> {
         out.remove(self.group, Some(mark));
     }
 
-    /// Takes note of how the sending of a snapshot to a follower ended. That it arrived is not that it is restored: the
-    /// follower says so itself, and raft would send it again as long as it does not. Only if it never does is it tried
-    /// again.
-    pub(crate) fn snapshot_reported(&mut self, to: NodeId, ok: bool) {
-        let members = &self.members;
-        let on_node = members.all_voters().into_iter().chain(members.learners.iter().copied());
-        for replica in on_node.filter(|replica| replica.node() == to).collect::<Vec<_>>() {
-            if ok {
-                self.restoring.insert(replica.0, restore_ticks(self.raw.store().mark().bytes));
-            } else {
-                self.restoring.remove(&replica.0);
-                self.raw.report_snapshot(replica.0, SnapshotStatus::Failure);
-            }
-        }
-    }
-
-    pub(super) fn await_restored(&mut self) {
-        let raw = &mut self.raw;
-        self.restoring.retain(|to, ticks| {
-            *ticks -= 1;
-            if *ticks == 0 {
-                raw.report_snapshot(*to, SnapshotStatus::Failure);
-            }
-            *ticks > 0
-        });
-    }
-
     /// Its current snapshot.
     pub(crate) fn mark(&self) -> SnapshotMark {
         self.raw.store().mark()
@@ -87,11 +50,12 @@ impl<P, R> GroupCore<P, R> {
     /// A frozen state is durable in its file, or was not written.
     pub(crate) fn snapshot_written(&mut self, now: u64, mark: SnapshotMark, ok: bool, out: &mut Effects<P, R>) {
         let members = self.freezing.take().unwrap_or_default();
+        self.freeze_pause_ticks = self.footprint.written(ok);
         if !ok {
             // Ticks tell when to try again.
             self.wake(now, out);
             self.freeze_at_bytes = self.raw.store().bytes_above_snapshot() + self.options.snapshot_log_bytes;
-            self.freeze_pause_ticks = FREEZE_PAUSE_TICKS;
+            self.drop_snapshot_requests();
         } else if !mark.replaces(&self.raw.store().mark()) {
             out.remove(self.group, Some(mark));
         } else {
@@ -110,9 +74,9 @@ impl<P, R> GroupCore<P, R> {
         is_current
     }
 
-    /// Whether [`Self::carry_forward`] would ask for a snapshot.
+    /// Whether [`Self::carry_forward`] would ask for a snapshot. After a restart, what is committed is applied in the same turn.
     pub(crate) fn is_too_long_to_carry(&self, bytes_max: u64) -> bool {
-        self.raw.store().bytes_above_snapshot() > bytes_max && self.applied > self.mark().index && !self.is_stopped()
+        self.raw.store().bytes_above_snapshot() > bytes_max && self.commit() > self.mark().index && !self.is_stopped()
     }
 
     /// Writes this group's needs again, so that the log can let go of an old segment; a long log is snapshot instead.
@@ -139,7 +103,11 @@ impl<P, R> GroupCore<P, R> {
     }
 
     /// Lets the state be frozen if the log since the last snapshot is long, or has to become shorter.
-    pub(super) fn freeze_if_due(&mut self, is_tight: bool, next_file: &mut u64, out: &mut Effects<P, R>) {
+    pub(super) fn freeze_if_due(&mut self, space: Space, next_file: &mut u64, out: &mut Effects<P, R>) {
+        let is_tight = space == Space::Tight;
+        if !is_tight {
+            self.shorten_pause();
+        }
         let often = self.options.snapshot_log_bytes.max(self.raw.store().mark().cost_bytes() / 2);
         // Only a snapshot gives back what was deleted.
         let often = if is_tight { self.options.snapshot_log_bytes / TIGHT_SNAPSHOTS } else { often };
@@ -151,36 +119,21 @@ impl<P, R> GroupCore<P, R> {
         let is_long = are_many || store.bytes_above_snapshot() >= due;
         let wanted = std::mem::take(&mut self.freeze_wanted) || is_missed || is_long;
         let is_damaged = self.damaged_file == Some(store.mark().file) && self.freeze_pause_ticks == 0;
-        let is_due = is_damaged || (wanted && self.applied > store.mark().index);
+        let (frees, retries) = (self.frees_space(space), self.has_failed_snapshot() && self.freeze_pause_ticks == 0);
+        let is_due = is_damaged || frees || retries || (wanted && self.applied > store.mark().index);
         if is_due && self.freezing.is_none() && self.written.is_none() {
-            self.freeze(next_file, out);
+            self.freeze(is_tight || frees, next_file, out);
         }
     }
 
-    fn freeze(&mut self, next_file: &mut u64, out: &mut Effects<P, R>) {
+    fn freeze(&mut self, is_full: bool, next_file: &mut u64, out: &mut Effects<P, R>) {
         let Some(term) = self.raw.store().term_of(self.applied) else { return };
-        let mark = SnapshotMark { index: self.applied, term, file: *next_file, bytes: 0, reused_bytes: 0 };
+        let mark =
+            SnapshotMark { index: self.applied, term, file: *next_file, bytes: 0, reused_bytes: 0, dead_bytes: 0 };
         *next_file += 1;
         let members = Members::clone(&self.members);
         self.freezing = Some(members.clone());
-        out.freezes.push(Freeze { group: self.group, mark, members });
-    }
-}
-
-/// Ticks that a follower has to restore a snapshot of this length before it is sent again.
-fn restore_ticks(bytes: u64) -> usize {
-    RESTORE_TICKS + usize::try_from(bytes / RESTORE_TICK_BYTES).unwrap_or(usize::MAX / 2)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_large_snapshot_is_not_sent_again_while_it_is_restored() {
-        assert_eq!(restore_ticks(1000), RESTORE_TICKS);
-        // 2 GiB: seven minutes at the default tick of 100 ms.
-        assert!(restore_ticks(2 << 30) > 4000);
-        assert!(restore_ticks(u64::MAX) > 1 << 40);
+        self.footprint.frozen();
+        out.freezes.push(Freeze { group: self.group, mark, members, is_full });
     }
 }

@@ -71,6 +71,7 @@ impl<P, R> GroupCore<P, R> {
             members: Arc::clone(&self.durable_members),
             is_asleep: self.is_asleep(),
             stopped: self.stopped.clone(),
+            is_cramped: false,
         }
     }
 }

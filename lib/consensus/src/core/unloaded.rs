@@ -58,7 +58,10 @@ impl<P, R> GroupCore<P, R> {
     /// Whether it sleeps, is small, and has nothing under way.
     fn is_dormant(&self) -> bool {
         let is_writing = self.awaiting.is_some() || self.freezing.is_some() || self.written.is_some();
-        let is_due = self.freeze_wanted || self.damaged_file == Some(self.mark().file) || self.delivered.is_some();
+        let is_due = self.freeze_wanted
+            || self.has_failed_snapshot()
+            || self.damaged_file == Some(self.mark().file)
+            || self.delivered.is_some();
         self.is_asleep()
             && !(self.is_stopped() || is_writing || is_due || self.has_backlog())
             && self.is_course_settled()
@@ -135,7 +138,7 @@ impl Unloaded {
             members: Members::clone(&self.members),
         };
         let entries = append.entries.iter().map(wire::log_from_entry).collect();
-        let replayed = Replayed { state, before: (self.mark.index, self.mark.term), entries };
+        let replayed = Replayed { state, before: (self.mark.index, self.mark.term), entries, damage: None };
         let mut core = GroupCore::follower(group, options, replayed, self.applied);
         (core.logged, core.quiet_ticks) = (self.logged, self.quiet_ticks.into());
         core.sleep.since_ns = Some(self.asleep_since_ns);
@@ -163,6 +166,7 @@ impl Unloaded {
             members: Arc::clone(&self.members),
             is_asleep: true,
             stopped: None,
+            is_cramped: false,
         };
         (status, self.lease_until_ns)
     }

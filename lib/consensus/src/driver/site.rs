@@ -10,6 +10,7 @@ use super::Groups;
 use super::worker::{Job, Restored};
 use crate::core::backlog::BacklogJob;
 use crate::core::effects::{Apply, Freeze, Install, SnapshotOut};
+use crate::core::space::Sizes;
 use crate::group::{Group, Shared};
 use crate::machine::StateMachine;
 use crate::order::{Site, apply_all};
@@ -63,8 +64,8 @@ impl<S: StateMachine> Site<ProposeTicket, ReadTicket> for DriverSite<'_, S> {
         true
     }
 
-    fn apply(&mut self, apply: Apply<ProposeTicket>) -> Result<(), StopReason> {
-        let Some(shared) = self.shared(apply.group) else { return Ok(()) };
+    fn apply(&mut self, apply: Apply<ProposeTicket>) -> Result<Option<Sizes>, StopReason> {
+        let Some(shared) = self.shared(apply.group) else { return Ok(None) };
         // One guard for all of them; answers go behind it.
         let mut state = shared.state.write();
         let done = apply_all(&mut *state, apply.commands, |index, _| shared.note_applied(index));
@@ -77,7 +78,7 @@ impl<S: StateMachine> Site<ProposeTicket, ReadTicket> for DriverSite<'_, S> {
             drop(ticket.send(Ok(answer)));
         }
         done.unanswered.into_iter().for_each(|ticket| self.fail(ticket, ProposeError::Unknown));
-        done.broken.map_or(Ok(()), Err)
+        done.broken.map_or(Ok(done.sizes), Err)
     }
 
     fn fail(&mut self, ticket: ProposeTicket, error: ProposeError) {
@@ -101,7 +102,7 @@ impl<S: StateMachine> Site<ProposeTicket, ReadTicket> for DriverSite<'_, S> {
     fn freeze(&mut self, freeze: Freeze) {
         let Some(shared) = self.shared(freeze.group) else { return };
         let state = shared.state.read().snapshot();
-        self.job(Job::Write { mark: freeze.mark, header: freeze.into_header(), state });
+        self.job(Job::Write { mark: freeze.mark, is_full: freeze.is_full, header: freeze.into_header(), state });
     }
 
     fn backlog(&mut self, group: RaftGroupId, job: BacklogJob) {

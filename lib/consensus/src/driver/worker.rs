@@ -26,7 +26,7 @@ pub(crate) type Make<S> = Arc<Mutex<dyn Fn(RaftGroupId) -> S + Send>>;
 pub(crate) type Restored<S> = Arc<Mutex<BTreeMap<(RaftGroupId, u64), S>>>;
 
 pub(crate) enum Job {
-    Write { header: SnapshotHeader, mark: SnapshotMark, state: Box<dyn Snapshot> },
+    Write { header: SnapshotHeader, mark: SnapshotMark, is_full: bool, state: Box<dyn Snapshot> },
     Receive { from: NodeId, message: GroupMessage, path: PathBuf, file: u64 },
     Sent { group: RaftGroupId, file: u64 },
     Remove { group: RaftGroupId, file: u64 },
@@ -57,7 +57,7 @@ impl<S: StateMachine> Worker<S> {
             let job = jobs.lock().recv();
             let Ok(job) = job else { return };
             match job {
-                Job::Write { header, mark, state } => self.write(&header, mark, &*state),
+                Job::Write { header, mark, is_full, state } => self.write(&header, mark, is_full, &*state),
                 Job::Receive { from, message, path, file } => self.receive(from, message, &path, file),
                 Job::Sent { group, file } => self.sent(group, file),
                 Job::Remove { group, file } => self.remove(group, file),
@@ -79,8 +79,9 @@ impl<S: StateMachine> Worker<S> {
         results.for_each(|input| self.queue.tell(input));
     }
 
-    fn write(&self, header: &SnapshotHeader, mark: SnapshotMark, state: &dyn Snapshot) {
-        let (mark, ok) = snapshot::write_frozen(&*self.disk, &self.reserve, header, mark, state, Sabotage::None);
+    fn write(&self, header: &SnapshotHeader, mark: SnapshotMark, is_full: bool, state: &dyn Snapshot) {
+        let (mark, ok) =
+            snapshot::write_frozen(&*self.disk, &self.reserve, header, mark, is_full, state, Sabotage::None);
         // A closed queue means that the node stops; the next open clears the file away.
         self.queue.tell(Input::SnapshotWritten { group: header.group, mark, ok });
     }
@@ -126,7 +127,8 @@ impl<S: StateMachine> Worker<S> {
 
     /// Files from `below` on are of the next replica.
     fn remove_group(&self, group: RaftGroupId, below: u64) {
-        snapshot::files_of(&*self.disk, group)
+        self.reserve.health.forget(group);
+        snapshot::files_of(&*self.disk, &self.reserve.pages, group)
             .into_iter()
             .filter(|file| *file < below)
             .for_each(|file| self.remove(group, file));

@@ -34,6 +34,8 @@ pub(crate) struct SnapshotMark {
     pub(crate) bytes: u64,
     /// The part of that which the next snapshot is expected to share. It is not logged.
     pub(crate) reused_bytes: u64,
+    /// Bytes of its page files that it does not use. Not logged either.
+    pub(crate) dead_bytes: u64,
 }
 
 impl SnapshotMark {
@@ -280,6 +282,7 @@ fn decode_group(group: RaftGroupId, from: &mut Bytes, is_as_founded: bool) -> Re
         file: from.try_get_u64_le()?,
         bytes: from.try_get_u64_le()?,
         reused_bytes: 0,
+        dead_bytes: 0,
     };
     let installed = decode_flag(from)?;
     let (voters, learners) = (decode_replicas(from)?, decode_replicas(from)?);
@@ -339,7 +342,14 @@ mod tests {
         let state = (hard(), any::<[u64; 4]>(), any::<bool>(), 0..3u16, members).prop_map(
             |(hard, [index, term, file, bytes], installed, earlier_count, members)| GroupState {
                 hard,
-                snapshot: SnapshotMark { index: LogIndex(index), term: Term(term), file, bytes, reused_bytes: 0 },
+                snapshot: SnapshotMark {
+                    index: LogIndex(index),
+                    term: Term(term),
+                    file,
+                    bytes,
+                    reused_bytes: 0,
+                    dead_bytes: 0,
+                },
                 installed,
                 earlier_count,
                 members,

@@ -160,6 +160,7 @@ impl Log {
             ends: extent.durable_ends(),
             damaged: 0,
             extra_bytes: 0,
+            shortening: super::Shortening::default(),
             witness,
             next: None,
             filler: None,

@@ -19,6 +19,8 @@ pub(crate) struct Replayed {
     pub(crate) before: (LogIndex, Term),
     /// Without a gap; the first is at most the one after the snapshot.
     pub(crate) entries: Vec<LogEntry>,
+    /// The file and its fault, if its snapshot turns out to be damaged.
+    pub(crate) damage: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -139,7 +141,7 @@ fn complete(group: RaftGroupId, mut partial: Partial) -> Result<Replayed, Contra
         return Err(Contradiction::CommittedLost { group, commit: state.hard.commit, last });
     }
     state.hard.commit = state.hard.commit.max(snapshot.index);
-    Ok(Replayed { state, before, entries })
+    Ok(Replayed { state, before, entries, damage: None })
 }
 
 #[cfg(test)]
@@ -155,7 +157,7 @@ mod tests {
 
     fn state(index: u64, term: u64, installed: bool) -> Record {
         let (index, term) = (LogIndex(index), Term(term));
-        let snapshot = SnapshotMark { index, term, file: 1, bytes: 1, reused_bytes: 0 };
+        let snapshot = SnapshotMark { index, term, file: 1, bytes: 1, reused_bytes: 0, dead_bytes: 0 };
         let hard = HardState { term, vote: 0, commit: index };
         Record::Group(
             RaftGroupId(7),

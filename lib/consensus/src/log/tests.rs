@@ -65,7 +65,7 @@ fn write(log: &mut Log, records: Vec<Record>) {
 
 fn state(index: u64) -> Record {
     let (file, index) = (index, LogIndex(index));
-    let snapshot = SnapshotMark { index, term: Term(1), file, bytes: 10, reused_bytes: 0 };
+    let snapshot = SnapshotMark { index, term: Term(1), file, bytes: 10, reused_bytes: 0, dead_bytes: 0 };
     let hard = HardState { term: Term(1), vote: 1, commit: index };
     Record::Group(
         RaftGroupId(7),

@@ -79,7 +79,7 @@ fn a_snapshot_survives_a_loss_of_power_right_after_it_was_written() {
     let disk = written();
     disk.lose_power(&mut holdfast_common::Random::new(3));
     let mut machine = Text::default();
-    let mark = SnapshotMark { index: LogIndex(5), term: Term(2), file: 1, bytes: 0, reused_bytes: 0 };
+    let mark = SnapshotMark { index: LogIndex(5), term: Term(2), file: 1, bytes: 0, reused_bytes: 0, dead_bytes: 0 };
     restore_current(&disk, RaftGroupId(7), mark, &mut machine).unwrap();
     assert_eq!(machine.0, b"content");
     assert!(restore_current(&disk, RaftGroupId(7), SnapshotMark { index: LogIndex(6), ..mark }, &mut machine).is_err());
@@ -93,7 +93,14 @@ fn a_start_takes_the_length_of_a_snapshot_from_its_file_and_not_from_the_log() {
     let options = NodeConfig::small(1.into(), 1).log_options();
     let state = |index, bytes| GroupState {
         hard: HardState { term: Term(2), vote: 1, commit: LogIndex(index) },
-        snapshot: SnapshotMark { index: LogIndex(index), term: Term(2), file: 1, bytes, reused_bytes: 0 },
+        snapshot: SnapshotMark {
+            index: LogIndex(index),
+            term: Term(2),
+            file: 1,
+            bytes,
+            reused_bytes: 0,
+            dead_bytes: 0,
+        },
         installed: false,
         earlier_count: 0,
         members: Members::default(),

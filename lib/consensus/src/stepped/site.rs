@@ -11,6 +11,7 @@ use crate::backlog_files;
 use crate::checkpoint::Outgoing;
 use crate::core::backlog::BacklogJob;
 use crate::core::effects::{self, Apply, Freeze, Install};
+use crate::core::space::Sizes;
 use crate::log::record::SnapshotMark;
 use crate::machine::{Snapshot, StateMachine};
 use crate::order::{Site, apply_all};
@@ -44,7 +45,7 @@ impl<S> Held<S> {
 
 /// Work that a node's worker would do.
 pub(super) enum Job {
-    Write { header: SnapshotHeader, mark: SnapshotMark, state: Box<dyn Snapshot> },
+    Write { header: SnapshotHeader, mark: SnapshotMark, is_full: bool, state: Box<dyn Snapshot> },
     Remove { group: RaftGroupId, file: u64 },
     RemoveGroup { group: RaftGroupId },
     Backlog(RaftGroupId, BacklogJob),
@@ -102,8 +103,7 @@ impl<S: StateMachine> SteppedSite<S> {
         machine: S,
     ) -> Result<SnapshotMark, SnapshotError> {
         let name = snapshot::name(group, file);
-        let write = || self.snapshots.create_empty(&name)?.write_at(0, bytes);
-        self.reserve.write(write, || snapshot::remove(&*self.snapshots, &self.reserve, group, file))?;
+        self.snapshots.create_empty(&name)?.write_at(0, bytes)?;
         let (mark, machine) = snapshot::receive(&*self.snapshots, group, file, machine, self.sabotage)?;
         self.restored.insert((group, file), machine);
         Ok(mark)
@@ -112,15 +112,23 @@ impl<S: StateMachine> SteppedSite<S> {
     pub(super) fn do_job(&mut self) -> bool {
         let Some(job) = self.jobs.pop_front() else { return false };
         match job {
-            Job::Write { header, mark, state } => {
-                let (mark, ok) =
-                    snapshot::write_frozen(&*self.snapshots, &self.reserve, &header, mark, &*state, self.sabotage);
+            Job::Write { header, mark, is_full, state } => {
+                let (mark, ok) = snapshot::write_frozen(
+                    &*self.snapshots,
+                    &self.reserve,
+                    &header,
+                    mark,
+                    is_full,
+                    &*state,
+                    self.sabotage,
+                );
                 self.inbox.push_back(Input::SnapshotWritten { group: header.group, mark, ok });
             }
             Job::Remove { group, file } => self.remove_file(group, file),
             Job::Backlog(group, job) => self.inbox.extend(backlog_files::run::<u64, u64>(&*self.snapshots, group, job)),
             Job::RemoveGroup { group } => {
-                let files = snapshot::files_of(&*self.snapshots, group);
+                self.reserve.health.forget(group);
+                let files = snapshot::files_of(&*self.snapshots, &self.reserve.pages, group);
                 files.into_iter().for_each(|file| self.remove_file(group, file));
             }
         }
@@ -158,9 +166,9 @@ impl<S: StateMachine> Site<u64, u64> for SteppedSite<S> {
         true
     }
 
-    fn apply(&mut self, apply: Apply<u64>) -> Result<(), StopReason> {
+    fn apply(&mut self, apply: Apply<u64>) -> Result<Option<Sizes>, StopReason> {
         let group = apply.group;
-        let Some(held) = self.groups.get_mut(&group) else { return Ok(()) };
+        let Some(held) = self.groups.get_mut(&group) else { return Ok(None) };
         let (status, out) = (&mut held.status, &mut self.out);
         let done = apply_all(&mut held.state, apply.commands, |index, command| {
             status.applied = index;
@@ -173,7 +181,7 @@ impl<S: StateMachine> Site<u64, u64> for SteppedSite<S> {
                 held.stop(&reason);
                 Err(reason)
             }
-            None => Ok(()),
+            None => Ok(done.sizes),
         }
     }
 
@@ -198,7 +206,12 @@ impl<S: StateMachine> Site<u64, u64> for SteppedSite<S> {
     fn freeze(&mut self, freeze: Freeze) {
         if let Some(held) = self.groups.get(&freeze.group) {
             let state = held.state.snapshot();
-            self.jobs.push_back(Job::Write { mark: freeze.mark, header: freeze.into_header(), state });
+            self.jobs.push_back(Job::Write {
+                mark: freeze.mark,
+                is_full: freeze.is_full,
+                header: freeze.into_header(),
+                state,
+            });
         }
     }
 

@@ -11,9 +11,11 @@ use crate::members::Founding;
 use crate::status::Role;
 
 mod backlog;
+mod damage;
 mod full;
 mod scrub;
 mod slow_link;
+mod space;
 
 const GROUP: RaftGroupId = RaftGroupId(6);
 const TICK_NS: u64 = 100_000_000;

@@ -117,7 +117,7 @@ fn a_replica_gives_no_vote_in_the_first_election_timeout_of_a_later_life() {
         earlier_count: 0,
         members: voters(3).members(),
     };
-    let replayed = Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries: vec![] };
+    let replayed = Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries: vec![], damage: None };
     let groups = |id| [(RaftGroupId(id), replayed.clone())].into();
     let mut candidate = NodeCore::<u64, u64>::new(core(1).options, groups(7), 1);
     let ask = |candidate: &mut Core| {
@@ -178,7 +178,7 @@ fn r29_a_leader_without_room_takes_what_frees_and_refuses_what_grows() {
         let mut one = Core::new(CoreOptions { sabotage, ..options(1) }, BTreeMap::new(), 1);
         one.create(RaftGroupId(6), &voters(1)).unwrap();
         turn(&mut one, 1, vec![]);
-        one.set_tight(true);
+        one.set_space(Space::Tight);
         let propose = |ticket, frees| {
             let command = Bytes::from_static(b"x");
             Input::Propose { group: RaftGroupId(6), command, ticket, frees }
@@ -246,7 +246,14 @@ fn an_entry_of_an_unknown_kind_stops_its_group_and_is_never_read_as_a_command() 
 
 #[test]
 fn an_entry_of_an_unknown_kind_below_the_snapshot_stops_its_group_and_not_the_process() {
-    stops_at_an_unknown_kind(SnapshotMark { index: LogIndex(3), term: Term(1), file: 1, bytes: 1, reused_bytes: 0 });
+    stops_at_an_unknown_kind(SnapshotMark {
+        index: LogIndex(3),
+        term: Term(1),
+        file: 1,
+        bytes: 1,
+        reused_bytes: 0,
+        dead_bytes: 0,
+    });
 }
 
 fn stops_at_an_unknown_kind(snapshot: SnapshotMark) {
@@ -255,7 +262,7 @@ fn stops_at_an_unknown_kind(snapshot: SnapshotMark) {
     let hard = HardState { term: Term(1), vote: 1, commit: LogIndex(3) };
     let state = GroupState { hard, snapshot, installed: false, earlier_count: 0, members: voters(1).members() };
     let entries = vec![entry(1, 0), entry(2, 9), entry(3, 0)];
-    let replayed = Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries };
+    let replayed = Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries, damage: None };
     let mut core: Core = NodeCore::new(options(1), BTreeMap::from([(RaftGroupId(6), replayed)]), 1);
     let effects = core.step(0, vec![Input::Tick]);
     assert!(effects.applies.is_empty() && effects.records.is_empty());

@@ -153,7 +153,8 @@ impl Directory for SimulatedDisk {
             return Err(errno(libc::EIO));
         }
         // Half of what is free is nobody's, as on a disk with reserved blocks.
-        let available_bytes = machine.capacity_bytes.saturating_sub(machine.allocated_bytes) / 2;
+        let free_bytes = machine.capacity_bytes.saturating_sub(machine.allocated_bytes);
+        let available_bytes = if machine.is_unreserved { free_bytes } else { free_bytes / 2 };
         Ok(FileSystemSpace { total_bytes: machine.capacity_bytes, available_bytes, file_system: FILE_SYSTEM })
     }
 

@@ -2,7 +2,7 @@
 
 use crate::TableMachine;
 use holdfast_common::{NodeId, RaftGroupId, Random, ReplicaId};
-use holdfast_consensus::{Advice, Founding, LogFailed, NodeConfig, OpenError, Plan, SteppedNode, Turn};
+use holdfast_consensus::{Advice, Founding, LogFailed, NodeConfig, OpenError, Plan, SteppedNode, StopReason, Turn};
 use holdfast_storage::simulated::Fault;
 use holdfast_storage::{Directory, SimulatedDisk};
 use holdfast_table::{Generator, Table};
@@ -100,6 +100,11 @@ impl Replica {
         self.node.state(GROUP).unwrap().table()
     }
 
+    fn damage(&self) -> String {
+        let Some(StopReason::Damaged(what)) = self.node.status(GROUP).unwrap().stopped else { panic!("it runs") };
+        what
+    }
+
     /// A copy, after a loss of power.
     fn restarted(&self, seed: u64) -> Self {
         let disk = self.disk.fork();
@@ -153,19 +158,58 @@ fn dead_pages_and_small_files_stay_bounded_and_go_with_their_group() {
 }
 
 #[test]
-fn a_damaged_page_file_stops_a_start_and_is_replaced_by_a_scrub() {
+fn a_damaged_page_file_stops_its_replica_at_a_start_and_is_replaced_by_a_scrub() {
     let (origin, generator) = Replica::generated();
     let damages: [fn(&SimulatedDisk, &str); 3] =
         [|disk, path| disk.flip(path, 9), |disk, path| disk.damage(path, &[]), SimulatedDisk::lose_file];
     for (path, damage) in origin.files(".pages").iter().zip(damages.into_iter().cycle()) {
         let mut replica = origin.restarted(0);
         damage(&replica.disk, path);
-        assert!(matches!(Replica::open(1, replica.disk.fork()), Err(OpenError::Damaged { .. })), "{path}");
+        let stopped = replica.restarted(0);
+        assert!(stopped.damage().contains(path), "{path}: {}", stopped.damage());
+        assert_eq!(stopped.files(".pages"), replica.files(".pages"), "nothing is removed");
         assert_eq!(replica.node.scrub().len(), 1, "{path}");
         replica.tick().unwrap();
         assert!(replica.node.scrub().is_empty() && !replica.files(".pages").contains(path), "{path}");
         assert!(*replica.restarted(1).table() == generator.table);
     }
+}
+
+#[test]
+fn page_files_outlive_a_lost_snapshot_file_and_go_with_their_replica() {
+    let (origin, _) = Replica::generated();
+    let damages: [fn(&SimulatedDisk, &str); 2] =
+        [SimulatedDisk::lose_file, |disk, path| disk.make_unreadable(path, 0, 1)];
+    for damage in damages {
+        let (replica, path) = (origin.restarted(0), &origin.files(".snap")[0]);
+        damage(&replica.disk, path);
+        let mut stopped = replica.restarted(0);
+        assert!(stopped.damage().contains(path) && stopped.files(".pages") == origin.files(".pages"));
+        stopped.node.drop_group(GROUP);
+        stopped.tick().unwrap();
+        assert!(stopped.files(".pages").is_empty() && stopped.files(".snap").is_empty());
+    }
+}
+
+#[test]
+fn a_disk_that_is_short_of_space_frees_dead_pages() {
+    let ((mut replica, mut generator), mut random) = (Replica::generated(), Random::new(1));
+    let live_bytes = replica.page_bytes();
+    for _ in 0..100 {
+        if replica.page_bytes() >= live_bytes * 5 / 4 {
+            break;
+        }
+        replica.checkpoint(&mut generator, random.below(FILES)).unwrap();
+    }
+    // With this interval, no checkpoint is due for the length of the log.
+    let (disk, config) = (replica.disk.fork(), NodeConfig::small(NodeId(1), 1));
+    let [log, snapshots] = ["log", "snapshots"].map(|name| disk.root().directory(name).unwrap());
+    let node =
+        SteppedNode::open(config, log, snapshots, |_| TableMachine::default().paged_from(PAGED_BYTES_MIN)).unwrap();
+    let replica = Replica { node, disk, now_ns: 0, turns: Vec::new() }.started();
+    assert!(replica.page_bytes() >= live_bytes * 5 / 4);
+    replica.disk.set_capacity(replica.disk.allocated_bytes());
+    assert!(replica.started().page_bytes() < live_bytes * 9 / 8);
 }
 
 #[test]

@@ -107,6 +107,41 @@ fn a_replica_is_replaced_if_a_majority_is_against_it() {
 }
 
 #[test]
+fn a_damaged_or_cramped_replica_is_replaced_only_if_its_table_goes_on_without_it() {
+    let damaged = || TableReport { is_damaged: true, ..stopped(0) };
+    let cramped = || TableReport { is_cramped: true, ..follows(1) };
+    let cases = [
+        (vec![leads(1), follows(1), damaged()], [0, 0, 1]),
+        (vec![leads(1), cramped(), follows(1)], [0, 1, 0]),
+        (vec![leads(1), damaged()], [0, 0, 0]),
+        (vec![follows(1), follows(1), damaged()], [0, 0, 0]),
+        (vec![leads(1), damaged(), damaged()], [0, 0, 0]),
+        (vec![leads(1), cramped(), cramped()], [0, 0, 0]),
+        (vec![damaged(), damaged(), damaged()], [0, 0, 0]),
+    ];
+    for (reports, renewals) in cases {
+        let mut table = Table::new();
+        table.hear(&reports);
+        assert_eq!(table.renewals(), renewals, "{reports:?}");
+    }
+}
+
+#[test]
+fn a_metanode_that_waits_for_a_new_log_is_told_from_one_that_is_offline() {
+    let mut table = Table::new();
+    let waiting_count = |table: &mut Table| {
+        let Ok(VolmgrResponse::ShowCluster(cluster)) = table.rig.call(VolmgrRequest::ShowCluster) else { panic!() };
+        cluster.nodes.iter().filter(|node| node.has_lost_log).count()
+    };
+    table.hear(&[leads(1)]);
+    assert_eq!(waiting_count(&mut table), 0);
+    table.renew_third().unwrap_err();
+    assert_eq!(waiting_count(&mut table), 1);
+    (0..4).for_each(|_| table.hear(&[leads(1)]));
+    assert_eq!(waiting_count(&mut table), 0, "it has stopped asking");
+}
+
+#[test]
 fn a_volume_is_not_recovered_while_it_may_have_a_majority() {
     let mut table = Table::new();
     table.hear(&[follows(1), follows(1), stopped(0)]);

@@ -24,7 +24,8 @@ fn members() -> Members {
 
 fn sample() -> Vec<Record> {
     let hard = HardState { term: Term(2), vote: 1, commit: LogIndex(4) };
-    let snapshot = SnapshotMark { index: LogIndex(4), term: Term(1), file: 9, bytes: 100, reused_bytes: 0 };
+    let snapshot =
+        SnapshotMark { index: LogIndex(4), term: Term(1), file: 9, bytes: 100, reused_bytes: 0, dead_bytes: 0 };
     let state = GroupState { hard, snapshot, installed: true, earlier_count: 0, members: members() };
     vec![
         Record::Group(RaftGroupId(7), state),

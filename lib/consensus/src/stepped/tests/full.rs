@@ -10,6 +10,8 @@ use holdfast_storage::simulated::Faults;
 pub(super) struct Shelf(VecDeque<Bytes>);
 
 impl StateMachine for Shelf {
+    const IS_REPLACEABLE: bool = true;
+
     fn apply(&mut self, _: LogIndex, command: &[u8]) -> Result<Bytes, Broken> {
         match command.split_first() {
             Some((b'+', content)) => self.0.push_back(Bytes::copy_from_slice(content)),
@@ -38,6 +40,11 @@ impl StateMachine for Shelf {
     fn frees(command: &[u8]) -> bool {
         command.starts_with(b"-")
     }
+
+    /// The boxes of a test have one size.
+    fn size_bytes(&self) -> u64 {
+        self.0.front().map_or(0, |content| (content.len() * self.0.len()) as u64)
+    }
 }
 
 impl Snapshot for Shelf {
@@ -52,7 +59,7 @@ impl Snapshot for Shelf {
 /// A node whose log and snapshots share a disk.
 pub(super) struct Site {
     pub(super) id: u64,
-    disk: SimulatedDisk,
+    pub(super) disk: SimulatedDisk,
     pub(super) node: SteppedNode<Shelf>,
     next_ticket: u64,
     answers: BTreeMap<u64, Result<Bytes, ProposeError>>,
@@ -63,15 +70,16 @@ fn options(id: u64) -> NodeConfig {
     NodeConfig { segment_bytes: 16 << 10, log_bytes_max: 128 << 10, ..NodeConfig::small(NodeId(id), id) }
 }
 
-fn try_open(id: u64, disk: &SimulatedDisk) -> Result<SteppedNode<Shelf>, OpenError> {
+pub(super) fn try_open(id: u64, disk: &SimulatedDisk) -> Result<SteppedNode<Shelf>, OpenError> {
     let (log, snapshots) = (disk.root().directory("log").unwrap(), disk.root().directory("snapshots").unwrap());
     SteppedNode::open(options(id), log, snapshots, |_| Shelf::default())
 }
 
 impl Site {
-    fn new(id: u64, capacity_bytes: u64, voters: &[NodeId]) -> Self {
+    pub(super) fn new(id: u64, capacity_bytes: u64, voters: &[NodeId]) -> Self {
         let disk = SimulatedDisk::new(id);
         disk.set_capacity(capacity_bytes);
+        disk.reserve_nothing();
         ["log", "snapshots"].iter().for_each(|name| disk.root().make_directory(name).unwrap());
         disk.root().sync_names().unwrap();
         let mut node = try_open(id, &disk).unwrap();
@@ -79,10 +87,12 @@ impl Site {
         Self { id, disk, node, next_ticket: 1, answers: BTreeMap::new(), shipped: Vec::new() }
     }
 
-    /// Takes the room that is left.
-    fn take_all_room(&self) {
-        let space = self.disk.root().space().unwrap();
-        self.disk.set_capacity(space.total_bytes - 2 * space.available_bytes);
+    /// Takes the room that is left, and what the node frees in response.
+    fn take_all_room(&mut self) {
+        for _ in 0..4 {
+            self.disk.set_capacity(self.disk.allocated_bytes());
+            (0..5).for_each(|_| drop(self.tick(1)));
+        }
     }
 
     /// Turns until it has to wait; says what is to be sent.
@@ -100,7 +110,7 @@ impl Site {
         messages
     }
 
-    fn tick(&mut self, now_ns: u64) -> Vec<(NodeId, GroupMessage)> {
+    pub(super) fn tick(&mut self, now_ns: u64) -> Vec<(NodeId, GroupMessage)> {
         if self.node.waits_to_write() {
             let turn = self.node.synced().unwrap();
             self.answers.extend(turn.proposals);
@@ -121,14 +131,14 @@ impl Site {
     }
 
     /// Proposes on a node that is alone.
-    fn propose(&mut self, command: &[u8]) -> Result<Bytes, ProposeError> {
+    pub(super) fn propose(&mut self, command: &[u8]) -> Result<Bytes, ProposeError> {
         let ticket = self.ask(command);
         self.settle(1);
         self.tick(1);
         self.answers.remove(&ticket).expect("answered at once")
     }
 
-    fn restart(&mut self) {
+    pub(super) fn restart(&mut self) {
         // Nothing lives over it.
         self.disk.lose_unsynced();
         self.node = try_open(self.id, &self.disk).unwrap();
@@ -140,7 +150,7 @@ impl Site {
         names.iter().filter(|name| name.ends_with(".snap")).count()
     }
 
-    fn boxes(&self) -> usize {
+    pub(super) fn boxes(&self) -> usize {
         self.node.state(GROUP).unwrap().0.len()
     }
 }
@@ -152,7 +162,7 @@ pub(super) fn put() -> Vec<u8> {
 }
 
 /// Puts boxes up until they are refused; says how many there are.
-fn fill_up(site: &mut Site) -> usize {
+pub(super) fn fill_up(site: &mut Site) -> usize {
     for _ in 0..10_000 {
         match site.propose(&put()) {
             Ok(_) => {}
@@ -182,6 +192,7 @@ fn a_full_disk_refuses_what_grows_serves_deletes_starts_again_and_heals_by_room(
     for life in 0..4 {
         site.restart();
         assert_eq!(site.boxes(), left - 5 * life);
+        site.take_all_room();
         assert_eq!(site.propose(&put()), Err(ProposeError::NoSpace));
         (0..5).for_each(|_| drop(site.propose(b"-").unwrap()));
     }
@@ -201,8 +212,7 @@ fn deleting_alone_makes_a_full_disk_usable_again() {
     for _ in 0..full {
         site.propose(b"-").unwrap();
     }
-    // Snapshots of the smaller state give their room back.
-    (0..400).for_each(|_| drop(site.propose(b"-").unwrap()));
+    (0..5).for_each(|_| drop(site.tick(1)));
     assert_eq!(site.boxes(), 0);
     site.propose(&put()).unwrap();
 }
@@ -212,12 +222,19 @@ pub(super) struct Trio {
     now_ns: u64,
     /// One whose process is down: it neither ticks nor hears.
     pub(super) down: Option<usize>,
+    /// Snapshots that were taken, and refused.
+    pub(super) transfers: [usize; 2],
 }
 
 impl Trio {
     fn new() -> Self {
         let voters = [1, 2, 3].map(NodeId);
-        Self { sites: (1..=3).map(|id| Site::new(id, 64 << 20, &voters)).collect(), now_ns: 1, down: None }
+        Self {
+            sites: (1..=3).map(|id| Site::new(id, 64 << 20, &voters)).collect(),
+            now_ns: 1,
+            down: None,
+            transfers: [0; 2],
+        }
     }
 
     pub(super) fn round(&mut self) {
@@ -241,10 +258,9 @@ impl Trio {
         }
         for out in std::mem::take(&mut self.sites[from].shipped) {
             let is_up = Some(place(out.to)) != self.down;
-            if is_up {
-                self.sites[place(out.to)].node.deliver_snapshot(sender, out.message, &out.bytes);
-            }
-            self.sites[from].node.report_snapshot(GROUP, out.to, is_up);
+            let is_taken = is_up && self.sites[place(out.to)].node.deliver_snapshot(sender, out.message, &out.bytes);
+            self.transfers[usize::from(!is_taken)] += 1;
+            self.sites[from].node.report_snapshot(GROUP, out.to, is_taken);
         }
     }
 
@@ -273,7 +289,7 @@ fn a_follower_with_a_full_disk_lags_and_the_group_goes_on() {
         tickets.push(trio.sites[leader].ask(&put()));
         trio.round();
     }
-    assert!(trio.sites[follower].node.waits_to_write());
+    assert!(trio.sites[follower].node.log_health().shortage.unwrap().contains("cannot catch up"));
     assert!(trio.sites[follower].boxes() < trio.sites[leader].boxes());
     assert!(tickets.iter().all(|ticket| trio.sites[leader].answers[ticket].is_ok()), "a majority has room");
     trio.sites[follower].disk.set_capacity(64 << 20);

@@ -149,7 +149,7 @@ fn after_a_restart_many_groups_start_in_turns_and_a_needed_one_starts_at_once() 
         let (hard, snapshot, members) =
             (HardState::default(), SnapshotMark::default(), Founding::of(&[NodeId(1)]).members());
         let state = GroupState { hard, snapshot, installed: false, earlier_count: 0, members };
-        (RaftGroupId(id), Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries: Vec::new() })
+        (RaftGroupId(id), Replayed { state, before: (LogIndex::ZERO, Term::ZERO), entries: Vec::new(), damage: None })
     };
     let last = replicas::AWAKE_MAX as u64 + 20;
     let mut core: Core = NodeCore::new(options(1), (1..=last).map(replayed).collect(), 1);

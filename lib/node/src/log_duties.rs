@@ -9,6 +9,8 @@ use holdfast_proto::duties::Duty;
 
 const LOG: Duty = Duty::new("raft_log", "extending the Raft log");
 const CHECKPOINT: Duty = Duty::new("raft_checkpoint", "writing Raft checkpoints");
+const FREE_SPACE: &str = "free space on the file system of the node's directory; see 'df'";
+const REPAIR: &str = "repair the node's directory, then run 'systemctl restart holdfast'";
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows the log's health until the future is dropped.
@@ -16,15 +18,10 @@ pub async fn report_log(duties: &Duties, health: impl Fn() -> LogHealth) -> Infa
     let mut reported_count = 0;
     loop {
         let LogHealth { shortage, checkpoints_count, failed_checkpoints } = health();
-        duties.record(
-            LOG,
-            &shortage.map_or(Ok(()), Err),
-            "free space on the file system of the node's directory; see 'df'",
-        );
+        let remedy = if shortage.is_some() { FREE_SPACE } else { REPAIR };
+        duties.record(LOG, &shortage.map_or(Ok(()), Err), FREE_SPACE);
         match failed_checkpoints.values().next() {
-            Some(error) => {
-                duties.failed(CHECKPOINT, error, "repair the node's directory, then run 'systemctl restart holdfast'")
-            }
+            Some(error) => duties.failed(CHECKPOINT, error, remedy),
             None if checkpoints_count > reported_count => duties.succeeded(CHECKPOINT),
             None => duties.idle(CHECKPOINT),
         }

@@ -116,7 +116,8 @@ impl Reclaimer {
         // A frozen copy: nobody waits while it is read.
         let table = view.table(Table::clone);
         let state = (table.last_time_ns(), young);
-        if self.survey.is_none() && self.surveyed.replace(state) == Some(state) {
+        // A pass that failed is repeated, although the table is unchanged.
+        if self.survey.is_none() && self.surveyed.replace(state) == Some(state) && !self.pacing.is_paused() {
             self.pacing.next_survey_ms = now_ms + patience.raise_interval_ms / URGENT_PART;
             return None;
         }

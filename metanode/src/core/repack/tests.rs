@@ -268,18 +268,13 @@ fn what_fails_is_tried_again_after_longer_and_longer_pauses() {
         let mut world = World::new();
         world.write(100);
         world.carries = carries;
-        let mut tried = Vec::new();
-        for _ in 0..3 {
+        // Nothing else happens in the volume.
+        let tried = [(); 3].map(|()| {
             let before = world.orders.len();
             world.run(3_600_000);
-            // Something else happens in the volume.
-            world.rig.mutate(
-                world.session,
-                Op::SetAttr(SetAttr { inode: world.inode, mode: Some(0), ..SetAttr::default() }),
-            );
-            tried.push(world.orders.len() - before);
-        }
-        assert!(tried[0] > 0 && tried[0] < 20, "{tried:?}");
+            world.orders.len() - before
+        });
+        assert!(tried[0] > 1 && tried[0] < 20 && tried[2] < tried[0], "{tried:?}");
         assert!(world.repacked.is_empty());
         world.carries = done;
         world.run(2 * 3_600_000);

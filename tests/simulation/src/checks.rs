@@ -1,5 +1,7 @@
 //! Checks of a cluster that has come to rest.
 
+pub(crate) mod recovery;
+
 use std::collections::BTreeSet;
 
 use holdfast_common::proof::ShardName;

@@ -22,11 +22,11 @@ use crate::machines::{CLIENTS, key_of};
 use crate::mount::{Mount, Process, Worker};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
-    Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_history, clear_volumes, name_burnt_chunks,
-    outlive_workers, read_snapshots, remove_in_batches, remove_together, replace_names, share, switch_modes, take_over,
-    use_bulk_file, watch_names, work_on_classes, work_on_drains, work_on_duplicates, work_on_files, work_on_names,
-    work_on_quotas, work_on_snapshots, work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes,
-    write_until_lost,
+    Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_history, clear_volumes, fill_and_empty_metanodes,
+    name_burnt_chunks, outlive_workers, read_snapshots, remove_in_batches, remove_together, replace_names,
+    rewrite_one_file, share, switch_modes, take_over, use_bulk_file, watch_names, work_at_limits, work_on_classes,
+    work_on_drains, work_on_duplicates, work_on_files, work_on_names, work_on_quotas, work_on_snapshots,
+    work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes, write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
@@ -239,6 +239,9 @@ fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
     if demands.features.has(Feature::Sharing) {
         begin(desk("sharing", 0), share);
     }
+    if demands.features.has(Feature::Edges) {
+        begin(desk("edges", 0), work_at_limits);
+    }
     if demands.features.replaces_workers() {
         begin(desk("survival", 0), outlive_workers);
     }
@@ -269,7 +272,8 @@ async fn follow_stages(link: &Link, desk: &Desk) {
     loop {
         let stage = desk.truth().stage;
         match stage {
-            Stage::Work | Stage::Stop => {}
+            Stage::Churn if desk.client == 0 => rewrite_one_file(desk.clone()).await,
+            Stage::Work | Stage::Stop | Stage::Churn => {}
             Stage::Audit if desk.client == 0 => {
                 audit(desk).await;
                 let others_left = || desk.truth().left + 1 == CLIENTS;
@@ -287,6 +291,9 @@ async fn follow_stages(link: &Link, desk: &Desk) {
                 // What a program had let go of may have happened meanwhile.
                 desk.runtime.sleep(CLEAR_PAUSE).await;
                 clear(desk).await;
+                if desk.truth().demands.features.has(Feature::FilledMetanodes) {
+                    fill_and_empty_metanodes(desk.clone()).await;
+                }
                 return leave(desk).await;
             }
             Stage::Audit => return leave(desk).await,

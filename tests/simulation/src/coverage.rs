@@ -144,6 +144,18 @@ coverage! {
     names_restored,
     /// Events read from the change feed.
     feed_events,
+    /// Directories whose path exceeds PATH_MAX.
+    deepest_directories,
+    /// Extended attributes of the largest size that were read back.
+    largest_attributes,
+    /// Symbolic links of the largest size that were read back.
+    longest_symlinks,
+    /// Writes at the highest offsets that were read back.
+    highest_offsets,
+    /// Calls beyond a limit that were refused.
+    refusals_beyond_limits,
+    /// Rewrites of a file while the scrub had to complete a pass.
+    rewrites_during_scrubs,
     /// Transactions that succeeded.
     transactions,
     /// Batches of removals that were applied.

@@ -22,7 +22,7 @@ use crate::disk::directory;
 use crate::door::Door;
 use crate::machines::STRANGER_VOLUMES;
 use crate::packet::{Answer, Packet, Request, Response, address_of};
-use crate::role::{Moment, Role, Timer, Wish};
+use crate::role::{DataDisk, Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
 use crate::scenario::Feature;
 use crate::truth::disk::{name_of, volume_key};
@@ -384,6 +384,16 @@ impl Role for DatanodeRole {
 
     fn has_whole(&self, key: &ShardKey, nonce: Nonce) -> bool {
         self.node.has_whole(self.identity.disk, key, nonce)
+    }
+
+    fn disk_status(&self) -> Option<DataDisk> {
+        let (_, status) = self.node.statuses().into_iter().find(|(_, status)| !status.failed)?;
+        Some(DataDisk {
+            shards_count: status.shards_count,
+            used_bytes: status.used_bytes,
+            reserved_bytes: status.unreserved_bytes.saturating_sub(status.available_bytes),
+            scrub_passes: status.scrub_passes,
+        })
     }
 
     fn shards(&self) -> Option<BTreeSet<u64>> {

@@ -1,10 +1,11 @@
 //! Common parts of the processes with a log: directories, small logs, and syncs and jobs that take their time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_common::{NodeId, Random};
-use holdfast_consensus::NodeConfig;
+use holdfast_common::{NodeId, RaftGroupId, Random};
+use holdfast_consensus::{GroupStatus, NodeConfig, StateMachine, SteppedNode};
 use holdfast_storage::{Directory, SimulatedDisk};
 
 use crate::role::{Timer, Wish};
@@ -58,6 +59,16 @@ pub(crate) fn log_options(node: NodeId, seed: u64, tick: Duration, sabotage: Sab
         (options.snapshot_log_bytes, options.tail_entries) = (6 << 10, 1);
     }
     options
+}
+
+/// The most that a log takes at rest: its limit, the open segment, two segments that wait for reuse, and two spares.
+pub(crate) fn log_bytes_max(options: &NodeConfig) -> u64 {
+    options.log_bytes_max + 5 * u64::from(options.segment_bytes)
+}
+
+/// The standing of all replicas of a node.
+pub(crate) fn replicas_of<S: StateMachine>(node: &SteppedNode<S>) -> BTreeMap<RaftGroupId, GroupStatus> {
+    node.groups().into_iter().filter_map(|group| Some((group, node.status(group)?))).collect()
 }
 
 /// Waits for a disk: the syncs of the log, and the jobs of background threads.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, VolumeId};
-use holdfast_consensus::{GroupStatus, Role as RaftRole};
+use holdfast_consensus::{DamagedFile, GroupStatus, Role as RaftRole};
 use holdfast_proto::meta::Code;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_storage::SimulatedDisk;
@@ -24,7 +24,7 @@ use questions::Asked;
 use stepped::{Event, Now, Output, SteppedMetanode};
 
 use crate::clock::Times;
-use crate::disk::{Waits, log_directories};
+use crate::disk::{Waits, log_bytes_max, log_directories};
 use crate::packet::{Packet, Request, Response};
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
@@ -78,6 +78,10 @@ pub(crate) struct MetanodeRole {
     /// Snapshots that came whole and are not answered yet.
     snapshots: BTreeMap<(NodeId, RaftGroupId), u64>,
     deposed: DeposedReads,
+    /// A duty that failed according to the last report of the volume's table.
+    failing_duty: Option<String>,
+    /// The most that its log may take.
+    log_bytes_max: u64,
     wishes: Vec<Wish>,
 }
 
@@ -95,6 +99,7 @@ impl MetanodeRole {
         truth: &Arc<Mutex<Truth>>,
     ) -> Result<Self, String> {
         let options = identity.options(sabotage, seed, false);
+        let log_bytes_max = log_bytes_max(&options.consensus);
         let [log, snapshots] = log_directories(disk, identity.log)?;
         let mut node = SteppedMetanode::open(options, log, snapshots).map_err(|error| error.to_string())?;
         truth.lock().counts.paged_starts += u64::from(identity.has_file(disk, ".pages"));
@@ -115,6 +120,8 @@ impl MetanodeRole {
             releases: BTreeMap::new(),
             failed_probes: Vec::new(),
             snapshots: BTreeMap::new(),
+            failing_duty: None,
+            log_bytes_max,
             wishes: vec![Wish::Arm { timer: Timer::Tick, after: TICK }],
         };
         role.register();
@@ -249,7 +256,8 @@ impl MetanodeRole {
     /// Shows this replica to the truth.
     fn compare(&self, truth: &mut Truth) {
         for volume in self.node.volumes() {
-            let Some(status) = self.node.status(volume) else { continue };
+            // One that has stopped is judged by its reason, which follows.
+            let Some(status) = self.node.status(volume).filter(|status| status.stopped.is_none()) else { continue };
             if volume != self.identity.volume {
                 self.node.table(volume, |table| truth.volumes.hosted(table, status.role == RaftRole::Leader));
                 continue;
@@ -341,6 +349,22 @@ impl Role for MetanodeRole {
 
     fn applied(&self) -> LogIndex {
         self.status().map_or(LogIndex::ZERO, |status| status.applied)
+    }
+
+    fn replicas(&self) -> BTreeMap<RaftGroupId, GroupStatus> {
+        self.node.replicas()
+    }
+
+    fn log_bytes_max(&self) -> u64 {
+        self.log_bytes_max
+    }
+
+    fn scrub_files(&mut self) -> Vec<DamagedFile> {
+        self.node.scrub()
+    }
+
+    fn failing_duty(&self) -> Option<String> {
+        self.failing_duty.clone().filter(|_| self.leads())
     }
 
     fn other_tables(&self) -> usize {

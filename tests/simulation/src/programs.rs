@@ -2,10 +2,13 @@
 
 mod bulk;
 mod burnt;
+mod churn;
 mod classes;
 mod data;
 mod dedupe;
 mod drains;
+mod edges;
+mod filling;
 mod members;
 mod names;
 mod policies;
@@ -21,10 +24,13 @@ mod volumes;
 
 pub(crate) use bulk::use_bulk_file;
 pub(crate) use burnt::{Lines, name_burnt_chunks};
+pub(crate) use churn::rewrite_one_file;
 pub(crate) use classes::work_on_classes;
 pub(crate) use data::{audit, work_on_files};
 pub(crate) use dedupe::work_on_duplicates;
 pub(crate) use drains::work_on_drains;
+pub(crate) use edges::work_at_limits;
+pub(crate) use filling::fill_and_empty_metanodes;
 pub(crate) use members::{admit_third_metanode, work_on_tables, work_on_volmgrs};
 pub(crate) use names::{clear, replace_names, watch_names, work_on_names};
 pub(crate) use policies::{clear_history, switch_modes, work_on_quotas, work_on_trash};
@@ -48,6 +54,7 @@ use holdfast_common::Random;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::mount::Mount;
+use crate::scenario::Scenario;
 use crate::truth::{Stage, Truth};
 
 /// Pause before what found no members or leader is asked again.
@@ -80,6 +87,10 @@ fn is_barred(error: &Error) -> bool {
 impl Desk {
     pub(crate) fn truth(&self) -> MutexGuard<'_, Truth> {
         self.truth.lock()
+    }
+
+    fn features(&self) -> Scenario {
+        self.truth().demands.features
     }
 
     /// Sessions that the client has lost so far.

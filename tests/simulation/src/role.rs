@@ -1,9 +1,10 @@
 //! Every simulated process as the world sees it: packets and timers go in, wishes come out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_common::{LogIndex, NodeId, Nonce, Random, SessionId, VolumeId};
+use holdfast_common::{LogIndex, NodeId, Nonce, RaftGroupId, Random, SessionId, VolumeId};
+use holdfast_consensus::{DamagedFile, GroupStatus};
 use holdfast_datanode::ShardKey;
 use holdfast_storage::SimulatedDisk;
 use holdfast_storage::simulated::Counts;
@@ -64,6 +65,16 @@ pub(crate) struct Moment<'a> {
     pub(crate) receiving: Vec<NodeId>,
 }
 
+/// The state of a datanode's disk.
+pub(crate) struct DataDisk {
+    pub(crate) shards_count: u64,
+    /// Of its shards.
+    pub(crate) used_bytes: u64,
+    /// By sessions.
+    pub(crate) reserved_bytes: u64,
+    pub(crate) scrub_passes: u64,
+}
+
 pub(crate) trait Role {
     /// Takes a packet in, to be worked on when it is driven.
     fn packet(&mut self, times: Times, from: NodeId, packet: Packet);
@@ -95,6 +106,36 @@ pub(crate) trait Role {
     /// Last applied index of its replica of the volume's table.
     fn applied(&self) -> LogIndex {
         LogIndex::ZERO
+    }
+
+    /// Its replicas of tables, or of the cluster's state.
+    fn replicas(&self) -> BTreeMap<RaftGroupId, GroupStatus> {
+        BTreeMap::new()
+    }
+
+    /// The volume managers that are to keep the cluster's state, if it is one.
+    fn wanted_volmgrs(&self) -> BTreeSet<NodeId> {
+        BTreeSet::new()
+    }
+
+    /// The most that its log may take at rest.
+    fn log_bytes_max(&self) -> u64 {
+        0
+    }
+
+    /// Verifies its log and its checkpoints once.
+    fn scrub_files(&mut self) -> Vec<DamagedFile> {
+        Vec::new()
+    }
+
+    /// A duty that it reports as failing, if it leads the volume's table.
+    fn failing_duty(&self) -> Option<String> {
+        None
+    }
+
+    /// The status of its disk for shards, unless that has failed.
+    fn disk_status(&self) -> Option<DataDisk> {
+        None
     }
 
     /// Last start of a node that it has registered for good.

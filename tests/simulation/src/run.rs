@@ -9,29 +9,17 @@ use crate::coverage::Coverage;
 use crate::faults::{self, FATE};
 use crate::machines::CLIENTS;
 use crate::plan::Plan;
+use crate::rest::{STOP_NS_MAX, come_to_rest, wait};
 use crate::sabotage::Sabotage;
 use crate::scenario::{Feature, Scenario};
 use crate::trace::Trace;
+use crate::truth::Truth;
 use crate::truth::log::Log;
 use crate::truth::volumes::Demands;
-use crate::truth::{Stage, Truth};
 use crate::world::World;
 
 /// All clients are mounted within this while all is well.
 const MOUNT_NS_MAX: u64 = 30 * SECOND;
-/// Programs end within this after all is well: the longest lease, and a deadline of requests.
-const STOP_NS_MAX: u64 = 180 * SECOND;
-/// Everybody has heard of everybody within this after all is well: a heartbeat's longest wait, and the next one.
-const KNOWN_NS: u64 = 5 * SECOND;
-/// Longest time until replicas agree.
-const CONVERGE_NS_MAX: u64 = 60 * SECOND;
-/// Longest time until every slot has a member again: the longest grace period, and some rounds of healing.
-const HEAL_NS_MAX: u64 = 180 * SECOND;
-/// Everything is read, removed and unmounted within this.
-const LEAVE_NS_MAX: u64 = 180 * SECOND;
-/// Longest time until removed files are deleted and forgotten: a freed chunk's delay, and the floor's behind what is
-/// owed.
-const FORGET_NS_MAX: u64 = 600 * SECOND;
 
 /// Options of a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -83,6 +71,17 @@ pub fn run(seed: u64, options: Options) -> Result<Report, String> {
 }
 
 fn live(seed: u64, options: Options) -> Report {
+    let mut world = work(seed, options);
+    if !world.plan.features.has(Feature::Brief) {
+        come_to_rest(&mut world);
+    }
+    let coverage = checks::coverage(&world);
+    let bulk_bytes = world.truth.lock().bulk_bytes_written;
+    Report { trace: world.trace.hash(), coverage, bulk_bytes }
+}
+
+/// Sets the cluster up, and lets the programs work until the time of faults is over.
+pub(crate) fn work(seed: u64, options: Options) -> World {
     let plan = Plan::new(seed, options.scenario.or_drawn(seed));
     let (features, demands) = (plan.features, Demands::new(seed, &plan));
     let mut world = World::new(seed, Truth::new(CLIENTS, demands), (plan, FATE), Trace::new(options.shown));
@@ -91,9 +90,8 @@ fn live(seed: u64, options: Options) -> Report {
     world.truth.lock().sharing.is_pressed = world.plan.presses_leases || features.has(Feature::Echoes);
     world.truth.lock().sharing.has_regions = features.has(Feature::Regions);
     world.truth.lock().pages_logs = world.plan.pages_logs;
-    if options.sabotage.metanode() == holdfast_table::Sabotage::PastExtentsDropped {
-        world.truth.lock().log = Log::sharing_bug(options.sabotage.metanode());
-    }
+    let shared_bug = Some(options.sabotage.metanode()).filter(|it| *it == holdfast_table::Sabotage::PastExtentsDropped);
+    world.truth.lock().log = Log::new(features, shared_bug.unwrap_or_default());
     cluster::build(&mut world, options.sabotage, demands);
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);
     if !features.has(Feature::NoFaults) {
@@ -104,40 +102,5 @@ fn live(seed: u64, options: Options) -> Report {
     if features.has(Feature::Bulk) || features.has(Feature::Removals) {
         wait(&mut world, "all bulk transfers and removals end", STOP_NS_MAX, |world| world.truth.lock().programs == 0);
     }
-    if !features.has(Feature::Brief) {
-        come_to_rest(&mut world);
-    }
-    let coverage = checks::coverage(&world);
-    let bulk_bytes = world.truth.lock().bulk_bytes_written;
-    Report { trace: world.trace.hash(), coverage, bulk_bytes }
-}
-
-/// Ends the faults, waits until everything is healed, audits it and removes it.
-fn come_to_rest(world: &mut World) {
-    faults::end(world);
-    world.truth.lock().stage = Stage::Stop;
-    let known = world.now + KNOWN_NS;
-    wait(world, "all programs end", STOP_NS_MAX, |world| {
-        let truth = world.truth.lock();
-        world.now >= known
-            && truth.programs == 0
-            && truth.mounted() == CLIENTS
-            && world.machines.keys().all(|node| world.lives(*node) || world.plan.is_lost(*node))
-    });
-    wait(world, "all replicas agree", CONVERGE_NS_MAX, checks::replicas_agree);
-    wait(world, "the newcomer has its part", HEAL_NS_MAX, checks::newcomer_has_its_part);
-    wait(world, "block groups are whole", HEAL_NS_MAX, checks::groups_are_whole);
-    checks::members_have_all(world);
-    wait(world, "all shards are whole", HEAL_NS_MAX, checks::shards_are_whole);
-    wait(world, "inline data is spilled", HEAL_NS_MAX, |world| world.truth.lock().log.table().inline_bytes() == 0);
-    wait(world, "data has left former layouts", HEAL_NS_MAX, checks::data_is_converted);
-    world.truth.lock().stage = Stage::Audit;
-    wait(world, "all clients leave", LEAVE_NS_MAX, |world| world.truth.lock().left == CLIENTS);
-    wait(world, "what was removed is forgotten", FORGET_NS_MAX, checks::all_forgotten);
-    checks::nothing_is_left(world);
-}
-
-fn wait(world: &mut World, what: &str, most_ns: u64, done: impl FnMut(&World) -> bool) {
-    let end = world.now + most_ns;
-    assert!(world.run_until(end, done), "within {} s not: {what}: {}", most_ns / SECOND, checks::state(world));
+    world
 }

@@ -44,6 +44,8 @@ pub enum Feature {
     Trash,
     /// Clients deduplicate files and snapshots.
     Dedupe,
+    /// Names, inode numbers, paths, attributes and offsets are as large as the limits allow. Do not use it with `short-segments`.
+    Edges,
     /// Programs replace names by guarded transactions, and remove them in batches; needs `names`.
     Transactions,
     /// An operator changes codes, classes, transitions and compression.
@@ -132,6 +134,10 @@ pub enum Feature {
     PausedVolmgrs,
     /// Nothing fails, not even the small faults that all other runs have.
     NoFaults,
+    /// After the faults, one file is rewritten until every disk has been scrubbed.
+    Churn,
+    /// After the faults, attributes fill the metanodes' disks, which must accept changes again once the files are removed.
+    FilledMetanodes,
     /// The run ends with its faults, without the checks of a cluster at rest, such as that every node starts.
     Brief,
 }
@@ -151,8 +157,8 @@ impl Feature {
             Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
             Self::Classes | Self::Dedupe | Self::LogLost | Self::Regions => 20,
             Self::Encrypted | Self::SlowLinks | Self::SlowDisks | Self::Accounts | Self::Trash => 15,
-            Self::PagedLogs | Self::AsyncDirs | Self::Upgrades | Self::WorkerCrashes => 12,
-            Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
+            Self::Edges | Self::PagedLogs | Self::AsyncDirs | Self::Upgrades | Self::WorkerCrashes => 12,
+            Self::Churn | Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
             Self::ShortSegments => 8,
             Self::Bulk
             | Self::Removals
@@ -170,6 +176,7 @@ impl Feature {
             | Self::DatanodeFaults
             | Self::PausedVolmgrs
             | Self::NoFaults
+            | Self::FilledMetanodes
             | Self::Brief => 0,
         }
     }
@@ -200,7 +207,14 @@ impl Scenario {
             return self;
         }
         let is_drawn = |feature: &Feature| Random::stream(seed, &feature.name(), &[]).chance(feature.percent());
-        Self::of(&Feature::value_variants().iter().copied().filter(is_drawn).collect::<Vec<_>>())
+        let drawn = Self::of(&Feature::value_variants().iter().copied().filter(is_drawn).collect::<Vec<_>>());
+        if !drawn.has(Feature::Edges) {
+            return drawn;
+        }
+        // Snapshots, quotas, the trash and the feed store names and paths again, in keys and records of their own.
+        let added = Self::of(&[Feature::Snapshots, Feature::Accounts, Feature::Trash]);
+        let excluded = Self::of(&[Feature::Credentials, Feature::ShortSegments]);
+        Self((drawn.0 | added.0) & !excluded.0)
     }
 
     pub(crate) fn has(self, feature: Feature) -> bool {
@@ -245,9 +259,12 @@ mod tests {
         let scenario = Scenario::of(&[Feature::Brief, Feature::Names]);
         assert_eq!(scenario.or_drawn(3).names(), "names,brief");
         let drawn: Vec<Scenario> = (0..1000).map(|seed| Scenario::default().or_drawn(seed)).collect();
+        let (edges, others): (Vec<Scenario>, Vec<Scenario>) = drawn.iter().partition(|it| it.has(Feature::Edges));
+        assert!(edges.iter().all(|it| it.manages() && it.has(Feature::Snapshots) && it.has(Feature::Trash)));
         for feature in Feature::value_variants() {
-            let count = drawn.iter().filter(|scenario| scenario.has(*feature)).count() as u64;
-            assert!(count.abs_diff(10 * feature.percent()) < 60, "{feature:?}: {count}");
+            let among = if *feature == Feature::Edges { &drawn } else { &others };
+            let per_mille = (1000 * among.iter().filter(|it| it.has(*feature)).count() / among.len()) as u64;
+            assert!(per_mille.abs_diff(10 * feature.percent()) < 60, "{feature:?}: {per_mille}");
         }
     }
 }

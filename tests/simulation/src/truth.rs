@@ -51,6 +51,8 @@ pub(crate) enum Stage {
     Work,
     /// Programs come to an end.
     Stop,
+    /// The first client rewrites one file.
+    Churn,
     /// The first client compares everything with what is known; the others unmount, and nothing of them can come any more.
     Audit,
     /// The first client removes everything and unmounts.

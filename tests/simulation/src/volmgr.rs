@@ -5,13 +5,13 @@ mod setup;
 
 pub(crate) use setup::Setup;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::losses::Losses;
 use crate::clock::Times;
-use crate::disk::{FIRST_LOG, Waits, log_directories, log_options};
+use crate::disk::{FIRST_LOG, Waits, log_bytes_max, log_directories, log_options, replicas_of};
 use crate::door::Door;
 use crate::packet::{Answer, Packet, Request, Response, address_of};
 use crate::role::{Moment, Role, Timer, Wish};
@@ -19,7 +19,8 @@ use crate::sabotage::Sabotage;
 use crate::truth::Truth;
 use holdfast_client::CallFailed;
 use holdfast_common::limits::PROTOCOL_LEVEL;
-use holdfast_common::{ClusterId, LogIndex, NodeId};
+use holdfast_common::{ClusterId, LogIndex, NodeId, RaftGroupId};
+use holdfast_consensus::{DamagedFile, GroupStatus};
 use holdfast_node::is_final;
 use holdfast_proto::control::{
     CancelTaskRequest, DeleteVolumeRequest, DrainRequest, HeartbeatRequest, LabelNodeRequest, RegisterRequest,
@@ -403,6 +404,22 @@ impl Role for VolmgrRole {
 
     fn leads_cluster(&self) -> bool {
         self.node.leader() == Some(self.identity.node)
+    }
+
+    fn replicas(&self) -> BTreeMap<RaftGroupId, GroupStatus> {
+        replicas_of(&self.node.raft)
+    }
+
+    fn log_bytes_max(&self) -> u64 {
+        log_bytes_max(&log_options(self.identity.node, 0, TICK, Sabotage::None))
+    }
+
+    fn scrub_files(&mut self) -> Vec<DamagedFile> {
+        self.node.raft.scrub()
+    }
+
+    fn wanted_volmgrs(&self) -> BTreeSet<NodeId> {
+        self.node.cluster_state().volmgrs().wanted().clone()
     }
 
     fn registered_start(&self, node: NodeId) -> Option<u64> {

@@ -24,6 +24,9 @@ const BEAT_MS: u64 = 1000;
 /// Segments in which what a Raft group needs does not fit one batch, and a log so short that it is carried forward.
 const SHORT_SEGMENT_BYTES: u32 = 8 << 10;
 const SHORT_LOG_BYTES: u64 = 32 << 10;
+/// Segments that take an entry with the largest extended attribute, and a log of six.
+const LONG_SEGMENT_BYTES: u32 = 288 << 10;
+const LONG_LOG_BYTES: u64 = 6 * LONG_SEGMENT_BYTES as u64;
 
 /// Properties of a metanode that outlive its process.
 #[derive(Clone)]
@@ -67,6 +70,9 @@ impl MetanodeIdentity {
             (consensus.segment_bytes, consensus.log_bytes_max) = (SHORT_SEGMENT_BYTES, SHORT_LOG_BYTES);
             consensus.snapshot_log_bytes = NodeConfig::small(self.node, seed).snapshot_log_bytes;
         }
+        if self.features.has(Feature::Edges) {
+            (consensus.segment_bytes, consensus.log_bytes_max) = (LONG_SEGMENT_BYTES, LONG_LOG_BYTES);
+        }
         let log = if is_new { ExpectedLog::AnyOrNone } else { ExpectedLog::Identity(identity) };
         MetanodeOptions {
             cluster: self.cluster,
@@ -74,6 +80,7 @@ impl MetanodeIdentity {
             generation: self.generation,
             secret: self.secret.clone(),
             features: self.features,
+            volume: self.volume,
             heartbeat_interval_ms: BEAT_MS,
             consensus: NodeConfig { identity, log, ..consensus },
             // With the short delays, the floor would overtake chunks that wait for a saturated link.

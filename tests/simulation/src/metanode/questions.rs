@@ -12,6 +12,7 @@ use super::{MetanodeRole, Refused, now};
 use crate::clock::Times;
 use crate::packet::{Answer, Request, Response, address_of};
 use crate::role::Wish;
+use crate::scenario::Feature;
 use crate::truth::Truth;
 
 const BEAT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -81,6 +82,14 @@ impl MetanodeRole {
             Question::Heartbeat(request) => {
                 if !self.registered {
                     self.register();
+                }
+                if let Some(table) = request.tables.iter().find(|table| table.volume == self.identity.volume.0) {
+                    // Runs without repacking lose the orders of these two.
+                    let is_lost = |duty| {
+                        self.identity.features.has(Feature::NoRepacking) && ["repack", "conversion"].contains(&duty)
+                    };
+                    let failing = table.duties.iter().find(|it| it.failing_ms().is_some() && !is_lost(&*it.duty));
+                    self.failing_duty = failing.map(|report| format!("{} fails: {:?}", report.title, report.failure));
                 }
                 self.ask(Asked::Heartbeat(ticket), volmgr, Request::Heartbeat(request), BEAT_TIMEOUT);
             }

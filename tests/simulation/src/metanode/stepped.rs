@@ -5,11 +5,13 @@
 //! [`SteppedMetanode::turn`] while there is work, and [`SteppedMetanode::synced`] when a disk would have synced. A sleep ends with
 //! the first call after its time. What the real one keeps in its file of neighbours is the caller's to keep.
 
+use crate::disk::replicas_of;
+use crate::empty_table::empty_table;
 use crate::scenario::Scenario;
 use executor::Task;
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::{RaftGroupId, SessionId, VolumeId};
-use holdfast_consensus::{GroupStatus, LogFailed, NodeConfig, OpenError, SteppedNode, Turn};
+use holdfast_consensus::{DamagedFile, GroupStatus, LogFailed, NodeConfig, OpenError, SteppedNode, Turn};
 use holdfast_metanode::platform::{Platform, within};
 use holdfast_metanode::{Context, Known, Reporter, Reporting, Starts, TableMachine};
 use holdfast_metanode::{leading, orders, requests, volume_of};
@@ -61,13 +63,16 @@ impl SteppedMetanode {
         log: Arc<dyn Directory>,
         snapshots: Arc<dyn Directory>,
     ) -> Result<Self, OpenError> {
-        let MetanodeOptions { cluster, node, generation, secret, patience, sabotage, .. } = options;
+        let MetanodeOptions { cluster, node, generation, secret, patience, sabotage, features, volume, .. } = options;
         assert!(patience.is_ordered(), "times out of order: {patience:?}");
         let reporter = Reporter { cluster, node, generation, feature_level: FEATURE_LEVEL };
         let consensus = NodeConfig { node, ..options.consensus };
         // Tables cross these sizes during a run, and a restart may change the format in either direction.
         let paged_bytes_min = [256, 256, 1024, 16 << 10, u64::MAX][(consensus.seed % 5) as usize];
-        let make = move |_| TableMachine::sabotaged(sabotage).paged_from(paged_bytes_min);
+        let make = move |group| {
+            let features = if volume_of(group) == volume { features } else { Scenario::default() };
+            empty_table(features, sabotage).paged_from(paged_bytes_min)
+        };
         let node = SteppedNode::open(consensus, log, snapshots, make)?;
         let (groups, platform) = (node.groups(), SteppedPlatform::new(node, generation));
         let context = Arc::new(Context::new(platform.clone(), reporter, secret, patience, sabotage));
@@ -78,7 +83,7 @@ impl SteppedMetanode {
             context,
             platform,
             starts: Starts::sabotaged(sabotage),
-            features: options.features,
+            features,
             requests: BTreeMap::new(),
             sabotage,
             refused: false,
@@ -192,6 +197,16 @@ impl SteppedMetanode {
     /// The volumes of which this node has a replica.
     pub(crate) fn volumes(&self) -> Vec<VolumeId> {
         self.platform.node().groups().into_iter().map(volume_of).collect()
+    }
+
+    /// The standing of all its replicas.
+    pub(crate) fn replicas(&self) -> BTreeMap<RaftGroupId, GroupStatus> {
+        replicas_of(&self.platform.node())
+    }
+
+    /// See [`SteppedNode::scrub`].
+    pub(crate) fn scrub(&mut self) -> Vec<DamagedFile> {
+        self.platform.node().scrub()
     }
 
     /// Standing of this node's replica of a volume's table.

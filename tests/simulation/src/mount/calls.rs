@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_client::{
     Attributes, DirectoryPage, Error, FallocateMode, FileHandle, Lock, NewNode, OpenMode, RenameMode, SetAttributes,
-    WriteAt,
+    WriteAt, XattrMode,
 };
 use holdfast_common::{AclKind, InodeId, Owner};
 use holdfast_proto::lease::LockVerdict;
@@ -40,6 +40,7 @@ impl Mount {
         rename(parent: InodeId, name: &[u8], new_parent: InodeId, new_name: &[u8], mode: RenameMode) -> ();
         set_attributes(inode: InodeId, set: SetAttributes) -> Attributes;
         set_acl(inode: InodeId, kind: AclKind, value: Bytes, kills: bool, owner: Option<Owner>) -> ();
+        set_xattr(inode: InodeId, name: &[u8], value: Bytes, mode: XattrMode) -> ();
         set_storage(inodes: &[InodeId], class: Option<u32>, compression: Option<Compression>) -> ();
         write(handle: FileHandle, at: impl Into<WriteAt>, data: Bytes, kills: bool) -> ();
         fallocate(handle: FileHandle, offset: u64, length: u64, mode: FallocateMode, kills: bool) -> ();
@@ -58,6 +59,8 @@ impl Mount {
     repeated! {
         lookup(parent: InodeId, name: &[u8]) -> Attributes;
         get_attributes(inode: InodeId) -> Attributes;
+        get_xattr(inode: InodeId, name: &[u8]) -> Bytes;
+        read_link(inode: InodeId) -> Bytes;
         read_directory(inode: InodeId, after: u64, count: u32, with_attributes: bool) -> DirectoryPage;
         read(handle: FileHandle, offset: u64, length: u32) -> Vec<Bytes>;
         flush(handle: FileHandle) -> ();

@@ -8,7 +8,7 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Commit, Extent, FileCommit, MutateRequest, MutateResponse, Mutation};
 
 use super::Desk;
-use super::data::FILES;
+use super::data::file_name;
 use crate::machines::{METANODES, STRANGE_SEQUENCES};
 
 /// Pause between two, at most.
@@ -49,12 +49,11 @@ async fn ask(lines: &Lines, request: MutateRequest) {
 
 /// The client's session names one of the chunks that are freed, under a sequence of its own.
 fn commit(desk: &mut Desk, volume: &Volume) -> Option<MutateRequest> {
-    let (name, at, sequence) =
-        (FILES[desk.random.index(FILES.len())], desk.random.index(FREED_MAX), desk.random.bits());
+    let (name, at, sequence) = (file_name(desk), desk.random.index(FREED_MAX), desk.random.bits());
     let truth = desk.truth();
     let session = truth.session_of(desk.client)?;
     let table = truth.log.table();
-    let attr = table.lookup(InodeId::ROOT, name.as_bytes()).ok()?;
+    let attr = table.lookup(InodeId::ROOT, name).ok()?;
     let mut freed = table.freed_chunks((i64::MIN, ChunkId(0)), FREED_MAX);
     let record = if freed.is_empty() { None } else { Some(freed.swap_remove(at % freed.len()).record) }?;
     let length_bytes = LENGTH_BYTES.min(record.plain_bytes().into());

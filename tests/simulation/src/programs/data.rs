@@ -12,10 +12,9 @@ use super::remove::remove;
 use super::takeover::audit_taken_over;
 use super::{Desk, RETRY_PAUSE, for_all, is_barred};
 use crate::scenario::Feature;
+use crate::spelling::Name;
 use crate::truth::files::Change;
 
-/// Names of files that programs work on.
-pub(crate) const FILES: [&str; 4] = ["file0", "file1", "file2", "file3"];
 /// Largest file.
 const SIZE_MAX: u64 = 150_000;
 /// Most operations of one holder.
@@ -30,7 +29,7 @@ const READER_DELAY_US_MAX: u64 = 20_000;
 
 /// An open file of a holder.
 struct Held {
-    name: &'static str,
+    name: Name,
     inode: InodeId,
     handle: FileHandle,
     /// Data was seen to be lost, and no fsync has said so yet.
@@ -42,10 +41,15 @@ struct Held {
 /// Runs until the programs are to stop.
 pub(crate) async fn work_on_files(mut desk: Desk) {
     while desk.goes_on() {
-        let name = FILES[desk.random.index(FILES.len())];
+        let name = file_name(&mut desk);
         hold(&mut desk, name).await;
         desk.pause(80).await;
     }
+}
+
+pub(super) fn file_name(desk: &mut Desk) -> Name {
+    let names = desk.features().file_names();
+    names[desk.random.index(names.len())]
 }
 
 /// Whether this mount has lost a session. When it learns that, and so what was written until then, only it knows.
@@ -59,9 +63,9 @@ fn may_have_lost(desk: &Desk) -> bool {
 }
 
 /// Opens a file, makes it if it is not there, and works on it if nobody else does.
-async fn hold(desk: &mut Desk, name: &'static str) {
+async fn hold(desk: &mut Desk, name: Name) {
     let losses = desk.lost_sessions();
-    let opened = desk.fs.create(InodeId::ROOT, name.as_bytes(), 0o644, Owner::ROOT, false, for_all()).await;
+    let opened = desk.fs.create(InodeId::ROOT, name, 0o644, Owner::ROOT, false, for_all()).await;
     // On an error nothing was changed; the name may be there now.
     let Ok((made, handle)) = opened else { return desk.truth().not_opened(desk.client) };
     let inode = made.inode;
@@ -81,12 +85,12 @@ async fn hold(desk: &mut Desk, name: &'static str) {
 }
 
 /// Opens a file again that nobody else works on from now on: what the last one closed is seen only by who opens it after that.
-async fn work_alone(desk: &mut Desk, name: &'static str, inode: InodeId) {
+async fn work_alone(desk: &mut Desk, name: Name, inode: InodeId) {
     let opened = desk.fs.open(inode, for_all()).await;
     let mut held = Held { name, inode, handle: FileHandle(0), untold: false, gone: false };
     match opened {
         Ok(handle) => {
-            note(desk, inode, format!("opened {name}"));
+            note(desk, inode, format!("opened {:.20}", name.escape_ascii().to_string()));
             held.handle = handle;
             work(desk, &mut held).await;
             close(desk, &held).await;
@@ -434,11 +438,11 @@ pub(super) async fn meddle(desk: &mut Desk) {
 
 /// Reads every file when all is well, and compares it with what is known.
 pub(crate) async fn audit(desk: &Desk) {
-    for name in FILES {
-        let Ok(found) = desk.fs.lookup(InodeId::ROOT, name.as_bytes()).await else { continue };
+    for name in desk.features().file_names() {
+        let Ok(found) = desk.fs.lookup(InodeId::ROOT, name).await else { continue };
         let handle = desk.fs.open(found.inode, for_all()).await.expect("an open when all is well");
         let pieces = desk.fs.read(handle, 0, READ_MAX).await;
-        let content = pieces.unwrap_or_else(|error| panic!("{name}: {error}")).concat();
+        let content = pieces.unwrap_or_else(|error| panic!("{}: {error}", name.escape_ascii())).concat();
         let seen = desk.truth().files.file(found.inode).seen(&content, true);
         seen.unwrap_or_else(|why| wrong(desk, found.inode, &format!("at the end: {why}")));
         desk.fs.release(handle).await.expect("a release when all is well");

@@ -10,10 +10,10 @@ use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{Kind, Link, NameGuard, Step, Transact, Unlink};
 
 use super::Desk;
-use super::data::{FILES, meddle};
+use super::data::{file_name, meddle};
 use super::remove::{remove, told};
+use crate::spelling::Name;
 
-pub(super) const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// Once in this many steps, names of files that hold data.
 const FILES_ONE_IN: u64 = 24;
 /// Entries asked for at once: directories here are smaller.
@@ -45,7 +45,7 @@ pub(crate) async fn watch_names(mut desk: Desk) {
 pub(crate) async fn replace_names(mut desk: Desk) {
     while desk.goes_on() {
         let (parent, names) = (directory(&mut desk).0, [(); 2].map(|()| name(&mut desk)));
-        let [old, new] = names.map(|name| desk.truth().names.now(parent, name.as_bytes()));
+        let [old, new] = names.map(|name| desk.truth().names.now(parent, name));
         desk.pause(300).await;
         let name = || Bytes::from(names[0]);
         let unlink =
@@ -87,19 +87,20 @@ async fn step(desk: &mut Desk) {
 
 /// Takes the names of files away that programs may have open, and truncates what another client writes.
 async fn work_on_names_of_files(desk: &mut Desk) {
-    let file = FILES[desk.random.index(FILES.len())];
+    let file = file_name(desk);
     match desk.random.below(5) {
         0..=1 => remove(desk, InodeId::ROOT, file, false).await,
         2 => {
-            let to = FILES[desk.random.index(FILES.len())];
+            let to = file_name(desk);
             rename_to(desk, (InodeId::ROOT, file), (InodeId::ROOT, to)).await;
         }
         _ => meddle(desk).await,
     }
 }
 
-fn name(desk: &mut Desk) -> &'static str {
-    NAMES[desk.random.index(NAMES.len())]
+fn name(desk: &mut Desk) -> Name {
+    let names = desk.features().shared_names();
+    names[desk.random.index(names.len())]
 }
 
 /// The root, or a directory that is in it just now.
@@ -111,59 +112,56 @@ pub(super) fn directory(desk: &mut Desk) -> InodeId {
     InodeId(listing[desk.random.index(listing.len())])
 }
 
-async fn make(desk: &mut Desk, parent: InodeId, name: &'static str, directory: bool) {
+async fn make(desk: &mut Desk, parent: InodeId, name: Name, directory: bool) {
     let node = if directory { NewNode::Directory } else { NewNode::File };
     let low = desk.truth().observed;
     let fs = desk.fs.clone();
-    let making = async move { fs.create_node(parent, name.as_bytes(), node, 0o755, Owner::ROOT).await };
+    let making = async move { fs.create_node(parent, name, node, 0o755, Owner::ROOT).await };
     let Some(outcome) = desk.unless_interrupted(10, 3000, making).await else { return };
     let made = outcome.as_ref().map_or(0, |made| made.inode.0);
     let kind = if directory { Kind::Directory } else { Kind::File };
     desk.truth().told("make", low, told(&outcome), |_, op, answer| {
         let Op::Create(op) = op else { return false };
-        let same = op.parent == parent.0 && op.name == name.as_bytes() && op.kind() == kind && op.exclusive;
+        let same = op.parent == parent.0 && op.name == name && op.kind() == kind && op.exclusive;
         same && (made == 0 || answer.attr.is_some_and(|attr| attr.inode == made))
     });
 }
 
-async fn rename(desk: &mut Desk, parent: InodeId, from: &'static str) {
+async fn rename(desk: &mut Desk, parent: InodeId, from: Name) {
     let to = (directory(desk), name(desk));
     rename_to(desk, (parent, from), to).await;
 }
 
-async fn rename_to(
-    desk: &mut Desk,
-    (parent, from): (InodeId, &'static str),
-    (new_parent, to): (InodeId, &'static str),
-) {
+async fn rename_to(desk: &mut Desk, (parent, from): (InodeId, Name), (new_parent, to): (InodeId, Name)) {
     let mode = [RenameMode::Replace, RenameMode::NoReplace, RenameMode::Exchange][desk.random.index(3)];
     let low = desk.truth().observed;
-    let outcome = desk.fs.rename(parent, from.as_bytes(), new_parent, to.as_bytes(), mode).await;
+    let outcome = desk.fs.rename(parent, from, new_parent, to, mode).await;
     desk.truth().told("rename", low, told(&outcome), |_, op, _| {
         let Op::Rename(op) = op else { return false };
         let places = (op.parent, &op.name[..], op.new_parent, &op.new_name[..]);
-        places == (parent.0, from.as_bytes(), new_parent.0, to.as_bytes())
+        places == (parent.0, from, new_parent.0, to)
     });
 }
 
-async fn link(desk: &mut Desk, parent: InodeId, name: &'static str) {
-    let of = InodeId(desk.truth().names.now(parent.0, NAMES[0].as_bytes()));
+async fn link(desk: &mut Desk, parent: InodeId, name: Name) {
+    let [first, ..] = desk.features().shared_names();
+    let of = InodeId(desk.truth().names.now(parent.0, first));
     if of.0 == 0 {
         return;
     }
     let low = desk.truth().observed;
-    let outcome = desk.fs.link(of, parent, name.as_bytes()).await;
+    let outcome = desk.fs.link(of, parent, name).await;
     desk.truth().told("link", low, told(&outcome), |_, op, _| {
         let Op::Link(op) = op else { return false };
-        (op.inode, op.parent, &op.name[..]) == (of.0, parent.0, name.as_bytes())
+        (op.inode, op.parent, &op.name[..]) == (of.0, parent.0, name)
     });
 }
 
-async fn look(desk: &mut Desk, parent: InodeId, name: &'static str) {
+async fn look(desk: &mut Desk, parent: InodeId, name: Name) {
     let low = desk.truth().observed;
-    let outcome = desk.fs.lookup(parent, name.as_bytes()).await;
+    let outcome = desk.fs.lookup(parent, name).await;
     let seen = outcome.as_ref().map(|seen| seen.inode.0);
-    desk.truth().looked_up(low, parent.0, name.as_bytes(), seen);
+    desk.truth().looked_up(low, parent.0, name, seen);
 }
 
 async fn list(desk: &mut Desk, parent: InodeId) {

@@ -6,8 +6,7 @@ use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Account, AccountKind, Mode, Policy, Purge, Quota, Requester, Restore};
 
-use super::data::FILES;
-use super::names::{NAMES, directory};
+use super::names::directory;
 use super::snapshots::clear_snapshots;
 use super::{Desk, RETRY_PAUSE};
 
@@ -106,8 +105,9 @@ async fn restore_or_purge(desk: &mut Desk) -> Option<u64> {
     let trashed = entry.trashed.as_ref()?;
     let name = trashed.path.rsplit(|byte| *byte == b'/').next()?;
     // A tree's writer predicts the link counts of its files.
+    let features = desk.features();
     let is_known =
-        !desk.truth().demands.features.defers() && FILES.iter().chain(&NAMES).any(|it| it.as_bytes() == name);
+        !features.defers() && (features.file_names().contains(&name) || features.shared_names().contains(&name));
     if is_known && desk.random.chance(80) {
         desk.truth().names.trashed.insert(trashed.id, (trashed.inode, entry.is_directory));
         // As an administrator, as the owner, or as another user.

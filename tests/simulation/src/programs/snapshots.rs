@@ -81,12 +81,16 @@ async fn compare(desk: &Desk, snapshot: &Snapshot, node: &Node) -> Result<(), Er
         }
         Kind::File => {
             let handle = fs.open(inode, OpenMode { read: true, ..OpenMode::default() }).await?;
-            let read = fs.read(handle, 0, READ_MAX).await;
+            let read = fs.read(handle, attr.size_bytes - node.content.len() as u64, READ_MAX).await;
             fs.release(handle).await?;
             assert!(read?.concat() == node.content, "{differs}");
             desk.truth().counts.snapshot_files_read += 1;
         }
+        Kind::Symlink => assert!(fs.read_link(inode).await? == node.content, "{differs}"),
         _ => {}
+    }
+    for (name, value) in node.xattrs.iter().filter(|(name, _)| name.starts_with(b"user.")) {
+        assert!(fs.get_xattr(inode, name).await? == value, "{differs}");
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Removal, RemovedName, Requester, TreePosition};
 
 use super::Desk;
-use super::names::{NAMES, directory};
+use super::names::directory;
 
 /// Runs until the programs are to stop.
 pub(crate) async fn remove_in_batches(mut desk: Desk) {
@@ -15,7 +15,8 @@ pub(crate) async fn remove_in_batches(mut desk: Desk) {
         let [top, one, other] = [(); 3].map(|()| directory(&mut desk).0);
         let mut names = list(&desk, one).await.unwrap_or_default();
         names.extend(list(&desk, other).await.unwrap_or_default());
-        names.retain(|it| NAMES.iter().any(|name| it.name == *name) && desk.random.chance(50));
+        let shared = desk.features().shared_names();
+        names.retain(|it| shared.iter().any(|name| it.name == *name) && desk.random.chance(50));
         desk.pause(1500).await;
         let _ = desk.fs.remove_names(Removal { names, requester: root_below(top), remover: None }).await;
     }

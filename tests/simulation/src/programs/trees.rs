@@ -56,7 +56,7 @@ async fn change_tree(desk: &mut Desk, number: u32) -> Result<(), Error> {
     let top =
         fs.create_node(InodeId::ROOT, number.to_string().as_bytes(), NewNode::Directory, 0o755, owner).await?.inode;
     let below = fs.create_node(top, b"below", NewNode::Directory, 0o2755, owner).await?.inode;
-    let tree = Tree::new([top, below], session);
+    let tree = Tree::new([top, below], &desk.features().shared_names(), session);
     let (places, mut owners) = (tree.places.clone(), Owners::new());
     if desk.truth().names.has_session(session) {
         desk.truth().trees.live.insert(number, tree);

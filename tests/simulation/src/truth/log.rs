@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use holdfast_common::LogIndex;
-use holdfast_metanode::TableMachine;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::record::TableCommand;
 use holdfast_table::{Sabotage, Table};
 use prost::Message;
+
+use crate::empty_table::empty_table;
+use crate::scenario::Scenario;
 
 /// One entry, as the first replica that applied it had it.
 pub(crate) struct Entry {
@@ -36,9 +38,9 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// With a bug that the models must find unaided, as they would if it were real: no digest differs then.
-    pub(crate) fn sharing_bug(sabotage: Sabotage) -> Self {
-        Self { table: TableMachine::sabotaged(sabotage).table().clone(), ..Self::default() }
+    /// The models must find this bug unaided, as they would if it were real: no digest differs then.
+    pub(crate) fn new(features: Scenario, shared_bug: Sabotage) -> Self {
+        Self { table: empty_table(features, shared_bug).table().clone(), ..Self::default() }
     }
 
     /// The highest index that any replica applied.

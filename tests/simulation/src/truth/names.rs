@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
+use holdfast_common::limits::{NAME_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::{InodeId, LogIndex};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Rename, Transact, Unlink};
@@ -215,7 +215,8 @@ impl Names {
     }
 
     fn judge_create(&self, create: &CreateNode, answer: &MutateResponse) -> Verdict {
-        if !self.is_directory(create.parent) {
+        let is_too_long = create.name.len() > NAME_BYTES_MAX || create.target.len() > SYMLINK_BYTES_MAX;
+        if is_too_long || !self.is_directory(create.parent) {
             return Verdict::Refused;
         }
         let made = answer.attr.map_or(0, |attr| attr.inode);

@@ -19,14 +19,17 @@ use crate::machines::{CLIENTS, key_of};
 
 /// Snapshots are compared, and quotas recounted, after each entry that manages them and at this interval.
 const CHECK_ENTRIES: u64 = 32;
+/// Of a longer file, only so many bytes at its end are compared.
+const TAIL_BYTES: u64 = 256 << 10;
 
 #[derive(Clone, Default)]
 pub(crate) struct Node {
     pub(crate) attr: Attr,
     /// With live inode numbers.
     pub(crate) names: BTreeMap<Bytes, InodeId>,
-    /// Of a file or a symbolic link.
+    /// Of a symbolic link, or of a file up to [`TAIL_BYTES`].
     pub(crate) content: Bytes,
+    pub(crate) xattrs: BTreeMap<Bytes, Bytes>,
 }
 
 /// A tree, by live inode numbers.
@@ -56,7 +59,7 @@ impl Truth {
             losses: std::array::from_fn(|client| self.clients[client].losses),
             trees: self.trees.live.iter().map(|(number, tree)| (*number, tree.returned)).collect(),
         };
-        let name = format!("s{}", self.sharing.number());
+        let name = self.demands.features.snapshot_name(self.sharing.number());
         self.snapshots.requests.insert(name.clone(), request);
         name
     }
@@ -110,6 +113,7 @@ fn compare(then: &Image, now: &Image) -> Result<(), String> {
         Some(now) if now.names != then.names => Err(format!("{inode} has {:?}, not {:?}", now.names, then.names)),
         Some(now) if now.attr != then.attr => Err(format!("{:?} was {:?}", now.attr, then.attr)),
         Some(now) if now.content != then.content => Err(format!("inode {inode} has other data")),
+        Some(now) if now.xattrs != then.xattrs => Err(format!("inode {inode} has other extended attributes")),
         Some(_) => Ok(()),
     })
 }
@@ -131,22 +135,26 @@ fn image_of(table: &Table, shards: &Shards, top: InodeId) -> Result<Image, Strin
             Kind::Symlink => node.content = table.read_link(inode).map_err(refused)?,
             _ => {}
         }
+        for name in table.list_xattr(inode).map_err(refused)? {
+            node.xattrs.insert(name.clone(), table.get_xattr(inode, &name).map_err(refused)?);
+        }
         image.insert(live(inode), node);
     }
     Ok(image)
 }
 
-/// Reads a file by its map from the shards as they were put.
+/// Reads the end of a file by its map from the shards as they were put.
 fn content_of(table: &Table, shards: &Shards, inode: InodeId) -> Option<Bytes> {
     let size_bytes = table.get_attr(inode).ok()?.size_bytes;
-    let (mut content, mut offset) = (vec![0; usize::try_from(size_bytes).ok()?], 0);
+    let start = size_bytes.saturating_sub(TAIL_BYTES);
+    let (mut content, mut offset) = (vec![0; usize::try_from(size_bytes - start).ok()?], start);
     while offset < size_bytes {
         let (_, map) = table.read_map(inode, FileOffset(offset), size_bytes - offset, 0).ok()?;
         for record in &map.chunks {
             let data = shards.data_of(table, record)?;
             for extent in map.extents.iter().filter(|extent| extent.chunk == record.chunk) {
                 let (at, length) =
-                    (usize::try_from(extent.file_offset).ok()?, usize::try_from(extent.length_bytes).ok()?);
+                    (usize::try_from(extent.file_offset - start).ok()?, usize::try_from(extent.length_bytes).ok()?);
                 content
                     .get_mut(at..at + length)?
                     .copy_from_slice(data.get(extent.chunk_offset as usize..)?.get(..length)?);

@@ -6,9 +6,10 @@ use holdfast_common::InodeId;
 use holdfast_table::Table;
 
 use crate::kernel::Place;
+use crate::spelling::Name;
 
 /// Names in each directory of a tree.
-pub(crate) const NAMES: u8 = 3;
+const NAMES: usize = 3;
 
 /// The owner of the inode under each name. Every create and chown uses a new one.
 pub(crate) type Owners = BTreeMap<Place, u32>;
@@ -25,9 +26,10 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    pub(crate) fn new(directories: [InodeId; 2], session: u64) -> Self {
-        let places =
-            directories.into_iter().flat_map(|directory| (0..NAMES).map(move |name| (directory, vec![b'a' + name])));
+    pub(crate) fn new(directories: [InodeId; 2], names: &[Name], session: u64) -> Self {
+        let places = directories
+            .into_iter()
+            .flat_map(|directory| names[..NAMES].iter().map(move |name| (directory, name.to_vec())));
         Self { places: places.collect(), session, states: vec![Owners::new()], returned: 0, applied: 0 }
     }
 }

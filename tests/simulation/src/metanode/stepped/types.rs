@@ -22,6 +22,8 @@ pub(crate) struct MetanodeOptions {
     pub(crate) secret: ClusterSecret,
     /// Decides which credential the clients have.
     pub(crate) features: crate::scenario::Scenario,
+    /// The volume that clients work on.
+    pub(crate) volume: VolumeId,
     /// Milliseconds between heartbeats.
     pub(crate) heartbeat_interval_ms: u64,
     /// Settings of the log and of elections.

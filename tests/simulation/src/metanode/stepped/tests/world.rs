@@ -91,6 +91,7 @@ impl World {
             generation: *generation,
             secret: SECRET,
             features: Default::default(),
+            volume: Default::default(),
             heartbeat_interval_ms: 500,
             consensus: NodeConfig::small(NodeId(node), node * 100 + *generation),
             patience: Patience::default(),

@@ -1,0 +1,19 @@
+//! Recoveries that need a scenario of their own.
+
+use holdfast_simulation::{Feature, Options, Scenario, run};
+
+fn holds(seed: u64, features: &[Feature]) {
+    let options = Options { scenario: Scenario::of(&[features, &[Feature::NoFaults]].concat()), ..Options::default() };
+    run(seed, options).unwrap_or_else(|why| panic!("{why}\n    {}", options.command(seed)));
+}
+
+#[test]
+fn a_scrub_completes_its_pass_while_a_file_is_rewritten() {
+    (0..2).for_each(|seed| holds(seed, &[Feature::Churn]));
+}
+
+#[test]
+fn metanodes_that_a_volume_has_filled_accept_changes_once_its_files_are_removed() {
+    (0..2).for_each(|seed| holds(seed, &[Feature::FilledMetanodes]));
+    (0..2).for_each(|seed| holds(seed, &[Feature::FilledMetanodes, Feature::Lone]));
+}

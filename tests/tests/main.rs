@@ -26,6 +26,7 @@ mod hosts;
 mod kernels;
 mod lifecycle;
 mod like_ext4;
+mod limits;
 mod mirror;
 mod mistakes;
 mod mounting;
@@ -91,6 +92,7 @@ const SUITES: &[Suite] = &[
     ("kernels", kernels::claims),
     ("lifecycle", lifecycle::claims),
     ("like_ext4", like_ext4::claims),
+    ("limits", limits::claims),
     ("mirror", mirror::claims),
     ("restore", restore::claims),
     ("mistakes", mistakes::claims),

@@ -302,7 +302,12 @@ async fn a_malformed_answer_fails_the_calls_with_what_was_wrong() {
 
 #[tokio::test]
 async fn requests_beyond_the_limit_are_refused_as_overload_and_the_others_are_answered() {
-    let (server, probe) = server(ServerLimits { in_flight_per_connection_max: 2, ..ServerLimits::default() }).await;
+    expect_overload_beyond_two(ServerLimits { in_flight_per_connection_max: 2, ..ServerLimits::default() }).await;
+    expect_overload_beyond_two(ServerLimits { in_flight_max: 2, ..ServerLimits::default() }).await;
+}
+
+async fn expect_overload_beyond_two(limits: ServerLimits) {
+    let (server, probe) = server(limits).await;
     let (client, to) = (client(), server.local_addr());
     let waiting: Vec<_> = (0..2)
         .map(|value| {

@@ -159,3 +159,15 @@ fn the_oldest_request_is_executed_however_many_replies_wait_behind_it() {
     fixture.table.check().unwrap();
     assert_eq!(fixture.run(create(ROOT, b"after", Kind::File)).code(), Code::Ok);
 }
+
+#[test]
+fn a_volume_takes_65536_sessions_and_then_only_those_that_fence_another() {
+    let mut table = Fixture::new().table;
+    let mut open = |key: u32| {
+        let op = OpenSession { client_key: key.to_string().into(), ..OpenSession::default() };
+        table.apply(&command(Op::OpenSession(op), 5, 0, 0)).unwrap().code()
+    };
+    // The fixture has one.
+    assert!((1..65_536).all(|key| open(key) == Code::Ok));
+    assert_eq!([open(65_536), open(1)], [Code::NoSpace, Code::Ok]);
+}

@@ -63,6 +63,21 @@ fn a_throttled_write_outlasts_its_deadline_while_data_is_flushed() {
 }
 
 #[test]
+fn a_throttled_write_fails_after_ten_minutes_although_data_is_flushed() {
+    let (mut bench, bulk, _) = throttled();
+    let last = (6..120).map(|at| bench.write(bulk, at << 20, MIB)).collect::<Vec<_>>().pop().unwrap();
+    for _ in 0..13 {
+        bench.later(Duration::from_secs(46));
+        bench.store_all();
+        let commit = bench.take("Commit");
+        bench.committed(&commit);
+    }
+    assert_eq!(bench.done(last), None);
+    bench.later(Duration::from_secs(2));
+    assert!(matches!(bench.done(last), Some(Err(Error::TimedOut(_)))));
+}
+
+#[test]
 fn a_steady_writer_never_waits_for_a_reservation() {
     let mut bench = Bench::mounted();
     let handle = bench.open(10, BOTH);

@@ -269,7 +269,9 @@ impl<A> Requests<A> {
                 self.outstanding.remove(&former);
             }
             if is_mutation && request.sequence.is_none() {
-                if self.outstanding.len() >= SESSION_IN_FLIGHT_MAX {
+                // The table keeps every reply from the oldest unanswered number on, and refuses what it has no room for (R8).
+                let oldest = self.outstanding.first().map_or(self.next_sequence, |(sequence, ())| *sequence);
+                if self.next_sequence - oldest >= SESSION_IN_FLIGHT_MAX as u64 {
                     return false;
                 }
                 request.sequence = Some(self.next_sequence);

@@ -140,8 +140,10 @@ fn numbers_in_flight_are_bounded_and_the_rest_waits_its_turn() {
     let sent = bench.sent();
     assert_eq!(sent.len(), SESSION_IN_FLIGHT_MAX);
     bench.answer(sent[7].attempt, says(Code::Ok));
+    assert_eq!(bench.numbers(), [], "the table still keeps that reply");
+    bench.answer(sent[0].attempt, says(Code::Ok));
     let next = SESSION_IN_FLIGHT_MAX as u64 + 1;
-    assert_eq!(bench.numbers(), [(1, next, 1)]);
+    assert_eq!(bench.numbers(), [(1, next, 2)]);
 }
 
 #[test]

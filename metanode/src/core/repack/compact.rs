@@ -42,6 +42,8 @@ pub(super) struct Compactor {
     pub(super) looks: usize,
     /// The count of changes of nodes and disks.
     news: u64,
+    /// The last pass met an error. One that only found nothing worth repacking is followed by a pause too.
+    has_failed: bool,
     patience: Patience,
 }
 
@@ -60,7 +62,7 @@ impl Compactor {
 
     /// Whether a pass is under way, or waits to be repeated after a failure.
     pub(super) fn has_work(&self) -> bool {
-        self.pass.is_some() || self.reclaimers.values().any(|reclaimer| reclaimer.pacing.is_paused())
+        self.pass.is_some() || (self.has_failed && self.reclaimers.values().any(|it| it.pacing.is_paused()))
     }
 
     /// Goes on with the surveys; at the end of one a pass may begin.
@@ -168,8 +170,9 @@ impl Compactor {
         if repacked_count > 0 {
             duties::complete_pass(view, REPACK);
         }
+        self.has_failed = failures > 0 || !unreadable.is_empty();
         if gatherer.is_ordering() {
-            let has_failed = repacked_count == 0 && (failures > 0 || !unreadable.is_empty());
+            let has_failed = repacked_count == 0 && self.has_failed;
             self.orderer.ended(view.now_ms(), unreadable, has_failed);
             return false;
         }

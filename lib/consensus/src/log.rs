@@ -217,8 +217,9 @@ impl Log {
         self.guard(|log| {
             let count = log.segments.len();
             log.remove_surplus(SPARES.saturating_sub(log.spares.count()))?;
-            // The space is free only then.
-            if log.segments.len() < count { log.disk.sync_names().map_err(lasting) } else { Ok(()) }
+            // The space is free only then. Nothing else depends on this sync.
+            let synced = if log.segments.len() < count { log.disk.sync_names() } else { Ok(()) };
+            synced.or_else(|error| if is_passing(&error) { Ok(()) } else { Err(error) })
         })
     }
 
@@ -413,7 +414,11 @@ impl Log {
     fn remove_surplus(&mut self, kept_count: usize) -> io::Result<()> {
         let obsolete: Vec<u64> = self.segments.range(..self.durable_start).map(|(segment, _)| *segment).collect();
         for segment in obsolete.iter().skip(kept_count) {
-            self.disk.discard(&segment::name(*segment))?;
+            match self.disk.discard(&segment::name(*segment)) {
+                // On Btrfs even a removal needs space. The next call tries again.
+                Err(error) if is_passing(&error) => break,
+                removed => removed?,
+            }
             self.segments.remove(segment);
         }
         Ok(())

@@ -49,13 +49,6 @@ impl Table {
         self.inode(id).ok().map(|inode| inode.kind)
     }
 
-    /// An empty table whose inodes, except the root, get numbers from `first` on. For tests of high numbers.
-    pub fn numbered_from(first: InodeId) -> Self {
-        let mut table = Self::new();
-        table.counters.next_inode = first.0;
-        table
-    }
-
     /// Number of the next inode that is made.
     pub fn next_inode(&self) -> InodeId {
         InodeId(self.counters.next_inode)

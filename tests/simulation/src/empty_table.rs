@@ -15,7 +15,9 @@ pub(crate) fn empty_table(features: Scenario, sabotage: Sabotage) -> TableMachin
     let mut machine = TableMachine::sabotaged(sabotage);
     if features.has(Feature::Edges) {
         let mut checkpoint = Vec::new();
-        Table::numbered_from(HIGH_INODE).save(&mut checkpoint).expect("memory can be written");
+        let mut table = Table::new();
+        table.skip_inodes(HIGH_INODE);
+        table.save(&mut checkpoint).expect("memory can be written");
         machine.restore(&mut &checkpoint[..]).expect("it was just saved");
     }
     machine

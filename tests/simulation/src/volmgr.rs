@@ -210,8 +210,8 @@ impl VolmgrRole {
     /// Does what is asked if this one leads, or passes it on: one that is no member knows no leader, but members.
     fn called(&mut self, times: Times, from: NodeId, call: u64, request: Box<Request>) {
         if let Request::Snapshot { message, bytes, .. } = *request {
-            self.node.raft.deliver_snapshot(from, message, &bytes);
-            return self.reply(call, Ok(Response::SnapshotTaken(true)));
+            let accepted = self.node.raft.deliver_snapshot(from, message, &bytes);
+            return self.reply(call, Ok(Response::SnapshotTaken(accepted)));
         }
         let leader = self.node.leader().filter(|leader| self.is_member || *leader == self.identity.node);
         match leader.or_else(|| (!self.is_member).then(|| self.identity.door.node())) {

@@ -33,6 +33,9 @@ pub(super) fn begin(world: &mut World) {
     }
     for node in world.plan.full_disks.clone() {
         let delay = world.random.below(TAKEN_AFTER_NS_MAX);
+        if delay.is_multiple_of(2) {
+            world.machines[&node].disk.make_copy_on_write();
+        }
         world.later(delay, Later::Space(node, Space::Taken));
     }
 }

@@ -125,10 +125,9 @@ impl SteppedMetanode {
             }
             Event::Snapshot { from, generation, message, bytes } => {
                 let (group, mut node) = (message.group, self.platform.node());
-                let accepted = self.starts.is_current(from, generation) && node.status(group).is_some();
-                if accepted {
-                    node.deliver_snapshot(from, message, &bytes);
-                }
+                let accepted = self.starts.is_current(from, generation)
+                    && node.status(group).is_some()
+                    && node.deliver_snapshot(from, message, &bytes);
                 self.platform.outputs.lock().push(Output::SnapshotTaken { from, group, accepted });
             }
             Event::SnapshotReported { to, group, ok } => self.platform.node().report_snapshot(group, to, ok),

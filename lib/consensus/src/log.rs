@@ -211,7 +211,8 @@ impl Log {
     pub(crate) fn shorten(&mut self, is_low: bool) -> Result<(), LogFailed> {
         if !is_low {
             self.shortening = Shortening::default();
-            return Ok(());
+            // An idle log begins no segment, which would remove them.
+            return self.guard(|log| log.remove_surplus(SPARES_MAX));
         }
         self.shortening.advance(self.start, self.current.header.segment);
         self.guard(|log| {

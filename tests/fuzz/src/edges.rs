@@ -2,57 +2,28 @@
 //!
 //! Most faults need several limits at once: the longest key, for example, is a long name in a snapshot of a high inode.
 
-use std::sync::LazyLock;
-
 use bytes::Bytes;
 use holdfast_common::InodeId;
-use holdfast_common::limits::{FILE_BYTES_MAX, NAME_BYTES_MAX, SYMLINK_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
+use holdfast_common::limits::FILE_BYTES_MAX;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     Code, Commit, CreateNode, Extent, Fallocate, FileCommit, FreeDead, Inline, Kind, Link, Locking, OwnerIds,
     ReapOrphans, RemoveXattr, Rename, ReserveQuota, SetAcl, SetRecord, SetXattr, Step, Transact, Unlink, step,
 };
 use holdfast_proto::object::{Lock, LockMode, Record};
-use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Account, AccountKind, Policy, Quota, Restore, Snapshot};
 use holdfast_table::Table;
 
+use crate::extremes::{NAMED_INODES, first_inode, long_name, long_value};
 use crate::input::Input;
-use crate::mutations::{name, offset, value};
-use crate::table::command;
+use crate::mutations::{command, name, offset, value};
 
 const ROOT: u64 = InodeId::ROOT.0;
 /// More than a reservation or an entry of the trash names.
 const NESTED_QUOTAS: u64 = 66;
-/// The inodes that [`table`] has for inputs to name, and the numbers that are left after them.
-pub(crate) const NAMED_INODES: u8 = 8;
-pub(crate) const SPARE_INODES: u8 = 16;
 
-/// The first of those inodes.
-pub(crate) fn first_inode() -> u64 {
-    tagged(1, InodeId(0)).0 - u64::from(NAMED_INODES + SPARE_INODES)
-}
-
-/// The longest names in each range of bytes that some encoding treats differently, and the longest of a schedule.
-pub(crate) fn long_name(choice: u8) -> Bytes {
-    match choice % 6 {
-        0 => vec![0xFF; NAME_BYTES_MAX].into(),
-        1 => "文".repeat(NAME_BYTES_MAX / 3).into(),
-        2 => vec![0x7F; NAME_BYTES_MAX].into(),
-        3 => vec![0x01; NAME_BYTES_MAX].into(),
-        4 => [&b"user."[..], &[0x80; NAME_BYTES_MAX - 5]].concat().into(),
-        _ => "é".repeat(100).into(),
-    }
-}
-
-/// The longest targets of links and values of attributes, and one byte more.
-pub(crate) fn long_value(input: &mut Input<'_>) -> Bytes {
-    let limit = input.pick(&[SYMLINK_BYTES_MAX, SYMLINK_BYTES_MAX, XATTR_VALUE_BYTES_MAX]);
-    vec![0xFF; limit + input.pick(&[0, 0, 0, 1])].into()
-}
-
-/// Sends the changes of session 1 that follow those of [`crate::table::new`].
+/// Sends the changes of session 1.
 struct Builder {
     table: Table,
     sequence: u64,
@@ -78,14 +49,9 @@ impl Builder {
     }
 }
 
-/// A table with the trash, the feed, nested quotas, a snapshot and a retained file, and the last sequence number of its session.
-pub(crate) fn table() -> (Table, u64) {
-    static BUILT: LazyLock<(Table, u64)> = LazyLock::new(build);
-    BUILT.clone()
-}
-
-fn build() -> (Table, u64) {
-    let mut builder = Builder { table: crate::table::new().table().clone(), sequence: 1 };
+/// Gives a new table the trash, the feed, nested quotas, a snapshot and a retained file. Also returns its session's last sequence number.
+pub(crate) fn table(new: Table) -> (Table, u64) {
+    let mut builder = Builder { table: new, sequence: 1 };
     builder.table.skip_inodes(InodeId(first_inode() - NESTED_QUOTAS));
     builder.send(manage(Change::SetPolicy(Policy { trash_s: 100, has_feed: true, ..Policy::default() })));
     let mut chain = vec![ROOT];
@@ -187,7 +153,7 @@ fn long_acl(input: &mut Input<'_>) -> Bytes {
 }
 
 fn write(table: &Table, inode: u64, input: &mut Input<'_>) -> Op {
-    let (data, file_offset) = (long_value(input), offset(input));
+    let (data, file_offset) = (long_value(input.byte()), offset(input));
     let extent = Extent { file_offset, length_bytes: data.len() as u64, ..Extent::default() };
     let file = FileCommit {
         inode,

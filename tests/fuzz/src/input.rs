@@ -1,6 +1,6 @@
 //! A fuzzer's bytes, read as the small decisions that a target asks for.
 
-use crate::edges::{NAMED_INODES, SPARE_INODES, first_inode};
+use crate::extremes::{NAMED_INODES, SPARE_INODES, first_inode};
 
 /// The bytes that are left. Behind their end are zeros, so that every input is a whole one.
 #[derive(Clone, Copy)]

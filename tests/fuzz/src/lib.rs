@@ -15,6 +15,7 @@ mod damage;
 mod device;
 mod edges;
 mod edits;
+mod extremes;
 mod frames;
 mod fuse;
 mod hello;

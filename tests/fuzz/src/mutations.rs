@@ -11,14 +11,28 @@ use holdfast_proto::meta::{
     RaiseFloor, ReapOrphans, RemoveXattr, Rename, Repack, ReserveChunks, ReserveInodes, ReserveQuota, SetAcl, SetAttr,
     SetGroupState, SetRecord, SetXattr, Step, Swept, TakeChunks, Tenure, Transact, Unlink, VacateSlot,
 };
+use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, tagged};
-use holdfast_table::FEATURE_LEVEL;
+use holdfast_table::{COMMAND_VERSION, FEATURE_LEVEL};
 
-use crate::edges::{long_name, long_value};
+use crate::extremes::{long_name, long_value};
 use crate::input::Input;
 
 const NAMES: [&[u8]; 12] =
     [b"a", b"b", b"c", b"user.a", b"user.b", b"user.", b"security.capability", b".", b"..", b"", b"a/b", &[b'x'; 256]];
+
+pub(crate) fn command(op: Op, session: u64, sequence: u64) -> TableCommand {
+    let mutation = Some(Mutation { op: Some(op) });
+    TableCommand {
+        version: COMMAND_VERSION,
+        time_ns: 1,
+        session,
+        sequence,
+        acknowledged_below: 0,
+        mutation,
+        reading: None,
+    }
+}
 
 /// A name of a file or an attribute, or what is none.
 pub(crate) fn name(input: &mut Input<'_>) -> Bytes {
@@ -31,7 +45,7 @@ pub(crate) fn name(input: &mut Input<'_>) -> Bytes {
 
 /// The value of an attribute, or the target of a link.
 pub(crate) fn value(input: &mut Input<'_>) -> Bytes {
-    if input.is_at_edges && input.is_set() { long_value(input) } else { name(input) }
+    if input.is_at_edges && input.is_set() { long_value(input.byte()) } else { name(input) }
 }
 
 /// That of the live tree, of one of the first snapshots, or of `.snapshots`.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use holdfast_common::{FileOffset, GroupId, InodeId, LogIndex};
@@ -10,7 +11,7 @@ use holdfast_metanode::TableMachine;
 use holdfast_proto::clock::Reading;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    AddGroups, Code, Extent, MutateResponse, Mutation, OpenSession, RaiseFeatureLevel, Refuse, ReserveChunks,
+    AddGroups, Code, Extent, MutateResponse, OpenSession, RaiseFeatureLevel, Refuse, ReserveChunks,
 };
 use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshots::tagged;
@@ -20,9 +21,11 @@ use holdfast_table::{COMMAND_VERSION, FEATURE_LEVEL, PageIndex, Table, is_leader
 use prost::Message;
 
 use crate::input::Input;
-use crate::mutations::{block_group, configuration, name, of_client, of_leader, of_level_17, offset, tag};
+use crate::mutations::{block_group, command, configuration, name, of_client, of_leader, of_level_17, offset, tag};
 use crate::volume::{check_snapshot, manage, query};
-use crate::{edges, memory};
+use crate::{edges, memory, mutations};
+
+static AT_EDGES: LazyLock<(Table, u64)> = LazyLock::new(|| edges::table(new().table().clone()));
 
 /// A table with a block group, a session and some chunk ids that it may use.
 pub(crate) fn new() -> TableMachine {
@@ -40,19 +43,6 @@ pub(crate) fn new() -> TableMachine {
     machine
 }
 
-pub(crate) fn command(op: Op, session: u64, sequence: u64) -> TableCommand {
-    let mutation = Some(Mutation { op: Some(op) });
-    TableCommand {
-        version: COMMAND_VERSION,
-        time_ns: 1,
-        session,
-        sequence,
-        acknowledged_below: 0,
-        mutation,
-        reading: None,
-    }
-}
-
 fn apply(machine: &mut TableMachine, command: &TableCommand) -> Result<MutateResponse, Broken> {
     let answer = machine.apply(LogIndex(1), &command.encode_to_vec())?;
     Ok(MutateResponse::decode(answer).expect("an answer is a response"))
@@ -65,7 +55,7 @@ pub(crate) fn run(bytes: &[u8]) {
     let first = input.byte();
     input.is_at_edges = first >= 0x80;
     if input.is_at_edges {
-        let (table, sequence) = edges::table();
+        let (table, sequence) = AT_EDGES.clone();
         return verify(&run_made(table.into(), sequence, input));
     }
     let largest_bytes = memory::largest_of(|| {
@@ -218,7 +208,7 @@ fn without_reply(table: &Table, command: &TableCommand) -> Option<u64> {
     let sequence = command.sequence.checked_add(1)?;
     let next = TableCommand {
         acknowledged_below: sequence,
-        ..self::command(Op::Refuse(Refuse::default()), command.session, sequence)
+        ..mutations::command(Op::Refuse(Refuse::default()), command.session, sequence)
     };
     let mut table = table.clone();
     table.apply(&next).expect("a refusal stops no table");

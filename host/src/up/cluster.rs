@@ -23,6 +23,8 @@ use crate::service::Group;
 
 /// Pause between two looks at whether everybody is there.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
+/// How long a new volume waits for disks that are being loaded.
+const DISKS_WAIT: Duration = Duration::from_secs(30);
 /// Events that wait to be told.
 const EVENTS_MAX: usize = 256;
 
@@ -197,6 +199,14 @@ async fn wait_for_levels(admin: &Admin) -> Result<()> {
     Ok(all.await.map(drop)?)
 }
 
+/// A datanode reports before its disks are loaded. If too few come, the creation of the volume says so.
+async fn wait_for_disks(admin: &Admin, count: usize) -> Result<()> {
+    let enough = admin.await_cluster(DISKS_WAIT, |it| {
+        it.nodes.iter().flat_map(|node| &node.disks).filter(|disk| disk.healthy).count() >= count
+    });
+    Ok(enough.await.map(drop)?)
+}
+
 async fn turn_on_async_dirs(admin: &Admin, name: &str, progress: &Progress) -> Result<Volume> {
     progress.say(format!("turning on asyncdirs for volume '{name}'"));
     wait_for_levels(admin).await?;
@@ -214,6 +224,7 @@ async fn see_to_volume(admin: &Admin, plan: &Plan, name: &str, progress: &Progre
         Ok(_) => {}
         Err(Error::Volmgr(Code::NotFound, _)) => {
             progress.say(format!("creating volume '{name}' with code {}", plan.args.code));
+            wait_for_disks(admin, plan.args.code.width()).await?;
             if plan.args.encrypt {
                 wait_for_levels(admin).await?;
             }

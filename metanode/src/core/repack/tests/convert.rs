@@ -170,6 +170,7 @@ fn a_conversion_completes_under_steady_writes_and_across_new_leaders() {
     for steps_count in 1..400 {
         world.append(COLD, (1, 2), 4 * MIB, None);
         world.step();
+        world.rig.now_ms += 100;
         if [6, 12, 18].contains(&steps_count) {
             assert!(world.spread()[0] > 0);
             world.repacker.follow(Term(steps_count));

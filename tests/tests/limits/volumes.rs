@@ -109,7 +109,7 @@ fn a_volume_takes_4096_export_holds(room: &mut Room) {
     let volume = Volume::new(room.cluster(), "holds");
     let export = "holdfast volume export-metadata holds";
     for _ in 0..16 {
-        volume.ok(&format!("seq 256 | xargs -P 8 -n 1 {export} > /dev/null"));
+        volume.ok(&format!("seq 256 | xargs -n 1 {export} > /dev/null"));
     }
     volume.fails(&format!("{export} surplus"), "holds");
     assert_eq!(volume.query("volume holds holds", ".holds | length"), "4096");

@@ -11,7 +11,7 @@ use holdfast_common::Random;
 use holdfast_storage::{Directory, DiskFile, FileSystemSpace, RealDirectory, is_no_space, is_out_of_descriptors};
 use parking_lot::Mutex;
 
-use crate::checkpoint::pages::PageFiles;
+use crate::checkpoint::pages::{PageFiles, lacks_space_to_remove};
 use crate::config::SNAPSHOT_DIRECTORY;
 use crate::health::SharedHealth;
 use crate::shortfall::Shortfall;
@@ -40,6 +40,8 @@ struct State {
     claimed_bytes: u64,
     /// Allocating takes no space on this file system.
     must_write: bool,
+    /// Obsolete files that could not be removed for lack of space.
+    obsolete: Vec<String>,
 }
 
 /// The space for a snapshot that is being received. The reserve does not grow until this is dropped.
@@ -86,6 +88,16 @@ impl Reserve {
 
     pub(crate) fn missing_bytes(&self, wanted_bytes: u64) -> u64 {
         wanted_bytes.saturating_sub(self.state.lock().held_bytes)
+    }
+
+    /// Leaves files, whose names are never used again, to [`Self::retry_removals`].
+    pub(crate) fn remove_later(&self, names: Vec<String>) {
+        self.state.lock().obsolete.extend(names);
+    }
+
+    /// Once a tick.
+    pub(crate) fn retry_removals(&self) {
+        self.state.lock().obsolete.retain(|name| lacks_space_to_remove(&*self.disk, name));
     }
 
     /// Gives back what it holds beyond `wanted_bytes`, if that is more than `slack_bytes`.

@@ -30,6 +30,7 @@ impl Room {
     /// Once a tick: makes spares and the reserve whole again if there is room, and lets the core refuse what grows if there is
     /// none.
     pub(crate) fn tend<P, R>(&mut self, core: &mut NodeCore<P, R>, log: &mut Log) -> Result<(), LogFailed> {
+        self.reserve.retry_removals();
         // A disk that does not say is taken for what it was.
         let (Ok(log_space), Ok(snapshot_space)) = (log.space(), self.reserve.space()) else { return Ok(()) };
         let mut available_bytes = log_space.available_bytes.min(snapshot_space.available_bytes);

@@ -165,7 +165,8 @@ pub(crate) fn write_frozen(
         pages.is_full = is_full;
         write_with(disk, pages, header, state, sabotage)
     };
-    let written = reserve.write(write, || remove(disk, reserve, group, mark.file));
+    // The second attempt uses the same names, so they must not be removed later.
+    let written = reserve.write(write, || drop(remove_now(disk, reserve, group, mark.file)));
     reserve.health.note_checkpoint(group, &written);
     match written {
         Ok(mark) => (mark, true),
@@ -177,15 +178,22 @@ pub(crate) fn write_frozen(
     }
 }
 
-/// Removes a snapshot, if it is there, with the page files that only it uses. Space is free only when the names are durably gone.
+/// Removes a snapshot whose number is never used again. What a full disk keeps is removed later.
 pub(crate) fn remove(disk: &dyn Directory, reserve: &Reserve, group: RaftGroupId, file: u64) {
-    reserve.pages.set(disk, (group, file), Vec::new());
+    reserve.remove_later(remove_now(disk, reserve, group, file));
+}
+
+/// Removes a snapshot, if it is there, with the page files that only it uses. Returns the names that stay for lack of space.
+fn remove_now(disk: &dyn Directory, reserve: &Reserve, group: RaftGroupId, file: u64) -> Vec<String> {
+    let mut left = reserve.pages.set(disk, (group, file), Vec::new());
     match disk.remove(&name(group, file)).and_then(|()| disk.sync_names()) {
+        Err(error) if holdfast_storage::is_no_space(&error) => left.push(name(group, file)),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(%group, file, %error, "cannot remove an old snapshot; it will be removed at the next start");
         }
         _ => {}
     }
+    left
 }
 
 /// Numbers of the snapshots of a group, also of one of which only page files are left.

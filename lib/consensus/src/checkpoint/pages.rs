@@ -97,6 +97,16 @@ struct Listed {
     sends_count: u32,
 }
 
+/// Removes an obsolete file. True if it must be tried again: on Btrfs, even a removal needs space.
+pub(crate) fn lacks_space_to_remove(disk: &dyn Directory, name: &str) -> bool {
+    let Err(error) = disk.discard(name) else { return false };
+    let lacks_space = holdfast_storage::is_no_space(&error);
+    if !lacks_space {
+        tracing::warn!(%name, %error, "cannot remove an old checkpoint file; it will be removed at the next start");
+    }
+    lacks_space
+}
+
 impl PageFiles {
     /// Reads the lists of the current checkpoints, which have been verified, and removes all other page files.
     /// A damaged checkpoint keeps all files of its group, because its list may be unreadable.
@@ -142,7 +152,8 @@ impl PageFiles {
     }
 
     /// Replaces a checkpoint's list, and removes the files that are no longer listed anywhere. The caller syncs the directory.
-    pub(crate) fn set(&self, disk: &dyn Directory, key: Key, mut files: Vec<PageFile>) {
+    /// Returns the names of those that could not be removed for lack of space.
+    pub(crate) fn set(&self, disk: &dyn Directory, key: Key, mut files: Vec<PageFile>) -> Vec<String> {
         let (group, mut lists) = (key.0, self.0.lock());
         let Listed { files: mut former, sends_count } = lists.remove(&key).unwrap_or_default();
         for file in &mut files {
@@ -155,11 +166,7 @@ impl PageFiles {
             former.retain(|file| !listed.files.iter().any(|it| it.is(file)));
         }
         drop(lists);
-        for name in former.iter().map(|file| file.name(group)) {
-            if let Err(error) = disk.discard(&name) {
-                tracing::warn!(%name, %error, "cannot remove an old page file; it will be removed at the next start");
-            }
-        }
+        former.iter().map(|file| file.name(group)).filter(|name| lacks_space_to_remove(disk, name)).collect()
     }
 
     /// Counts a transfer, and returns whether to verify the files, in case followers refuse them. The intervals double.

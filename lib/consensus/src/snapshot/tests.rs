@@ -144,3 +144,18 @@ fn names_read_back() {
         assert_eq!(parse_name(foreign), None, "{foreign}");
     }
 }
+
+#[test]
+fn a_snapshot_that_cannot_be_removed_for_lack_of_space_is_removed_later() {
+    let (disk, group) = (SimulatedDisk::default(), RaftGroupId(2));
+    let (root, reserve) = (disk.root(), Reserve::open(disk.root()).unwrap());
+    root.create_empty(&name(group, 1)).unwrap();
+    disk.make_copy_on_write();
+    disk.set_faults(holdfast_storage::simulated::Faults { no_space_ppm: 1_000_000, ..Default::default() });
+    remove(&*root, &reserve, group, 1);
+    reserve.retry_removals();
+    assert_eq!(root.list().unwrap(), [name(group, 1)]);
+    disk.set_faults(Default::default());
+    reserve.retry_removals();
+    assert!(root.list().unwrap().is_empty());
+}

@@ -111,7 +111,8 @@ fn a_volume_takes_4096_export_holds(room: &mut Room) {
     for _ in 0..16 {
         volume.ok(&format!("seq 256 | xargs -n 1 {export} > /dev/null"));
     }
-    volume.fails(&format!("{export} surplus"), "holds");
+    // The export succeeds without a hold, and says so.
+    volume.ok(&format!("{export} surplus 2>&1 | grep 'not protected.*too many holds'"));
     assert_eq!(volume.query("volume holds holds", ".holds | length"), "4096");
     volume.remove_all();
 }

@@ -10,7 +10,7 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::snapshots::{RESTORE_HOLD, ROLLBACK_HOLD};
 use holdfast_proto::volume::manage::Change;
-use holdfast_table::{Freed, Table};
+use holdfast_table::{Freed, PURGED_MAX, Table};
 use std::collections::BTreeMap;
 
 /// Outlasts elections, restarts and a busy log.
@@ -27,8 +27,6 @@ const PASS_METADATA_BYTES: u64 = 64 << 20;
 /// A pass that moves data shares the disks with other volumes. It gets a day more, and the time to move all data at this rate.
 const MOVING_LIMIT_MS: u64 = 86_400_000;
 const MOVING_BYTES_PER_S: u64 = 1 << 20;
-/// The table puts this many entries of the trash into a purge if more are due.
-const FULL_PURGE_COUNT: usize = 1024;
 
 pub(crate) const SCHEDULES: Duty = Duty::new("snapshot_schedule", "taking scheduled snapshots");
 const ROLLBACK: Duty = Duty::new("rollback", "a rollback");
@@ -202,7 +200,7 @@ impl EntryDuties {
             Op::ReapOrphans(_) | Op::FreeDead(_) => Some(FILE_DELETION),
             Op::ExpireSessions(_) | Op::ExpireHolds(_) => Some(EXPIRY),
             Op::Maintain(it) => {
-                self.has_purged_all |= matches!(&it.change, Some(Change::Purge(it)) if it.ids.len() < FULL_PURGE_COUNT);
+                self.has_purged_all |= matches!(&it.change, Some(Change::Purge(it)) if it.ids.len() < PURGED_MAX);
                 it.change.as_ref().and_then(duty_of)
             }
             _ => None,

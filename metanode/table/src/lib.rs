@@ -101,7 +101,7 @@ pub use sabotage::Sabotage;
 pub use shown::Shown;
 pub use slots::{Cause, HEALING_LEVEL, Health, Lacks, MOVED_DISKS_LEVEL, PageLimits, SlotKey, SlotPage, Wound};
 pub use snapshots::Catalog;
-pub use trash::Trash;
+pub use trash::{PURGED_MAX, Trash};
 pub use tree::{PageIndex, PageSink, PageSource, memory_source};
 
 use bytes::Bytes;

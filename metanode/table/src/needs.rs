@@ -3,6 +3,7 @@
 use crate::Table;
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::bookkeeping;
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::FileCommit;
 use holdfast_proto::meta::mutation::Op;
@@ -94,14 +95,7 @@ pub fn needs_of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
             op.inodes.iter().map(|inode| (*inode, Need::Attributes)).chain(files).collect()
         }
         Op::FreeDead(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
-        Op::OpenSession(_)
-        | Op::CloseSession(_)
-        | Op::ReserveChunks(_)
-        | Op::ReserveInodes(_)
-        | Op::ReserveQuota(_)
-        | Op::Refuse(_)
-        | Op::Import(_)
-        | Op::ChangeHold(_)
+        bookkeeping!()
         | Op::ExpireHolds(_)
         | Op::BindSession(_)
         | Op::ExpireSessions(_)

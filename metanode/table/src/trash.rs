@@ -4,7 +4,7 @@ mod entries;
 mod ledger;
 mod limits;
 
-pub use entries::Trash;
+pub use entries::{PURGED_MAX, Trash};
 
 use super::key::dentry_probe;
 use super::level::TRASH_LEVEL;
@@ -12,7 +12,6 @@ use super::namespace::{Cause, with_attr};
 use super::paths::{PATH_BYTES_MAX, is_upload};
 use super::records::Body;
 use super::{Outcome, Table};
-use entries::PURGED_MAX;
 use holdfast_common::limits::LINKS_MAX;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Code, MutateResponse};

@@ -165,7 +165,7 @@ fn a_purge_completes_a_pass_only_if_it_takes_all_that_is_due() {
         entries.end_round(&rig.view(), false);
         rig.standing_of("trash_purge")
     };
-    let standings = [FULL_PURGE_COUNT - 1, 2, 0].map(|count| purge_after(&mut rig, count));
+    let standings = [PURGED_MAX - 1, 2, 0].map(|count| purge_after(&mut rig, count));
     assert_eq!(standings, [(Some(0), false), (Some(PASS_LIMIT_MS), false), (Some(2 * PASS_LIMIT_MS), true)]);
 }
 

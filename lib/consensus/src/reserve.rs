@@ -36,7 +36,7 @@ struct State {
     held_bytes: u64,
     /// Snapshots being written: what they were given is not taken back before they are done.
     writers: usize,
-    /// What snapshots that are being received have yet to write.
+    /// Bytes that incoming snapshots have yet to write.
     claimed_bytes: u64,
     /// Allocating takes no space on this file system.
     must_write: bool,

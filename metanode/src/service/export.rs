@@ -94,7 +94,7 @@ pub(super) async fn freeze(context: &Context<RealPlatform>, request: &ExportRequ
     if has_failed_entry(&hosted) { Err(refusal(Code::Unavailable)) } else { Ok(frozen) }
 }
 
-/// What a replica has applied, whether or not it leads.
+/// A frozen copy of the table as this replica has applied it. The replica need not be the leader.
 pub(super) fn freeze_applied(context: &Context<RealPlatform>, request: &ExportRequest) -> Result<Table, Code> {
     let hosted = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation));
     let hosted = hosted.ok_or(Code::NoSuchVolume)?;

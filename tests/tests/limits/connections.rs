@@ -31,7 +31,7 @@ struct Port {
     /// Of one address, and of all.
     handshakes: (usize, usize),
     connections: (usize, usize),
-    /// What a client sends first, and a part of the answer if its connection is accepted.
+    /// The client's first bytes. The reply on an accepted connection contains `welcome`.
     greeting: Vec<u8>,
     welcome: Vec<u8>,
 }

@@ -8,7 +8,7 @@ use holdfast_proto::object::Lock;
 use super::{Denial, Manager, Now};
 use crate::state::{ClusterState, HISTORY_LEVEL, VolumeInfo};
 
-/// What the volume manager knows about a table that is to be discarded.
+/// The volume manager's information about a table that is to be discarded.
 struct Evidence<'a> {
     volume: VolumeId,
     name: &'a str,

@@ -4,7 +4,7 @@ use holdfast_storage::simulated::Faults;
 
 use super::*;
 
-/// Whatever a crash takes, no damage is found, and these shards are there or not.
+/// Asserts that a crash leaves no damage, every shard of `held`, and none of `absent`.
 #[track_caller]
 fn assert_survives(disk: &SimulatedDisk, held: &[(u64, usize)], absent: &[(u64, usize)], seed: u64) {
     for survival in [Survival::All, Survival::Nothing, Survival::Some] {

@@ -21,7 +21,7 @@ const NEGLIGIBLE_PARTS: u64 = 1024;
 pub(crate) enum Space {
     #[default]
     Ample,
-    /// Whatever is not needed is freed.
+    /// Free space is low, so the replica deletes data that it does not need.
     Low,
     /// In addition, only commands that free something are proposed.
     Tight,

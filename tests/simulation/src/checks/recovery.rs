@@ -11,7 +11,7 @@ use holdfast_storage::Directory;
 use crate::disk::log_directories;
 use crate::world::World;
 
-/// What a data disk keeps beyond its shards: open and spare segments of small shards, and its index.
+/// Space that a data disk uses besides its shards: open and spare segments of small shards, and its index.
 const DATA_DISK_SLACK_BYTES: u64 = 1 << 20;
 
 /// The completed passes of each datanode's scrub.

@@ -1,5 +1,6 @@
 //! The security policy, the credentials that were issued, the join tokens, and the S3 keys. Only those keys are secret. Every command may be applied twice.
 
+mod credentials;
 mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use holdfast_proto::security::{
 };
 use holdfast_security::credential_id;
 
+use self::credentials::Credentials;
 use super::ClusterState;
 use super::audit::AuditLog;
 use super::refusal::SecurityRefusal as Refusal;
@@ -34,7 +36,7 @@ const SECOND_NS: i64 = 1_000_000_000;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Security {
     pub(crate) policy: Policy,
-    credentials: BTreeMap<u64, CredentialRecord>,
+    credentials: Credentials,
     tokens: BTreeMap<Bytes, TokenRecord>,
     pub(crate) audit: AuditLog,
     pub(crate) timeline: Option<Timeline>,
@@ -55,15 +57,15 @@ impl Security {
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &CredentialRecord> {
-        self.credentials.values()
+        self.credentials.records()
     }
 
     pub(crate) fn claims(&self, id: u64) -> Option<&Claims> {
-        self.credentials.get(&id)?.claims.as_ref()
+        self.credentials.get(id)?.claims.as_ref()
     }
 
     pub(crate) fn is_revoked(&self, id: u64) -> bool {
-        self.credentials.get(&id).is_some_and(|record| record.revoked)
+        self.credentials.get(id).is_some_and(|record| record.revoked)
     }
 
     /// The credentials that are not revoked, including expired ones.
@@ -72,7 +74,7 @@ impl Security {
     }
 
     pub(crate) fn named(&self, name: &str) -> Option<&Claims> {
-        self.unrevoked().find(|claims| claims.name == name)
+        self.credentials.named(name)
     }
 
     pub(super) fn record(&mut self, record: AuditRecord) {
@@ -95,14 +97,14 @@ impl Security {
     }
 
     pub(super) fn from_snapshot(state: State) -> Option<Self> {
+        let mut credentials = Credentials::default();
+        for record in state.credentials {
+            credentials.insert(record.claims.as_ref()?.id, record);
+        }
         Some(Self {
             policy: state.policy.filter(|policy| Mode::try_from(policy.mode).is_ok())?,
             keys: state.keys.into_iter().map(|key| (key.id.clone(), key)).collect(),
-            credentials: state
-                .credentials
-                .into_iter()
-                .map(|record| Some((record.claims.as_ref()?.id, record)))
-                .collect::<Option<_>>()?,
+            credentials,
             tokens: state.tokens.into_iter().map(|token| (token.hash.clone(), token)).collect(),
             audit: AuditLog::restore(state.audit),
             timeline: state.timeline,
@@ -114,7 +116,7 @@ impl Security {
     pub(super) fn advance_clock(&mut self, time_ns: i64, reading: Option<Reading>) {
         let Some(reading) = reading.filter(|_| self.mode() != Mode::Open) else { return };
         let timeline = self.timeline.get_or_insert_with(|| {
-            let issues = self.credentials.values().flat_map(|it| &it.claims).map(|it| it.issued_s);
+            let issues = self.credentials.records().flat_map(|it| &it.claims).map(|it| it.issued_s);
             let last_ns = issues.max().unwrap_or(0).saturating_mul(SECOND_NS);
             Timeline::after(last_ns, last_ns.min(time_ns))
         });
@@ -129,31 +131,38 @@ impl Security {
     }
 
     pub(super) fn revoke(&mut self, id: u64) {
-        self.credentials.entry(id).and_modify(|record| record.revoked = true);
-        let revoked = self.credentials.iter().filter(|(_, record)| record.revoked).map(|(id, _)| *id).collect();
+        self.credentials.revoke(id);
+        let revoked = self.credentials.revoked();
         self.change_policy(|policy| policy.revoked = revoked);
     }
 
     fn has_key(&self, public_key: &Bytes) -> bool {
-        self.credentials.get(&credential_id(public_key)).is_some_and(|record| record.public_key == *public_key)
+        self.credentials.get(credential_id(public_key)).is_some_and(|record| record.public_key == *public_key)
     }
 
     fn check_new(&self, name: &str, public_key: &[u8], now_s: i64) -> Result<(), Refusal> {
-        if self.named(name).is_some() || self.credentials.contains_key(&credential_id(public_key)) {
+        if self.named(name).is_some() || self.credentials.get(credential_id(public_key)).is_some() {
             return Err(Refusal::NameTaken(name.to_owned()));
         }
-        let kept_count = self.records().filter(|record| is_record_kept(self.timeline.as_ref(), record, now_s)).count();
+        let kept_count = self.credentials.len() - self.obsolete(now_s).len();
         if kept_count < CREDENTIALS_MAX { Ok(()) } else { Err(Refusal::TooMany("credentials", CREDENTIALS_MAX)) }
     }
 
     /// Records a new certificate of a credential, which may be new too.
     fn issue(&mut self, claims: Claims, public_key: Bytes, valid_s: u64, issued_s: i64) {
         let (expires_s, authority) = (issued_s.saturating_add_unsigned(valid_s), self.authority());
-        let record =
-            self.credentials.entry(claims.id).or_insert_with(|| CredentialRecord { public_key, ..Default::default() });
+        let id = claims.id;
+        let mut record = self.credentials.remove(id).unwrap_or(CredentialRecord { public_key, ..Default::default() });
         record.claims = Some(Claims { issued_s, expires_s, authority, ..claims });
         record.valid_until_s = record.valid_until_s.max(expires_s);
-        self.credentials.retain(|_, record| is_record_kept(self.timeline.as_ref(), record, issued_s));
+        self.credentials.insert(id, record);
+        self.obsolete(issued_s).into_iter().for_each(|id| _ = self.credentials.remove(id));
+    }
+
+    /// The credentials whose records need not be kept.
+    fn obsolete(&self, now_s: i64) -> Vec<u64> {
+        let expired = self.credentials.expired_by(now_s.saturating_sub(RETENTION_S));
+        expired.filter(|(_, record)| !is_record_kept(self.timeline.as_ref(), record, now_s)).map(|(id, _)| id).collect()
     }
 
     fn create(
@@ -298,7 +307,11 @@ impl ClusterState {
         }
         let is_enrolled = |Applicant { public_key, .. }: &Applicant| {
             self.security.has_key(public_key)
-                && self.security.credentials[&credential_id(public_key)].token_hash == token.hash
+                && self
+                    .security
+                    .credentials
+                    .get(credential_id(public_key))
+                    .is_some_and(|it| it.token_hash == token.hash)
         };
         if enrollment.nodes.iter().all(is_enrolled) {
             return Ok(None);
@@ -329,7 +342,7 @@ impl ClusterState {
             self.next_node += u64::from(node == 0);
             let claims = Claims { id, name: grant.name(), grant: Some(Grant::Node(grant)), ..Claims::default() };
             self.security.issue(claims, public_key, token.certificate_valid_s, now_s);
-            self.security.credentials.entry(id).and_modify(|record| record.token_hash = token.hash.clone());
+            self.security.credentials.update(id, |record| record.token_hash = token.hash.clone());
         }
         self.security.tokens.insert(token.hash.clone(), TokenRecord { hosts_left: token.hosts_left - 1, ..token });
         Ok(())

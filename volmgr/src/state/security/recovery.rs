@@ -18,7 +18,7 @@ fn is_volmgr(claims: &Claims) -> bool {
 impl Security {
     pub(in crate::state) fn has(&self, subject: &Subject) -> bool {
         match subject {
-            Subject::Credential(id) => self.credentials.contains_key(id),
+            Subject::Credential(id) => self.credentials.get(*id).is_some(),
             Subject::Key(id) => self.keys.contains_key(id),
             Subject::Token(hash) => self.tokens.contains_key(hash),
         }
@@ -63,13 +63,13 @@ impl Security {
         let Some(policy) = lost.policy.filter(|_| self.mode() != Mode::Open) else { return };
         let mut revoked: std::collections::BTreeSet<u64> = policy.revoked.iter().copied().collect();
         // First, because their names may have been given out again.
-        self.credentials.iter_mut().for_each(|(id, record)| record.revoked |= revoked.contains(id));
+        revoked.iter().for_each(|id| self.credentials.revoke(*id));
         for claims in lost.credentials.into_iter().filter_map(|record| record.claims) {
             // A volume manager that this state does not know is no member of its group.
             let is_revoked = revoked.remove(&claims.id) || (is_volmgr(&claims) && self.claims(claims.id).is_none());
             self.add_recovered(claims, is_revoked);
         }
-        revoked.retain(|id| !self.credentials.contains_key(id));
+        revoked.retain(|id| self.credentials.get(*id).is_none());
         for id in revoked {
             let (name, expires_s) = (format!("unknown.{id:x}"), taken_s.saturating_add(CERTIFICATE_LIFETIME_S));
             self.add_recovered(Claims { id, name, expires_s, ..Claims::default() }, true);
@@ -86,11 +86,13 @@ impl Security {
     }
 
     fn add_recovered(&mut self, mut claims: Claims, revoked: bool) {
-        if let Some(record) = self.credentials.get_mut(&claims.id) {
+        let is_known = self.credentials.update(claims.id, |record| {
             record.valid_until_s = record.valid_until_s.max(claims.expires_s);
             if let Some(known) = record.claims.as_mut().filter(|known| known.issued_s < claims.issued_s) {
                 (known.issued_s, known.expires_s) = (claims.issued_s, claims.expires_s);
             }
+        });
+        if is_known {
             return;
         }
         if !revoked && self.named(&claims.name).is_some() {
@@ -108,13 +110,14 @@ impl Security {
 
     pub(in crate::state) fn revoke_volmgrs(&mut self) {
         if self.mode() != Mode::Open {
-            self.credentials.values_mut().for_each(|it| it.revoked |= it.claims.as_ref().is_some_and(is_volmgr));
+            let volmgrs: Vec<_> = self.unrevoked().filter(|claims| is_volmgr(claims)).map(|claims| claims.id).collect();
+            volmgrs.into_iter().for_each(|id| self.credentials.revoke(id));
             self.publish_revocations();
         }
     }
 
     fn publish_revocations(&mut self) {
-        self.policy.revoked = self.credentials.iter().filter(|(_, it)| it.revoked).map(|(id, _)| *id).collect();
+        self.policy.revoked = self.credentials.revoked();
         self.policy.version = self.policy.version.saturating_add(1);
     }
 }

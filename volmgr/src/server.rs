@@ -415,6 +415,7 @@ async fn tick(core: &Core, peers: &Peers) {
     loop {
         interval.tick().await;
         core.tick(peers);
+        peers.expire_transfers();
     }
 }
 

@@ -57,6 +57,13 @@ impl SpaceClaim {
         self.bytes -= bytes;
         self.reserve.state.lock().claimed_bytes -= bytes;
     }
+
+    /// Removes the file of a failed transfer, or keeps trying if the disk is too full for that. Its name is never used again.
+    pub fn abandon(self, name: String) {
+        if lacks_space_to_remove(&*self.reserve.disk, &name) {
+            self.reserve.remove_later(vec![name]);
+        }
+    }
 }
 
 impl Drop for SpaceClaim {
@@ -173,7 +180,7 @@ impl Reserve {
     }
 
     /// Writes something; once more with the reserve given back if there was no space. `remove` removes what there is of it.
-    pub(crate) fn write<T>(&self, write: impl Fn() -> io::Result<T>, remove: impl Fn()) -> io::Result<T> {
+    pub(crate) fn write<T>(&self, write: impl Fn() -> io::Result<T>, remove: impl FnOnce()) -> io::Result<T> {
         self.state.lock().writers += 1;
         let written = match write() {
             Err(error) if is_no_space(&error) => {
@@ -189,9 +196,15 @@ impl Reserve {
     /// Gives the room to whoever needs it. False if there is none.
     pub(crate) fn give_back(&self) -> bool {
         let mut state = self.state.lock();
-        let held_bytes = std::mem::take(&mut state.held_bytes);
+        if state.held_bytes == 0 {
+            return false;
+        }
+        let removed = self.disk.remove(RESERVE);
+        if !removed.as_ref().is_err_and(is_no_space) {
+            state.held_bytes = 0;
+        }
         // Names are synced because the space is free only then.
-        held_bytes > 0 && self.disk.remove(RESERVE).and_then(|()| self.disk.sync_names()).is_ok()
+        removed.and_then(|()| self.disk.sync_names()).is_ok()
     }
 }
 
@@ -265,6 +278,20 @@ mod tests {
             drop(claim);
             assert!(refilled());
         }
+    }
+
+    #[test]
+    fn removals_that_fail_for_lack_of_space_can_be_repeated() {
+        let disk = SimulatedDisk::default();
+        let reserve = Arc::new(Reserve::open(disk.root()).unwrap());
+        reserve.fill(4096, u64::MAX);
+        disk.root().create_empty("incoming").unwrap();
+        disk.fail_all(holdfast_storage::simulated::Fault::Remove(libc::ENOSPC));
+        reserve.admit(1).unwrap().abandon("incoming".to_owned());
+        assert!(!reserve.give_back() && reserve.missing_bytes(4096) == 0);
+        disk.fail_no_more();
+        reserve.retry_removals();
+        assert!(reserve.give_back() && disk.root().list().unwrap().is_empty());
     }
 
     #[test]

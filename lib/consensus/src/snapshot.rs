@@ -165,8 +165,14 @@ pub(crate) fn write_frozen(
         pages.is_full = is_full;
         write_with(disk, pages, header, state, sabotage)
     };
-    // The second attempt uses the same names, so they must not be removed later.
-    let written = reserve.write(write, || drop(remove_now(disk, reserve, group, mark.file)));
+    let mut left = Vec::new();
+    let written = reserve.write(write, || left = remove_now(disk, reserve, group, mark.file));
+    if written.is_ok() && !left.is_empty() {
+        // The second attempt has used some of the same names.
+        let used = Vec::from_iter(reserve.pages.of((group, mark.file)).iter().map(|file| file.name(group)));
+        left.retain(|it| *it != name(group, mark.file) && !used.contains(it));
+    }
+    reserve.remove_later(left);
     reserve.health.note_checkpoint(group, &written);
     match written {
         Ok(mark) => (mark, true),

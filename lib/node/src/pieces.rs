@@ -7,6 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -157,8 +158,11 @@ struct Transfer {
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        // A finished one was renamed away and has nothing here. What cannot be removed is removed at the next start.
-        let _ = std::fs::remove_file(&self.path);
+        match self.claim.take().zip(self.path.file_name()) {
+            Some((claim, name)) => claim.abandon(name.to_string_lossy().into_owned()),
+            // A finished one was renamed away and has nothing here. What cannot be removed is removed at the next start.
+            None => _ = std::fs::remove_file(&self.path),
+        }
     }
 }
 
@@ -183,11 +187,14 @@ impl Arrivals {
         Ok(())
     }
 
-    /// Frees the space of transfers that their senders have given up. Blocks while their files are removed.
-    pub fn expire(&self, now: Instant) {
+    /// Frees the space of transfers that their senders have given up. Returns the thread that removes their files, if there are any.
+    pub fn expire(&self, now: Instant) -> Option<JoinHandle<()>> {
         let is_abandoned = |it: &Transfer| now.saturating_duration_since(it.last_piece_at) > PIECE_TIMEOUT;
-        let Some(mut transfers) = self.0.try_lock() else { return };
-        transfers.by_group.retain(|_, (_, transfer)| !transfer.try_lock().is_some_and(|it| is_abandoned(&it)));
+        let mut transfers = self.0.try_lock()?;
+        let abandoned =
+            transfers.by_group.extract_if(.., |_, (_, it)| it.try_lock().is_some_and(|it| is_abandoned(&it)));
+        let abandoned = Some(Vec::from_iter(abandoned)).filter(|it| !it.is_empty())?;
+        std::thread::Builder::new().spawn(move || drop(abandoned)).ok()
     }
 
     /// Takes a piece; the path of the whole file if it was the last one. `admit` is asked at the first one. Blocks.
@@ -348,7 +355,7 @@ mod tests {
         let (directory, arrivals) = (tempfile::tempdir().unwrap(), Arrivals::default());
         arrivals.put(directory.path(), &piece(1, 0, b"abc", false), b"abc", &|| Ok(None)).unwrap();
         let left = [Duration::ZERO, 2 * PIECE_TIMEOUT].map(|later| {
-            arrivals.expire(Instant::now() + later);
+            arrivals.expire(Instant::now() + later).into_iter().for_each(|removal| removal.join().unwrap());
             std::fs::read_dir(directory.path()).unwrap().count()
         });
         assert_eq!(left, [1, 0]);

@@ -119,6 +119,11 @@ impl Peers {
         let _ = self.node.set(Arc::downgrade(node));
     }
 
+    /// Frees the space of snapshots that will not be completed.
+    pub(super) fn expire_transfers(&self) {
+        self.arrivals.expire(std::time::Instant::now());
+    }
+
     fn node(&self) -> Result<Arc<Node<ClusterMachine>>, Status> {
         self.node.get().and_then(Weak::upgrade).ok_or_else(|| Status::unavailable("this volume manager is starting"))
     }

@@ -159,3 +159,39 @@ fn a_snapshot_that_cannot_be_removed_for_lack_of_space_is_removed_later() {
     reserve.retry_removals();
     assert!(root.list().unwrap().is_empty());
 }
+
+/// Its first attempt writes a page and finds the disk full. Only the second one has pages if `is_paged_again`.
+struct FullOnce {
+    attempts_count: std::cell::Cell<u32>,
+    is_paged_again: bool,
+}
+
+impl Snapshot for FullOnce {
+    fn write_to(&self, _: &mut dyn Write) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write_paged(&self, _: &mut dyn Write, pages: &mut PageWriter<'_>) -> io::Result<()> {
+        let is_first = self.attempts_count.replace(1) == 0;
+        if is_first || self.is_paged_again {
+            pages.begin(None, 1 << 30, 0);
+            pages.append(&[7; 100])?;
+        }
+        if is_first { Err(io::Error::from_raw_os_error(libc::ENOSPC)) } else { Ok(()) }
+    }
+}
+
+#[test]
+fn the_pages_of_a_failed_attempt_are_removed_later_unless_the_next_one_uses_them() {
+    for (has_reserve, is_paged_again) in [(false, false), (true, false), (true, true)] {
+        let disk = SimulatedDisk::default();
+        let (root, reserve) = (disk.root(), Reserve::open(disk.root()).unwrap());
+        reserve.fill(4096 * u64::from(has_reserve), u64::MAX);
+        disk.fail_next(holdfast_storage::simulated::Fault::Remove(libc::ENOSPC));
+        let (state, mark) = (FullOnce { attempts_count: 0.into(), is_paged_again }, SnapshotMark::default());
+        let (_, is_written) = write_frozen(&*root, &reserve, &header(), mark, true, &state, Sabotage::None);
+        reserve.retry_removals();
+        let pages_count = root.list().unwrap().iter().filter(|name| name.ends_with(".pages")).count();
+        assert_eq!((is_written, pages_count), (has_reserve, usize::from(is_paged_again)));
+    }
+}

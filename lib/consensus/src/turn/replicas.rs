@@ -99,13 +99,12 @@ impl<P, R> Replicas<P, R> {
     /// Records whether a replica is awake, at the end of a step that touched it.
     pub(super) fn note_awake(&mut self, group: RaftGroupId) {
         let Some(core) = self.loaded.get(&group) else { return };
-        let has_changed = if core.is_asleep() || core.is_stopped() {
+        if core.is_asleep() || core.is_stopped() {
             self.drowsy.insert(group);
-            self.awake.remove(&group)
-        } else {
-            self.awake.insert(group)
-        };
-        if has_changed {
+            self.awake.remove(&group);
+            // A sleeping replica may have written a smaller checkpoint.
+            self.sleeping_bytes_max = None;
+        } else if self.awake.insert(group) {
             self.sleeping_bytes_max = None;
         }
     }

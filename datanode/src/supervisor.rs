@@ -247,7 +247,7 @@ impl Supervisor {
         }
         if is_final {
             self.failed = Some((disk.id, reason));
-            until_failure_noted(&disk).await?;
+            until_failure_noted(&self.bay, &disk).await?;
         }
         spawn_blocking(move || disk.stop()).await?;
         self.open = None;
@@ -296,11 +296,14 @@ async fn until_failed(bay: Arc<Bay>, disk: &Arc<Disk>) -> Result<Outage, StartEr
 }
 
 /// The disk's writer keeps trying to record the failure. Without that record the next start would trust the disk.
-async fn until_failure_noted(disk: &Disk) -> Result<(), StartError> {
+async fn until_failure_noted(bay: &Bay, disk: &Disk) -> Result<(), StartError> {
     loop {
         let store = disk.reader().shared.clone();
         if spawn_blocking(move || store.is_failure_noted()).await? {
             return Ok(());
+        }
+        if bay.check.is_requested() {
+            bay.check.end(Err(refusal("neither it nor its datanode's directory accepts writes")));
         }
         sleep(CHECK_INTERVAL).await;
     }

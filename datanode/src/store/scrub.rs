@@ -56,6 +56,8 @@ pub(crate) struct Scrub {
     window: Window,
     /// Segments whose headers were checked in this pass, since the start.
     checked: BTreeSet<u32>,
+    /// The segment from which the end of this pass looks for unchecked headers.
+    next_header: u32,
     /// Since this time of the node's clock the next shard waits for its turn: as long as the last one's part of the period, which may be set
     /// anew meanwhile.
     since: Duration,
@@ -73,7 +75,18 @@ impl Scrub {
         let ((place, timing), now) = (noted.unwrap_or_default(), reader.shared.now());
         *reader.shared.scrubbed.lock() = place;
         let (window, checked) = Default::default();
-        Self { place, timing, window, checked, since: now, shard_bytes: 0, started: now, stepped: now, noted: now }
+        Self {
+            place,
+            timing,
+            window,
+            checked,
+            next_header: 0,
+            since: now,
+            shard_bytes: 0,
+            started: now,
+            stepped: now,
+            noted: now,
+        }
     }
 
     /// Whether a round is under way that people asked for.
@@ -135,7 +148,9 @@ impl Scrub {
                 self.timing.excuse();
                 self.since = now;
                 return false;
-            } else if reader.check_other_header(&mut self.checked) {
+            } else if let Some(number) = reader.check_other_header(&self.checked, self.next_header) {
+                self.next_header = number.saturating_add(1);
+                self.checked.insert(number);
                 bytes += HEADER_COST_BYTES;
             } else {
                 self.end_pass(reader, now);
@@ -148,7 +163,7 @@ impl Scrub {
 
     fn begin_pass(&mut self, Place { hurries, passes, round, .. }: Place) {
         self.place = Place { hurries, passes, round, ..Place::default() };
-        (self.window, self.checked) = Default::default();
+        (self.window, self.checked, self.next_header) = Default::default();
     }
 
     fn end_pass(&mut self, reader: &Reader, now: Duration) {
@@ -215,17 +230,15 @@ impl Reader {
         self.shared.files_damaged.fetch_or(damaged.contains(&true), Ordering::Relaxed);
     }
 
-    /// Checks the header of a segment in which no shard was verified: its tombstones are needed too. False if none is left.
-    fn check_other_header(&self, checked: &mut BTreeSet<u32>) -> bool {
+    /// Checks the header of a segment in which no shard was verified: its tombstones are needed too. Returns its number.
+    fn check_other_header(&self, checked: &BTreeSet<u32>, from: u32) -> Option<u32> {
         let state = self.shared.state.read();
-        let needed = state.index.segments.iter().filter(|(_, it)| it.kind == SegmentKind::Small && it.live_bytes > 0);
-        let Some(number) = needed.map(|(number, _)| *number).find(|number| !checked.contains(number)) else {
-            return false;
-        };
+        let needed =
+            state.index.segments.range(from..).filter(|(_, it)| it.kind == SegmentKind::Small && it.live_bytes > 0);
+        let number = needed.map(|(number, _)| *number).find(|number| !checked.contains(number))?;
         drop(state);
-        checked.insert(number);
         self.shared.check_header(number, false);
-        true
+        Some(number)
     }
 
     /// Reads and verifies a shard as it is on the disk, and its segment's header unless that is `checked`. Returns its bytes there;

@@ -227,6 +227,7 @@ impl EntryDuties {
         };
         let has_work_left = |duty| match duty {
             FILE_DELETION => has_files_left,
+            EXPIRY => false,
             TRASH if has_purged_all => false,
             _ => is_due(duty),
         };

@@ -76,9 +76,13 @@ impl Came {
 struct Rebuild {
     /// Without checksums of pages.
     meta: ShardMeta,
-    /// The wanted pages. Sources are asked for the same pages of their shards.
+    /// The pages that are being recovered. Sources are asked for the same pages of their shards.
     range: ShardRange,
     recovery: Recovery<ShardSource>,
+    /// The wanted pages before `range`.
+    recovered: Vec<Bytes>,
+    /// The lengths of the ranges after it, the next one last.
+    remaining: Vec<u32>,
 }
 
 impl Rebuild {
@@ -97,7 +101,31 @@ impl Rebuild {
         let sources: Option<Vec<_>> = sources.iter().map(|source| Some((shard_of(source)?, *source))).collect();
         let sources = sources.ok_or("a source's shard index is out of range")?;
         let recovery = Recovery::new(geometry, meta.key.shard, OwnShard::Copied, sources);
-        Ok(Self { range: holdfast_chunk::range(&meta.to_wire(), 0, offset, length_bytes), meta, recovery })
+        let range = holdfast_chunk::range(&meta.to_wire(), 0, offset, length_bytes);
+        Ok(Self { range, meta, recovery, recovered: Vec::new(), remaining: Vec::new() })
+    }
+
+    /// All wanted pages, once they are recovered. Otherwise it goes on to the next range if the present one is complete.
+    fn finish_range(&mut self) -> Option<Bytes> {
+        self.recovered.push(self.recovery.pages()?.bytes);
+        let Some(length_bytes) = self.remaining.pop() else {
+            return if self.recovered.len() == 1 { self.recovered.pop() } else { Some(self.recovered.concat().into()) };
+        };
+        self.range = ShardRange { offset: self.range.offset + self.range.length_bytes, length_bytes, ..self.range };
+        self.recovery.restart();
+        None
+    }
+
+    /// Shards that are damaged in different pages still have enough of each page. False if a smaller range cannot help.
+    fn halve(&mut self) -> bool {
+        let half_bytes = self.range.length_bytes / PAGE_BYTES / 2 * PAGE_BYTES;
+        let may_help = half_bytes > 0 && self.recovery.has_met_damage();
+        if may_help {
+            self.remaining.push(self.range.length_bytes - half_bytes);
+            self.range.length_bytes = half_bytes;
+            self.recovery.restart();
+        }
+        may_help
     }
 }
 
@@ -188,8 +216,8 @@ impl Order {
 
     fn advance(&mut self, number: usize) {
         let Some(Some(rebuild)) = self.active.get_mut(&number) else { return };
-        if let Some(pages) = rebuild.recovery.pages() {
-            self.work.push(Work::Came(number, Came { meta: rebuild.meta.clone(), payload: pages.bytes }));
+        if let Some(payload) = rebuild.finish_range() {
+            self.work.push(Work::Came(number, Came { meta: rebuild.meta.clone(), payload }));
             self.active.insert(number, None);
             return;
         }
@@ -201,9 +229,9 @@ impl Order {
                 self.reads.sent(ticket, disk);
                 Work::Read(SourceRead { ticket, node: NodeId(node), request })
             })),
-            Err(error) => {
-                self.end(number, Err(if error.is_transient { ShardError::Busy } else { ShardError::NotFound }))
-            }
+            Err(error) if error.is_transient => self.end(number, Err(ShardError::Busy)),
+            Err(_) if rebuild.halve() => self.advance(number),
+            Err(_) => self.end(number, Err(ShardError::NotFound)),
         }
     }
 

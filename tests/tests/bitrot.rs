@@ -21,6 +21,7 @@ const CLAIMS: &[Claim] = &claims![
     60 => fsck_checks_every_replica_of_the_metadata,
     150 => fsck_names_the_files_whose_shards_are_damaged_until_they_are_restored,
     120 => flipped_bits_are_read_around_after_a_restart_too,
+    180 => damage_in_more_shards_than_the_parity_costs_only_the_pages_that_are_bad_in_all_of_them,
     180 => damage_beyond_the_parity_is_an_error_and_never_other_bytes,
     150 => a_datanode_with_bits_flipped_all_over_its_segments_harms_nothing,
 ];
@@ -67,6 +68,16 @@ fn flip_bit(file: &File, at: u64, bit: u64) {
 
 /// Flips a bit in every block of these test files that is on a datanode's disk; how many it found.
 fn flip_blocks_of(cluster: &Cluster, datanode: u64, ids: std::ops::Range<u64>) -> usize {
+    flip_chosen_blocks(cluster, datanode, ids, |_| true)
+}
+
+/// The same for the blocks with some indexes in their files.
+fn flip_chosen_blocks(
+    cluster: &Cluster,
+    datanode: u64,
+    ids: std::ops::Range<u64>,
+    is_chosen: fn(u64) -> bool,
+) -> usize {
     const WINDOW: usize = 4 << 20;
     // Where a block's own fields end; the beginning of the next window overlaps.
     const FIELDS: usize = 32;
@@ -76,7 +87,9 @@ fn flip_blocks_of(cluster: &Cluster, datanode: u64, ids: std::ops::Range<u64>) -
         let mut blocks = BTreeSet::new();
         for at in data_extents(&file).unwrap().into_iter().flat_map(|(start, end)| (start..end).step_by(WINDOW)) {
             let read = file.read_at(&mut window, at).unwrap();
-            blocks.extend(find_blocks(&window[..read], &ids).into_iter().map(|found| at + found as u64));
+            let index_at = |found: &usize| u64::from_le_bytes(window[found + 16..][..8].try_into().unwrap());
+            let found = find_blocks(&window[..read], &ids).into_iter().filter(|found| is_chosen(index_at(found)));
+            blocks.extend(found.map(|found| at + found as u64));
         }
         blocks.iter().for_each(|block| flip_bit(&file, block + 1000, 4));
         file.sync_all().unwrap();
@@ -192,6 +205,34 @@ fn flipped_bits_are_read_around_after_a_restart_too(room: &mut Room) {
     assert!(flipped.iter().all(|count| *count > 500), "the blocks were not found on the disks: {flipped:?}");
     cluster.up();
     check_files(&cluster.mount().join("restarted"), 200);
+}
+
+fn damage_in_more_shards_than_the_parity_costs_only_the_pages_that_are_bad_in_all_of_them(room: &mut Room) {
+    let cluster = room.cluster();
+    // One chunk, with 256 blocks in each of four data shards.
+    let (path, content) = (cluster.mount().join("pages"), run_of_blocks(900, 0, 1024, 1));
+    write_sharded(&path, &content);
+    let flip = |is_chosen| (0..6).map(|node| flip_chosen_blocks(cluster, node, 900..901, is_chosen)).sum::<usize>();
+    assert_eq!(flip(|index| [1, 258, 515].contains(&index)), 3);
+    let cold = cluster.mount_again("demo");
+    assert!(fs::read(cold.point().join("pages")).unwrap() == content);
+    cold.unmount();
+    cluster.admin_ok(&["scrub", "start"]);
+    wait::for_state("the shards are rebuilt", Duration::from_secs(120), || {
+        cluster.admin(&["fsck", "demo", "--verify-data"]).status.is_some_and(|status| status.success())
+    });
+
+    assert_eq!(flip(|index| [20, 276, 532].contains(&index)), 3);
+    let cold = cluster.mount_again("demo");
+    let file = File::open(cold.point().join("pages")).unwrap();
+    let is_readable = |index: usize| {
+        let mut block = [0; 4096];
+        file.read_exact_at(&mut block, index as u64 * 4096).is_ok() && block == content[index * 4096..][..4096]
+    };
+    assert_eq!([19, 21, 20, 277].map(is_readable), [true, true, false, true]);
+    drop(file);
+    cold.unmount();
+    room.drop_cluster();
 }
 
 fn damage_beyond_the_parity_is_an_error_and_never_other_bytes(room: &mut Room) {

@@ -121,11 +121,13 @@ impl Chunk {
     fn answer(&self, read: &SourceRead, fate: Fate) -> Option<(ReadShardsResponse, Bytes)> {
         let [asked] = &read.request.ranges[..] else { panic!("{read:?}") };
         let shard = u8::try_from(asked.shard).unwrap();
-        assert_eq!(*asked, self.range(shard, asked.disk));
+        let (offset, length_bytes) = (asked.offset, asked.length_bytes);
+        assert_eq!(*asked, ShardRange { offset, length_bytes, ..self.range(shard, asked.disk) });
         let count = u8::try_from(self.shards.len()).unwrap();
         let given = if fate == Fate::Misplaced { (shard + 1) % count } else { shard };
-        let (put, payload) = self.put(given, 0);
-        let mut payload = payload.to_vec();
+        let mut payload = self.shards[usize::from(given)][offset as usize..][..length_bytes as usize].to_vec();
+        let place = ShardPlace { volume: VOLUME.volume, chunk: ChunkId(self.number), shard: given };
+        let page_checksums = place.page_checksums(offset / PAGE_BYTES, &payload).into();
         match fate {
             Fate::Has | Fate::Misplaced => {}
             Fate::Rotten => payload[100] ^= 4,
@@ -137,7 +139,6 @@ impl Chunk {
             }
         }
         let length_bytes = u32::try_from(payload.len()).unwrap();
-        let page_checksums = put.header.unwrap().page_checksums;
         let data = ShardData { status: Status::Ok.into(), length_bytes, page_checksums, detail: String::new() };
         Some((ReadShardsResponse { rest_ms: 0, results: vec![data] }, payload.into()))
     }
@@ -223,6 +224,34 @@ fn as_many_others_are_asked_as_are_needed_and_the_next_for_each_that_fails() {
         order.came(read.ticket, chunk.answer(read, Fate::Has));
     }
     assert_eq!(put_of(&mut order).payload, chunk.shards[0]);
+}
+
+#[test]
+fn shards_that_are_damaged_in_different_pages_rebuild_each_other() {
+    let chunk = Chunk::new(5, "2+1", 1_000_000);
+    for (bad_pages, is_rebuilt) in [([3, 4], true), ([0, 122], true), ([77, 77], false)] {
+        let (mut order, mut reads_count) = (order(vec![chunk.lost_with(0, &[1, 2, 0])]), 0);
+        while !order.has_ended() {
+            for work in order.next(nothing) {
+                match work {
+                    Work::Read(read) => {
+                        let ShardRange { shard, offset, length_bytes, .. } = read.request.ranges[0];
+                        let is_hit = |page: &u32| (offset..offset + length_bytes).contains(&(page * PAGE_BYTES));
+                        let is_bad = bad_pages.get(shard as usize).is_some_and(is_hit);
+                        let fate = if is_bad { Fate::Says(Status::Corrupt) } else { Fate::Has };
+                        order.came(read.ticket, chunk.answer(&read, fate));
+                        reads_count += 1;
+                    }
+                    Work::Came(number, came) => {
+                        assert!(came.payload == chunk.shards[0]);
+                        order.stored(number, Ok(Done::default()));
+                    }
+                }
+            }
+        }
+        assert_eq!(order.results(), [if is_rebuilt { Ok(()) } else { Err(ShardError::NotFound) }]);
+        assert!(reads_count < 50, "{reads_count} reads");
+    }
 }
 
 #[test]

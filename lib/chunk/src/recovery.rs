@@ -82,6 +82,18 @@ impl<S: Copy> Recovery<S> {
         }
     }
 
+    /// Whether a source has refused the range for a bad page, so that it may still have parts of it.
+    #[must_use]
+    pub fn has_met_damage(&self) -> bool {
+        self.sources.iter().any(|(.., state)| *state == State::Answered(Some(Fault::Refused(Status::Corrupt))))
+    }
+
+    /// Begins again with the same sources, for another range.
+    pub fn restart(&mut self) {
+        self.sources.iter_mut().for_each(|(.., state)| *state = State::Untried);
+        self.shards.fill(None);
+    }
+
     /// The wanted pages, once enough sources have answered.
     #[must_use]
     pub fn pages(&self) -> Option<Verified> {

@@ -52,11 +52,13 @@ pub(crate) struct Effort {
     pub(crate) turn: Turn,
     /// The read has failed before: members get the longest deadline.
     pub(crate) is_retry: bool,
+    /// It has failed with a fresh map too. Only the wanted pages are read, each by itself, so that a bad page fails no other.
+    pub(crate) is_salvage: bool,
 }
 
 impl Effort {
     pub(crate) fn of(handle: FileHandle) -> Self {
-        Self { turn: Turn::Of(handle.0), is_retry: false }
+        Self { turn: Turn::Of(handle.0), is_retry: false, is_salvage: false }
     }
 }
 
@@ -137,7 +139,7 @@ impl ChunkReader {
         advice: Advice,
         effort: Effort,
     ) -> Result<Vec<Vec<Bytes>>, Error> {
-        let whole_blocks = self.wants_blocks(ranges, advice);
+        let whole_blocks = !effort.is_salvage && self.wants_blocks(ranges, advice);
         let pieces: Vec<Vec<Piece>> = ranges.iter().map(|r| self.pieces(r, whole_blocks)).collect::<Result<_, _>>()?;
         let parts: Vec<&ShardPart> = pieces.iter().flatten().map(|p| &p.part).collect();
         let mut found = self.cached(&parts);
@@ -155,7 +157,11 @@ impl ChunkReader {
         let missing: Vec<usize> = (0..parts.len()).filter(|index| found[*index].is_none()).collect();
         if !missing.is_empty() {
             let wanted: Vec<ShardPart> = missing.iter().map(|index| parts[*index].clone()).collect();
-            for (index, fetched) in missing.into_iter().zip(self.load(&wanted, effort).await?) {
+            let loaded = match effort.is_salvage {
+                true => Box::pin(self.salvage(&wanted, effort)).await?,
+                false => self.load(&wanted, effort).await?,
+            };
+            for (index, fetched) in missing.into_iter().zip(loaded) {
                 found[index] = Some(fetched.bytes);
             }
         }

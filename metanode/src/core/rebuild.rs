@@ -30,7 +30,12 @@ pub(crate) fn order(
     let incarnation = Incarnation::FIRST;
     let shards: Vec<LostShard> = view.table(|table| {
         let of = |(chunk, shard): &Lost| {
-            let (sources, equal_sources_count) = ranked_sources(table, view, chunk, *shard, Some(disk));
+            let (mut sources, equal_sources_count) = ranked_sources(table, view, chunk, *shard, Some(disk));
+            // A member's damaged shard may have the only good copy of pages that are bad in the others.
+            if assigned == 0 && sources.len() < SOURCES_MAX {
+                let shard = u32::try_from(*shard).unwrap_or(u32::MAX);
+                sources.push(ShardSource { shard, disk: disk.1.0, node: disk.0.0 });
+            }
             LostShard {
                 header: Some(header(volume, chunk, *shard)),
                 sources,

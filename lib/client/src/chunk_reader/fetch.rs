@@ -8,8 +8,10 @@ use crate::Error;
 use crate::core::effects::Input;
 use crate::core::members::Member;
 use crate::runtime::within;
+use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_chunk::Verified;
+use holdfast_common::limits::PAGE_BYTES;
 use holdfast_transport::Turn;
 
 impl ChunkReader {
@@ -41,6 +43,19 @@ impl ChunkReader {
             }
         }
         Ok(results.into_iter().flatten().collect())
+    }
+
+    /// As [`Self::fetch`], page by page: each page may need other shards than its neighbours.
+    pub(super) async fn salvage(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
+        let offsets = |part: &ShardPart| (part.offset..part.offset + part.length_bytes).step_by(PAGE_BYTES as usize);
+        let page = |part: &ShardPart, offset| ShardPart { offset, length_bytes: PAGE_BYTES, ..part.clone() };
+        let pages = Vec::from_iter(parts.iter().flat_map(|part| offsets(part).map(move |offset| page(part, offset))));
+        let mut fetched = self.fetch(&pages, effort).await?.into_iter();
+        let join = |part| {
+            let bytes = Bytes::from_iter(fetched.by_ref().take(offsets(part).len()).flat_map(|page| page.bytes));
+            Verified { body: bytes.clone(), bytes }
+        };
+        Ok(parts.iter().map(join).collect())
     }
 
     /// Rebuilds parts whose members are being avoided. If that is late, they are asked after all: another disk may be the slow one now.

@@ -21,6 +21,8 @@ use std::time::Duration;
 const WRITE_ATTEMPTS_MAX: u32 = 8;
 /// Times a read starts over because the map changed under it, or too few members answered.
 const READ_ATTEMPTS_MAX: u32 = 5;
+/// From this one on, it reads page by page, which costs more and bypasses the disk cache.
+const SALVAGE_ATTEMPT: u32 = 3;
 /// A read starts over a second time no later than this. It holds a page's lock, for which a recall may wait (R20).
 const READ_AGAIN_WITHIN: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
 /// Pause before the third time, when a fresh map alone did not help; each next one is four times as long.
@@ -128,7 +130,7 @@ impl FileSystem {
                     self.read_neighbours(handle, only);
                 }
             }
-            let effort = Effort { is_retry: attempt > 1, ..Effort::of(handle) };
+            let effort = Effort { is_retry: attempt > 1, is_salvage: attempt >= SALVAGE_ATTEMPT, ..Effort::of(handle) };
             let read = frame_reader::read(&self.mounted.reader, &ranges, first_advice, effort).await;
             // The first attempt may have waited long for a slow link.
             let may_repeat = attempt == 1 || attempt < READ_ATTEMPTS_MAX && runtime.now() < last_start;

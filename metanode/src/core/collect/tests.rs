@@ -229,7 +229,8 @@ impl World {
         let claim = Claim::RebuildShards { disk: DiskId(disk), assigned: 0, shards: &names };
         assert!(SECRET.verify(VOLUME, Incarnation(1), claim, &request.proof.as_ref().unwrap().mac));
         for (header, lost) in headers.iter().zip(&request.shards) {
-            assert!(lost.sources.iter().all(|source| source.disk != disk));
+            let (own, others) = lost.sources.split_last().unwrap();
+            assert!((own.disk, own.shard) == (disk, header.shard) && others.iter().all(|source| source.disk != disk));
             self.damaged.remove(&(disk, header.chunk));
             self.shards.entry(disk).or_default().insert((header.chunk, header.shard, header.nonce));
         }

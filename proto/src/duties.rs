@@ -15,6 +15,9 @@ const TEXT_BYTES_MAX: usize = 400;
 const NAME_BYTES_MAX: usize = 128;
 const PASS_REMEDY: &str = "check the load and the log of the process, or of the volume's leader";
 
+/// Fails while the disk of a metanode or volume manager is too full for changes that need space.
+pub const RAFT_LOG: Duty = Duty::new("raft_log", "extending the Raft log");
+
 /// A kind of background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Duty {
@@ -114,6 +117,13 @@ pub enum PassState {
         /// The time that it may take. The highest limit of a pass counts.
         limit_ms: u64,
     },
+    /// A pass whose beginning is stored, so that it outlasts this process.
+    Resumed {
+        /// The time since its beginning.
+        age_ms: u64,
+        /// The time that it may take.
+        limit_ms: u64,
+    },
     /// A success, unless the duty is failing.
     Complete,
 }
@@ -129,8 +139,8 @@ pub struct DutyLog {
 struct Entry {
     /// Negative if it was before the start of the clock.
     succeeded_ms: Option<i64>,
-    /// When the unfinished pass began, and its limit.
-    pass: Option<(u64, u64)>,
+    /// When the unfinished pass began, likewise, and its limit.
+    pass: Option<(i64, u64)>,
     failing_since_ms: Option<u64>,
     last_error: Option<Fault>,
     /// Takes effect at its time, unless an outcome is recorded first.
@@ -180,8 +190,13 @@ impl DutyLog {
         match state {
             PassState::Unfinished { limit_ms } => {
                 if let Some(entry) = self.entry(now_ms, key) {
-                    let (_, limit) = entry.pass.get_or_insert((now_ms, 0));
+                    let (_, limit) = entry.pass.get_or_insert((now_ms.cast_signed(), 0));
                     *limit = limit_ms.max(*limit);
+                }
+            }
+            PassState::Resumed { age_ms, limit_ms } => {
+                if let Some(entry) = self.entry(now_ms, key) {
+                    entry.pass = Some((now_ms.cast_signed().saturating_sub_unsigned(age_ms), limit_ms));
                 }
             }
             PassState::Complete if !self.is_failing(now_ms, key.clone()) => self.succeeded(now_ms, key),
@@ -250,7 +265,9 @@ impl DutyLog {
             subject: key.subject.clone(),
             title: key.duty.title.to_owned(),
             success_age_ms: entry.succeeded_ms.map(|then_ms| now_ms.saturating_sub_signed(then_ms)),
-            pass: entry.pass.map(|(begun_ms, limit_ms)| Pass { age_ms: age(begun_ms), limit_ms }),
+            pass: entry
+                .pass
+                .map(|(begun_ms, limit_ms)| Pass { age_ms: now_ms.saturating_sub_signed(begun_ms), limit_ms }),
             failure: entry.overdue_at(now_ms).or(entry.last_error.as_ref()).map(|fault| Failure {
                 error: fault.error.clone(),
                 remedy: fault.remedy.clone(),
@@ -285,6 +302,12 @@ impl Report {
     #[must_use]
     pub fn failing_ms(&self) -> Option<u64> {
         self.failure.as_ref()?.failing_ms
+    }
+
+    /// Whether it reports a failure of this duty that has not ended.
+    #[must_use]
+    pub fn is_failing(&self, duty: Duty) -> bool {
+        self.duty == duty.name && self.failing_ms().is_some()
     }
 
     /// The failure, if it has outlasted its tolerance.

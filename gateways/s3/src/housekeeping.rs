@@ -28,7 +28,7 @@ use crate::store::Bucket;
 const LIFECYCLE: Duty = Duty::new("s3_lifecycle", "applying lifecycle rules").tolerating_ms(60_000);
 const EVENTS: Duty = Duty::new("s3_events", "event delivery").tolerating_ms(15_000);
 /// A sweep may take a week. That suffices for a billion versions at 2,000 a second.
-const UNFINISHED_SWEEP: PassState = PassState::Unfinished { limit_ms: 7 * 86_400_000 };
+const SWEEP_LIMIT_MS: u64 = 7 * 86_400_000;
 /// A slice that takes this long hangs.
 const SLICE_OVERDUE_MS: u64 = 3_600_000;
 /// A failed sweep is repeated after this pause, or after this multiple of its duration if that is longer.
@@ -221,10 +221,12 @@ async fn sweep(gateway: &Gateway, name: &str, has_failed: bool) -> Result<PassSt
             }
         }
         deliver_or_report(gateway, &bucket, 1).await;
-        Ok::<_, StdError>(match (slice.is_unfinished, slice.has_run) {
-            (true, _) => UNFINISHED_SWEEP,
-            (false, true) => PassState::Complete,
-            (false, false) => PassState::Idle,
+        Ok::<_, StdError>(match (slice.unfinished_for, slice.has_run) {
+            (Some(age), _) => {
+                PassState::Resumed { age_ms: age.as_secs().saturating_mul(1000), limit_ms: SWEEP_LIMIT_MS }
+            }
+            (None, true) => PassState::Complete,
+            (None, false) => PassState::Idle,
         })
     };
     tokio::select! {

@@ -63,3 +63,13 @@ fn a_success_may_be_older_than_the_process() {
     log.succeeded_before(10, BACKUP, 5_000);
     assert_eq!(log.reports(20)[0].success_age_ms, Some(5_010));
 }
+
+#[test]
+fn a_resumed_pass_counts_the_time_before_this_process() {
+    let is_problem = |age_ms| {
+        let mut log = DutyLog::default();
+        log.note_pass(5, BACKUP, PassState::Resumed { age_ms, limit_ms: 60_000 });
+        log.reports(1_005).remove(0).judged().problem().is_some()
+    };
+    assert_eq!([0, 58_999, 59_000].map(is_problem), [false, false, true]);
+}

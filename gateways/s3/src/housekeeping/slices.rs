@@ -40,7 +40,8 @@ fn is_due(last: &Entry, day: Duration) -> bool {
 pub(super) struct Slice {
     /// This gateway has worked on the sweep.
     pub(super) has_run: bool,
-    pub(super) is_unfinished: bool,
+    /// The time since an unfinished sweep began, on whichever gateway.
+    pub(super) unfinished_for: Option<Duration>,
 }
 
 /// Works on one slice if one is due. An unfinished sweep is noted in the gateway.
@@ -49,6 +50,10 @@ pub(super) async fn advance(gateway: &Gateway, bucket: &Bucket, mode: Mode, has_
     let mut last = bucket.task_file(SWEEP).await?;
     let (is_wanted, former) = (has_failed || is_due(&last, gateway.config.day), last.record.sweep.take());
     let mut sweep = Sweep { is_claimed: false, ..former.clone().unwrap_or_default() };
+    if sweep.begun_ns == 0 {
+        sweep.begun_ns = now_ns();
+    }
+    let age = Duration::from_nanos(now_ns().saturating_sub(sweep.begun_ns).try_into().unwrap_or(0));
     let has_rules = !bucket.known_settings().lifecycle.rules.is_empty();
     last.record.sweep = (has_rules || former.is_some()).then(|| Sweep { is_claimed: true, ..sweep.clone() });
     // Of several gateways, the one that renews the time does the work.
@@ -56,11 +61,11 @@ pub(super) async fn advance(gateway: &Gateway, bucket: &Bucket, mode: Mode, has_
         if former.is_some() {
             come_back();
         }
-        return Ok(Slice { has_run: false, is_unfinished: former.is_some() });
+        return Ok(Slice { has_run: false, unfinished_for: former.map(|_| age) });
     }
     let is_complete = Box::pin(run_slice(gateway, bucket, mode, &mut sweep)).await?;
     if is_complete && last.record.sweep.is_none() {
-        return Ok(Slice { has_run: true, is_unfinished: false });
+        return Ok(Slice { has_run: true, unfinished_for: None });
     }
     // Another gateway may have taken over, and gone further.
     let mut now = bucket.task_file(SWEEP).await?;
@@ -75,7 +80,7 @@ pub(super) async fn advance(gateway: &Gateway, bucket: &Bucket, mode: Mode, has_
     } else if is_stored && former.is_some() {
         tracing::info!(target: EVENT_TARGET, "the lifecycle run of bucket '{name}' is complete after {count} versions");
     }
-    Ok(Slice { has_run: true, is_unfinished: !is_complete })
+    Ok(Slice { has_run: true, unfinished_for: (!is_complete).then_some(age) })
 }
 
 /// Returns whether the sweep is complete. Each stage has its own count.

@@ -210,7 +210,8 @@ fn scheduled_runs_begin_when_due_are_retried_and_end_with_their_schedule() {
         fixture.time_ns += SECOND_NS;
         fixture.ok(begin());
     }
-    assert!(!fixture.table.dedupe_state().unwrap().is_overdue(i64::MAX));
+    let (state, limit_s) = (fixture.table.dedupe_state().unwrap(), fixture.time_ns / SECOND_NS + 86_400);
+    assert_eq!([limit_s, limit_s + 1].map(|now_s| state.is_overdue(now_s)), [false, true], "a run has a day");
     fixture.ok(schedule(0));
     fixture.refused(report(Phase::Hashing), Code::Changed);
     fixture.ok(report(Phase::Failed));

@@ -5,6 +5,7 @@ cluster 2+1
 
 if cat /dev/zero > /srv/metanode1/filler; then false; fi
 reported raft_log "$(address metanode1)"
+reported metadata_disk_full "('demo')"
 rm /srv/metanode1/filler
 healthy
 

@@ -226,6 +226,7 @@ impl Manager {
         self.disks.insert(node, DiskReports { generation: request.generation, disks: request.disks });
         self.note_feature_level(node, request.feature_level);
         self.duties.note_node(now.ms(), node, request.duties);
+        self.leaders.may_be_uneven |= self.duties.is_log_full(node);
         self.files.extend(request.files.map(|files| (node, files)));
         self.volmgr_plans.insert(node, request.volmgr_plan);
         self.key_holders.reports.extend(request.master_keys.map(|report| (node, report)));

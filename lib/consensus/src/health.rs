@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 pub struct LogHealth {
     /// Why changes are refused or wait.
     pub shortage: Option<String>,
+    /// The shortage affects the log, and not only a checkpoint that a leader wants to send.
+    pub is_full: bool,
     /// Checkpoints written since the start.
     pub checkpoints_count: u64,
     /// The groups whose last checkpoint has failed, with the error.
@@ -22,8 +24,9 @@ pub struct LogHealth {
 pub(crate) struct SharedHealth(Mutex<LogHealth>);
 
 impl SharedHealth {
-    pub(crate) fn set_shortage(&self, shortage: Option<String>) {
-        self.0.lock().shortage = shortage;
+    pub(crate) fn set_shortage(&self, shortage: Option<String>, is_full: bool) {
+        let mut health = self.0.lock();
+        (health.shortage, health.is_full) = (shortage, is_full);
     }
 
     /// The replica is gone, and its failures with it.

@@ -56,7 +56,7 @@ impl Room {
         core.tend_backlogs(spare_bytes);
         log.extend_limit(|| core.forced_snapshot_bytes().min(spare_bytes));
         let shortage = shortfall.map(|it| it.to_string()).or_else(|| self.shortage(log).map(str::to_owned));
-        self.reserve.health.set_shortage(shortage);
+        self.reserve.health.set_shortage(shortage, self.is_tight);
         Ok(())
     }
 
@@ -74,7 +74,7 @@ impl Room {
 
     /// The driver is about to wait, and will not call [`Self::tend`] until that is over.
     pub(crate) fn note_lack(&self, lack: &std::io::Error) {
-        self.reserve.health.set_shortage(Some(lack.to_string()));
+        self.reserve.health.set_shortage(Some(lack.to_string()), true);
     }
 
     fn look(&mut self, available_bytes: u64, missing_bytes: u64) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::control::{TableReport, VolumeState};
-use holdfast_proto::duties::{REPORTS_MAX, line};
+use holdfast_proto::duties::{RAFT_LOG, REPORTS_MAX, line};
 use holdfast_proto::duty::{
     Failure, ListDutiesRequest, ListDutiesResponse, Report, ReportDutiesRequest, ReportDutiesResponse, Reporter,
     Severity,
@@ -99,6 +99,10 @@ pub(super) struct DutyBoard {
 impl DutyBoard {
     pub(super) fn note_node(&mut self, now_ms: u64, node: NodeId, reports: Vec<Report>) {
         self.nodes.insert(node, Received::new(now_ms, reports));
+    }
+
+    pub(super) fn is_log_full(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|it| it.reports.iter().any(|report| report.is_failing(RAFT_LOG)))
     }
 
     /// Takes the report of a table's leader, which knows only the outcomes of its own term, and may forget them in its sleep.

@@ -1,6 +1,6 @@
 //! Leaders of tables, spread over the metanodes: a leader does all of a volume's work, and a metanode that was away leads nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::NodeId;
 use holdfast_proto::control::{HandOver, VolumeState};
@@ -30,7 +30,15 @@ impl Leaders {
 }
 
 impl Manager {
-    /// Has each leader hand over whose metanode leads two tables more than that of another replica.
+    /// The members that should lead instead of one whose log disk is full. None unless they are a majority: changes would go on
+    /// until the full followers stop, and then not even a deletion could commit.
+    pub(crate) fn successors_with_space(&self, now: Now, members: &BTreeSet<NodeId>, leader: NodeId) -> Vec<NodeId> {
+        let has_space = |node: &NodeId| self.liveness.is_heard(now.ms(), *node) && !self.duties.is_log_full(*node);
+        let successors = Vec::from_iter(members.iter().copied().filter(has_space));
+        if self.duties.is_log_full(leader) && 2 * successors.len() > members.len() { successors } else { Vec::new() }
+    }
+
+    /// Orders a handover wherever a metanode's log disk is full, or it leads two tables more than that of another replica.
     pub(super) fn plan_leaders(&mut self, now: Now, state: &ClusterState) {
         let is_due = now.ms().saturating_sub(self.leaders.planned_ms) >= PLAN_INTERVAL_MS;
         if !is_due || !self.leaders.may_be_uneven || state.is_healing_paused() {
@@ -51,11 +59,18 @@ impl Manager {
         let may_be_uneven = tables_by_shape(state, |info| is_uneven(info) && !is_online(info)).next().is_some();
         let mut plan = Leaders { planned_ms: now.ms(), may_be_uneven, ..Leaders::default() };
         let mut orders_left = ORDERS_MAX;
-        for (id, info) in tables_by_shape(state, |info| is_uneven(info) && is_online(info)) {
+        let is_full = |node: &NodeId| self.duties.is_log_full(*node);
+        let may_move =
+            |info: &VolumeInfo| is_online(info) && (is_uneven(info) || info.replicas.wanted().iter().any(is_full));
+        for (id, info) in tables_by_shape(state, may_move) {
             let Some(leader) = leader_of(id, info) else { continue };
             let count = |node: &NodeId| counts.get(node).copied().unwrap_or(0);
-            let least = info.replicas.wanted().iter().copied().min_by_key(count);
-            let Some(to) = least.filter(|to| count(to) + 2 <= count(&leader)) else { continue };
+            let (members, is_worth) = (info.replicas.wanted(), |to: &NodeId| count(to) + 2 <= count(&leader));
+            let to = match is_full(&leader) {
+                true => self.successors_with_space(now, members, leader).into_iter().min_by_key(count),
+                false => members.iter().copied().filter(|node| !is_full(node)).min_by_key(count).filter(is_worth),
+            };
+            let Some(to) = to else { continue };
             plan.may_be_uneven = true;
             *counts.entry(to).or_default() += 1;
             *counts.entry(leader).or_default() -= 1;

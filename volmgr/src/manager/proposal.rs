@@ -56,7 +56,7 @@ pub(crate) fn verdict(outcome: Result<Bytes, ProposeError>) -> Verdict<ClusterRe
             Verdict::Decided(Err(Denial::internal(format!("the volume manager's log: {error}"))))
         }
         Err(error @ ProposeError::NoSpace) => Verdict::Decided(Err(Denial::busy(format!(
-            "the volume manager is not accepting changes: {error}; free some space on it"
+            "the volume manager is not accepting changes: {error}; free some space on it, see 'holdfast status'"
         )))),
         Err(ProposeError::NotLeader { leader: Some(_) }) => Verdict::Decided(Err(Denial::elsewhere())),
         Err(error @ (ProposeError::NotLeader { leader: None } | ProposeError::Unknown | ProposeError::Overloaded)) => {

@@ -329,10 +329,10 @@ impl Core {
     pub(super) fn tick(&self, peers: &Peers) {
         self.yield_unless_enrolled();
         self.yield_to_key_holder();
-        let plan = {
+        let (plan, members) = {
             let machine = self.group.state().read();
             peers.learn(machine.state());
-            machine.state().volmgrs().plan()
+            (machine.state().volmgrs().plan(), machine.state().volmgrs().wanted().clone())
         };
         if plan.number > 0 {
             self.group.advise(Advice::Want(plan));
@@ -341,6 +341,7 @@ impl Core {
         let mut manager = self.manager.lock();
         if status.role == Role::Leader {
             manager.lead(now, status.term);
+            self.yield_to(&manager.successors_with_space(now, &members, self.me));
         }
         manager.tick(now);
     }

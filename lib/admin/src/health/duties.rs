@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_proto::duties::RAFT_LOG;
 use holdfast_proto::duty::{Report, Reporter, Severity};
 
 use super::Status;
@@ -74,7 +75,9 @@ impl Status {
             let duties = reports.into_iter().map(|report| DutyStatus { reporter: reporter.clone(), node, report });
             self.duties.extend(duties);
         }
-        let problems = self.duties.iter().filter_map(DutyStatus::problem).collect();
+        let full = self.duties.iter().filter(|it| it.report.is_failing(RAFT_LOG));
+        let of_volumes = full.filter_map(|it| super::space::of_full_metanode(it.node?, &it.reporter, &self.volumes));
+        let problems = of_volumes.chain(self.duties.iter().filter_map(DutyStatus::problem)).collect();
         self.with(problems)
     }
 }

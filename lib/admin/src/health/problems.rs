@@ -311,7 +311,9 @@ fn of_silence(offline: &str, node: &Node, nodes: &[Node], volumes: &[Volume], pr
         return Degraded.of("silent_metanode", text);
     }
     if node.role() == Role::Volmgr && node.part() != VolmgrPart::Waiting {
-        let text = format!("{offline}; {START}, or replace it with 'holdfast volmgr replace'");
+        let text = format!(
+            "{offline}; {START}, or read its log if it is running; replace a lost or damaged one with 'holdfast volmgr replace'"
+        );
         return Degraded.of("silent_volume_manager", text);
     }
     if node.member_disks.is_empty() {

@@ -8,23 +8,34 @@ use super::problem::Grade::{Degraded, Note, Unavailable};
 use super::problem::Problem;
 use crate::cluster::{Space, disks_of, name_of};
 use crate::text::{counted, show_size};
+use crate::volume::has_replica_on;
 
 /// Writes fail before the free space reaches zero, because a mount reserves it with a margin.
 pub(super) const FULL_BYTES: u64 = 4 * CHUNK_BYTES_MAX as u64;
 /// Space is low below either of these. The part is of what the cluster has stored or can store, without other files on its disks.
 const LOW_BYTES: u64 = 2 * FULL_BYTES;
 const LOW_PART: u64 = 20;
+/// A disk with this much free space shows that the full ones have a cause of their own.
+const AMPLE_BYTES: u64 = 8 * LOW_BYTES;
+const NAMED_MAX: usize = 8;
 
 pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume]) -> Vec<Problem> {
     let active = || volumes.iter().filter(|volume| volume.state() == VolumeState::Active);
     let free = || active().filter(|it| !it.unwritable).filter_map(|volume| Some((volume, free_bytes(volume)?)));
     let remedy = remedy(&Vec::from_iter(active()));
+    let serving = || disks_of(&cluster.nodes).filter(|(node, disk)| node.alive && disk.healthy);
+    let full_disks =
+        || serving().filter(|(node, disk)| disk.total_bytes > 0 && DiskState::of(node, disk) == DiskState::Full);
+    let numbers = Vec::from_iter(full_disks().map(|(_, disk)| disk.disk.to_string()));
+    let cause = match serving().any(|(_, disk)| disk.available_bytes > AMPLE_BYTES) && !numbers.is_empty() {
+        true => format!("too many disks are full ({}); free space on their file systems", abridged(&numbers)),
+        false => "the disks are full".to_owned(),
+    };
     let full = free().filter(|(_, bytes)| *bytes < FULL_BYTES).map(|(volume, _)| {
-        let text = format!("volume '{}': no free space, the disks are full; {remedy}", volume.name);
+        let text = format!("volume '{}': no free space, {cause}; {remedy}", volume.name);
         Problem { volume: Some(volume.name.clone()), ..Unavailable.of("no_room", text) }
     });
     let mut problems: Vec<_> = full.collect();
-    let serving = || disks_of(&cluster.nodes).filter(|(node, disk)| node.alive && disk.healthy);
     let Space { used_bytes, available_bytes, .. } = Space::of(serving());
     if let Some((volume, bytes)) = free().min_by_key(|(_, bytes)| *bytes).filter(|_| problems.is_empty())
         && (bytes < LOW_BYTES || available_bytes < (used_bytes + available_bytes) / LOW_PART)
@@ -34,9 +45,7 @@ pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume]) -> Vec<Problem> 
         problems.push(Degraded.of("low_space", text));
     }
     if problems.is_empty() {
-        let full =
-            serving().filter(|(node, disk)| disk.total_bytes > 0 && DiskState::of(node, disk) == DiskState::Full);
-        problems.extend(full.map(|(node, disk)| {
+        problems.extend(full_disks().map(|(node, disk)| {
             let text = format!(
                 "disk {} of {} is full, and new data goes to the others; free space on it, or run 'holdfast disk add'",
                 disk.disk,
@@ -46,6 +55,28 @@ pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume]) -> Vec<Problem> 
         }));
     }
     problems
+}
+
+fn abridged(names: &[String]) -> String {
+    let (named, others) = names.split_at(names.len().min(NAMED_MAX));
+    named.join(", ") + &if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) }
+}
+
+/// The volumes that a metanode with a full log disk leads. All that it hosts share that disk.
+pub(super) fn of_full_metanode(node: u64, title: &str, volumes: &[Volume]) -> Option<Problem> {
+    let hosted = || volumes.iter().filter(|it| it.state() == VolumeState::Active && has_replica_on(it, node));
+    let led = Vec::from_iter(hosted().filter(|it| it.leader_node == node).map(|it| format!("'{}'", it.name)));
+    let trash = hosted().filter(|it| it.trash_count > 0).max_by_key(|it| it.trash_count);
+    let trash = trash.map(|Volume { name, trash_count, .. }| {
+        format!(". The trash of '{name}' keeps {}: see 'holdfast trash empty --help'", counted(*trash_count, "file"))
+    });
+    let text = format!(
+        "{} cannot be written ({}), because the disk of {title} is full; free space on it (see 'df'), or delete files and snapshots{}",
+        counted(led.len() as u64, "volume"),
+        abridged(&led),
+        trash.unwrap_or_default()
+    );
+    (!led.is_empty()).then(|| Problem { node: Some(node), ..Unavailable.of("metadata_disk_full", text) })
 }
 
 /// The space that the disks have for a volume's standard class. `None` if an older volume manager shows only the rest of its quota.

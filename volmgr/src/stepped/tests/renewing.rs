@@ -169,3 +169,19 @@ fn a_metanode_that_leads_all_tables_hands_two_thirds_over() {
     let heirs: Vec<u64> = rig.beat(report).unwrap().hand_overs.iter().map(|order| order.to).collect();
     assert_eq!(heirs, [nodes[1].node, nodes[2].node]);
 }
+
+#[test]
+fn a_metanode_with_a_full_disk_hands_over_only_to_a_majority_with_space() {
+    let mut log = holdfast_proto::duties::DutyLog::default();
+    log.failed(0, holdfast_proto::duties::RAFT_LOG, "full", "free space");
+    for (is_full, orders_count) in [([false, true, false], 0), ([true, false, false], 1), ([true, true, false], 0)] {
+        let Table { mut rig, nodes, .. } = Table::new();
+        let duties = |index: usize| if is_full[index] { log.reports(0) } else { Vec::new() };
+        rig.pass(11_000);
+        for (node, index) in nodes[1..3].iter().zip(1..) {
+            rig.beat(HeartbeatRequest { duties: duties(index), ..heartbeat(node) }).unwrap();
+        }
+        let report = HeartbeatRequest { duties: duties(0), ..rig.report_of(&nodes, true) };
+        assert_eq!(rig.beat(report).unwrap().hand_overs.len(), orders_count, "{is_full:?}");
+    }
+}

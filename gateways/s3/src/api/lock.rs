@@ -1,5 +1,7 @@
 //! The operations of Object Lock.
 
+use std::time::Duration;
+
 use holdfast_proto::object::{Lock, LockSettings, Versioning};
 use s3s::{dto, s3_error};
 
@@ -7,9 +9,12 @@ use super::lock_headers::{bypasses_governance, require_enabled, require_future};
 use super::{Context, read};
 use crate::error::{Result, require};
 use crate::settings::lock;
-use crate::store::{Cursor, Scope};
+use crate::store::{Bucket, Cursor, Scope};
 
 const ATTEMPTS_MAX: usize = 16;
+/// Ten heartbeats.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
+const RECORD_PAUSE: Duration = Duration::from_millis(50);
 
 /// Part of CreateBucket, which may be repeated. It must not change a bucket that is in use, because that cannot be undone.
 pub(super) async fn enable_in_new(context: &Context<'_>, name: &str) -> Result<()> {
@@ -19,7 +24,25 @@ pub(super) async fn enable_in_new(context: &Context<'_>, name: &str) -> Result<(
     }
     let is_empty = Cursor::objects(&bucket, &Scope::default()).next().await?.is_none();
     require!(is_empty, BucketAlreadyOwnedByYou, "The bucket exists, without Object Lock.");
-    bucket.configure_lock(LockSettings::default()).await
+    configure(context, &bucket, LockSettings::default()).await
+}
+
+/// The volume managers learn of Object Lock from a heartbeat. Until then they would delete the volume if its metanodes were down.
+async fn configure(context: &Context<'_>, bucket: &Bucket, settings: LockSettings) -> Result<()> {
+    let is_new = bucket.known_settings().stored.object_lock.is_none();
+    bucket.configure_lock(settings).await?;
+    let recorded = async {
+        while context.gateway.admin.volume(&bucket.name).await.map_or(true, |it| it.may_have_locks == Some(false)) {
+            tokio::time::sleep(RECORD_PAUSE).await;
+        }
+    };
+    if is_new && tokio::time::timeout(RECORD_TIMEOUT, Box::pin(recorded)).await.is_err() {
+        tracing::warn!(
+            bucket = bucket.name,
+            "the volume managers have not yet recorded that the bucket has Object Lock"
+        );
+    }
+    Ok(())
 }
 
 pub(super) async fn get_configuration(context: &Context<'_>) -> Result<dto::GetObjectLockConfigurationOutput> {
@@ -36,7 +59,7 @@ pub(super) async fn put_configuration(context: &Context<'_>) -> Result<dto::PutO
     let settings = lock::parse(&context.take_document::<dto::ObjectLockConfiguration>()?)?;
     let is_versioned = context.bucket().known_settings().stored.versioning() == Versioning::Enabled;
     require!(is_versioned, InvalidBucketState, "Enable versioning before Object Lock.");
-    context.bucket().configure_lock(settings).await.map(|()| Default::default())
+    configure(context, context.bucket(), settings).await.map(|()| Default::default())
 }
 
 async fn find(context: &Context<'_>, key: &str, version: Option<&str>) -> Result<Lock> {

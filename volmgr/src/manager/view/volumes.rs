@@ -89,6 +89,7 @@ impl View<'_> {
             usage: report.usage,
             conversion: report.conversion,
             layouts: (0..).take(info.storage.layouts.len()).map(|number| self.layout_status(info, number)).collect(),
+            may_have_locks: self.state.history().is_kept().then_some(info.has_locks),
             replicas_count: u32::try_from(info.replicas.wanted().len()).unwrap_or(u32::MAX),
         }
     }

@@ -321,6 +321,7 @@ impl Core {
                 self.members.learn_endpoints(&endpoints);
                 self.requests.learn_replicas(endpoints.iter().map(|endpoint| NodeId(endpoint.node)).collect());
             }
+            Input::VolumeDeleted => (self.volmgr_asked, self.requests.is_deleted) = (false, true),
             Input::Granted(grants) => self.granted(&grants),
             Input::Unanswered { disk } => self.members.failed(disk, self.now),
             Input::AnswersAgain { disk } => self.members.works(disk),

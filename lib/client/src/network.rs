@@ -8,7 +8,7 @@ use holdfast_common::ClusterId;
 use holdfast_control::{EVENT_TARGET, Volmgrs};
 use holdfast_metrics::timeline::{self, Server};
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
-use holdfast_proto::control::{ShowVolumeRequest, Volume};
+use holdfast_proto::control::{ShowVolumeRequest, Volume, VolumeState};
 use holdfast_proto::data::{
     PutShardRequest, PutShardResponse, ReadShardsRequest, ReadShardsResponse, ReserveSpaceRequest, ReserveSpaceResponse,
 };
@@ -222,6 +222,10 @@ impl Network for RealNetwork {
         Box::pin(async move {
             let answer = match tokio::time::timeout(VOLMGR_TIMEOUT, volmgrs.look_up(&volume)).await {
                 Ok(Ok(volume)) => accept(&volmgrs, cluster, volume),
+                Ok(Err(status)) if status.code() == tonic::Code::NotFound => {
+                    volmgrs.pass_over();
+                    Ok(Volume { state: VolumeState::Deleting.into(), ..Volume::default() })
+                }
                 Ok(Err(status)) => Err(CallFailed::Volmgr(status.message().to_owned())),
                 Err(_) => Err(CallFailed::VolmgrSilent),
             };

@@ -22,7 +22,9 @@ use crate::runtime::{Runtime, Work, within};
 use crate::vital::{self, Locked};
 use futures::future::join_all;
 use holdfast_common::{Ascending, ChunkId, VolumeId};
+use holdfast_proto::control::VolumeState;
 use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest};
+use holdfast_proto::meta::Code;
 use holdfast_transport::{Gate, Turn};
 use invalidating::StalePages;
 use smallvec::SmallVec;
@@ -227,9 +229,9 @@ impl Shell {
         if effects.ask_volmgr {
             let shell = Arc::clone(self);
             self.spawn(Box::pin(async move {
-                let answer = shell.network.volume().await;
-                let endpoints = answer.map(|volume| volume.metanodes).unwrap_or_default();
-                shell.put_in(Input::Endpoints(endpoints));
+                let volume = shell.network.volume().await.unwrap_or_default();
+                let is_deleted = volume.state() == VolumeState::Deleting;
+                shell.put_in(if is_deleted { Input::VolumeDeleted } else { Input::Endpoints(volume.metanodes) });
             }));
         }
         works
@@ -337,6 +339,7 @@ fn say(note: &Note) {
     match note {
         Note::Lost { inode, bytes, error } => tracing::warn!(%inode, bytes, %error, "written data is lost"),
         Note::LostInCrash(inode) => tracing::warn!(%inode, "unsynced changes may have been lost in the crash"),
+        Note::Denied(Error::Refused { code: Code::Stale, .. }) => tracing::error!("this mount's volume was deleted"),
         Note::Denied(error) => tracing::error!(%error, "the cluster refuses this mount's credential"),
         Note::Fenced => tracing::error!("this mount is fenced: it was evicted, or another has taken over the volume"),
         Note::ChangesLost(count) => tracing::warn!(count, "unsynced directory operations are lost"),

@@ -173,6 +173,8 @@ pub(crate) enum Input {
     Put { write: WriteId, chunk: ChunkId, shard: u8, elapsed: Duration, answer: Result<PutShardResponse, CallFailed> },
     /// Addresses from the volume manager; none if it did not answer.
     Endpoints(Vec<Endpoint>),
+    /// Instead of addresses: the volume manager does not know the volume, or is deleting it.
+    VolumeDeleted,
     /// Promises of disks, by the addresses of their hosts.
     Granted(Vec<(IpAddr, DiskGrant)>),
     /// A member did not answer a reader.

@@ -97,7 +97,9 @@ pub(crate) struct Requests<A> {
     waiting: VecDeque<RequestId>,
     /// The mount takes leases.
     pub(crate) caches: bool,
-    /// Metanodes that have refused the credential since the last response of any.
+    /// The volume manager's last word. Alone it proves nothing: after a restore, it may not know a volume that is served.
+    pub(crate) is_deleted: bool,
+    /// Metanodes that have refused the credential, or lack a deleted volume, since the last other response of any.
     deniers: BTreeSet<SocketAddr>,
     sabotage: Sabotage,
 }
@@ -134,6 +136,7 @@ impl<A> Requests<A> {
             retries: Ascending::default(),
             waiting: VecDeque::new(),
             caches: false,
+            is_deleted: false,
             deniers: BTreeSet::new(),
             sabotage,
         }
@@ -432,15 +435,20 @@ impl<A> Requests<A> {
         Outcome::Pending
     }
 
-    /// The error, once a majority of the replicas refuse the credential. One alone may have a wrong clock.
+    /// The error, once a majority of the replicas refuse the credential, or confirm a deletion. One alone may have a wrong clock.
     fn denial(&mut self, from: SocketAddr, answer: &Result<Response, CallFailed>) -> Option<Error> {
-        let Err(failed) = answer else {
-            self.deniers.clear();
-            return None;
+        let (code, detail) = match answer {
+            Err(failed) => (Code::NotPermitted, failed.denial()?.to_owned()),
+            Ok(response) if self.is_deleted && response.code() == Ok(Code::NoSuchVolume) => {
+                (Code::Stale, "the volume was deleted".to_owned())
+            }
+            Ok(_) => {
+                self.deniers.clear();
+                return None;
+            }
         };
-        let detail = failed.denial()?.to_owned();
         self.deniers.insert(from);
-        (2 * self.deniers.len() > self.replicas.len()).then_some(Error::Refused { code: Code::NotPermitted, detail })
+        (2 * self.deniers.len() > self.replicas.len()).then_some(Error::Refused { code, detail })
     }
 
     fn expired(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) -> Outcome<A> {
@@ -464,7 +472,7 @@ impl<A> Requests<A> {
     /// Takes note of the metanodes that have the table now.
     pub(crate) fn learn_replicas(&mut self, replicas: Vec<NodeId>) {
         if !replicas.is_empty() {
-            self.replicas = replicas;
+            (self.replicas, self.is_deleted) = (replicas, false);
         }
     }
 

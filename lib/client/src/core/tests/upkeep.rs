@@ -2,7 +2,7 @@
 
 use super::super::effects::{Call, Send};
 use super::super::*;
-use super::bench::{BOTH, Bench, LEASE, change_of, metanode, mutate_says, number_of, question_of, settings};
+use super::bench::{BOTH, Bench, LEASE, change_of, metanode, mutate_says, number_of, question_of, read_says, settings};
 use holdfast_proto::meta::{
     BlockGroup, Code, GetAttr, MutateResponse, NodeAddress, OpenSession, ReadResponse, Tenure, mutation, read_request,
 };
@@ -83,6 +83,24 @@ fn a_mount_that_knows_one_replica_keeps_asking_for_more() {
         let before = bench.volmgr_asked;
         bench.later(3 * SECOND);
         assert_eq!(bench.volmgr_asked > before, asks);
+    }
+}
+
+#[test]
+fn calls_fail_at_once_if_the_volume_manager_and_the_metanodes_agree_that_the_volume_is_gone() {
+    for is_deleted in [false, true] {
+        let mut bench = Bench::with(Settings { replicas: (1..=3).map(NodeId).collect(), ..settings() });
+        if is_deleted {
+            bench.step(effects::Input::VolumeDeleted);
+        }
+        let call = ask(&mut bench);
+        for _ in 0..2 {
+            assert_eq!(bench.done(call), None);
+            let question = bench.take("GetAttr");
+            bench.read(&question, read_says(Code::NoSuchVolume));
+            bench.later(SECOND / 4);
+        }
+        assert_eq!(bench.done(call).map(|it| it.unwrap_err().errno()), is_deleted.then_some(libc::ESTALE));
     }
 }
 

@@ -5,7 +5,7 @@ mod overview;
 #[cfg(test)]
 mod tests;
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -263,7 +263,10 @@ fn words_by_name(mut words: Vec<OsString>) -> Vec<OsString> {
         Some("mount.fuse.holdfast" | "mount.holdfast") => "mount",
         Some("umount.fuse.holdfast" | "umount.holdfast") => "umount",
         _ if is_from_mount_fuse(&words) => {
-            words[1] = [OsStr::new(FUSE_PREFIX), &words[1]].into_iter().collect();
+            // The program is named as in the source.
+            let is_in_source = called.is_absolute() && called.ends_with("holdfast");
+            let program = if is_in_source { called.with_file_name(FUSE_PREFIX) } else { FUSE_PREFIX.into() };
+            words[1] = [program.as_os_str(), &words[1]].into_iter().collect();
             "mount"
         }
         _ => return words,
@@ -274,5 +277,6 @@ fn words_by_name(mut words: Vec<OsString>) -> Vec<OsString> {
 /// For `mount -t fuse holdfast#SOURCE DIR`, mount.fuse of libfuse 2 and 3 runs `holdfast SOURCE DIR -o OPTIONS`.
 fn is_from_mount_fuse(words: &[OsString]) -> bool {
     let [_, source, _, flag, _] = words else { return false };
-    flag == "-o" && source.to_str().is_some_and(|it| !it.starts_with('-') && !Command::has_subcommand(it))
+    let source = source.to_string_lossy();
+    flag == "-o" && !source.starts_with('-') && !Command::has_subcommand(&source)
 }

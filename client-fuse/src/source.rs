@@ -8,6 +8,13 @@ use crate::mount::mounted_volumes;
 /// Begins a source of the type `fuse`. The kernel must list it too, because mount(8) recognizes a mount by its source in fstab.
 pub const FUSE_PREFIX: &str = "holdfast#";
 
+/// Splits a source behind its [`FUSE_PREFIX`], which may follow the program's absolute directory. Without one, the first part is empty.
+#[must_use]
+pub fn split_prefix(source: &str) -> (&str, &str) {
+    let is_program = |at: &usize| *at == 0 || (source.starts_with('/') && source[..*at].ends_with('/'));
+    source.split_at(source.find(FUSE_PREFIX).filter(is_program).map_or(0, |at| at + FUSE_PREFIX.len()))
+}
+
 /// A volume, and the volume managers that know it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Source {
@@ -38,12 +45,12 @@ impl Source {
 
 /// The volume managers in the part of a source before its first slash.
 pub(crate) fn volmgrs_of(typed: &str) -> &str {
-    holdfast_control::volmgrs_of(typed.strip_prefix(FUSE_PREFIX).unwrap_or(typed))
+    holdfast_control::volmgrs_of(split_prefix(typed).1)
 }
 
 /// Volume managers, volume and directory that a source names: `HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]`.
 pub fn parts_of(source: &str) -> Option<(&str, &str, &str)> {
-    let mut parts = source.splitn(3, '/');
+    let mut parts = split_prefix(source).1.splitn(3, '/');
     Some((volmgrs_of(parts.next()?), parts.next()?, parts.next().unwrap_or_default()))
 }
 
@@ -54,6 +61,8 @@ mod tests {
     #[test]
     fn the_prefix_of_the_type_fuse_is_no_part_of_a_host() {
         assert_eq!(parts_of("holdfast#a,b:/v/holdfast#c"), Some(("a,b", "v", "holdfast#c")));
+        assert_eq!(parts_of("/opt/bin/holdfast#a/v"), Some(("a", "v", "")));
+        assert_eq!(parts_of("a/v/holdfast#c"), Some(("a", "v", "holdfast#c")));
     }
 
     #[test]

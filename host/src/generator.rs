@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use holdfast_client_fuse::processes::retry;
-use holdfast_client_fuse::source::FUSE_PREFIX;
+use holdfast_client_fuse::source::split_prefix;
 use holdfast_client_fuse::systemd::{guard, unit_name};
 use holdfast_common::limits::{FLUSH_DEADLINE_MS, REQUEST_DEADLINE_MS};
 use holdfast_process::systemd::SERVICE;
@@ -71,7 +71,7 @@ fn entries() -> Result<Vec<Entry>> {
         return Ok(Vec::new());
     }
     let mut entries = serde_json::from_slice::<Fstab>(&listed).context("unexpected output of findmnt")?.filesystems;
-    entries.retain(|it| it.fstype != "fuse" || it.source.as_ref().is_some_and(|it| it.starts_with(FUSE_PREFIX)));
+    entries.retain(|it| it.fstype != "fuse" || it.source.as_ref().is_some_and(|it| !split_prefix(it).0.is_empty()));
     Ok(entries)
 }
 

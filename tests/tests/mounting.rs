@@ -276,6 +276,12 @@ fn the_type_fuse_mounts_like_the_others(room: &mut Room) {
     assert_eq!(host.ok("cd units; ls -d *.d"), "mnt-a.mount.d\n");
     assert_eq!(listed(), "holdfast#localhost,127.0.0.1:/demo/part fuse.holdfast ro,nodev,relatime\n");
 
+    host.ok(r"umount /mnt/a; mkdir /run/bin; cp $(type -P holdfast) /run/bin
+        echo '/run/bin/holdfast#localhost/demo/part /mnt/a fuse nodev 0 0' > /etc/fstab
+        mount -a; mount -a; holdfast info /mnt/a/file; mount -o remount,ro /mnt/a");
+    assert_eq!(listed(), "/run/bin/holdfast#localhost/demo/part fuse.holdfast ro,nodev,relatime\n");
+    host.refuses(r"mount -t fuse holdfast#localhost/demo/$'\xe9' /mnt/a", "must be UTF-8");
+
     host.ok("umount /mnt/a; chown nobody /mnt/a; mknod -m 666 /run/fuse c 10 229; mount --bind /run/fuse /dev/fuse
         cd /; mount -t fuse holdfast#:/demo/part /mnt/a -o setuid=nobody
         runuser -u nobody -- grep text /mnt/a/file; umount /mnt/a");

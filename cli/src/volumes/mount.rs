@@ -1,12 +1,13 @@
 //! `holdfast mount`, `umount` and `upgrade-mount`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use holdfast_client_fuse::processes::{self, Invocation, Upgrade, Upgraded};
-use holdfast_client_fuse::source::FUSE_PREFIX;
+use holdfast_client_fuse::source::split_prefix;
 use holdfast_client_fuse::{MountOptions, mounted_at};
 use holdfast_common::build;
 use nix::mount::MntFlags;
@@ -73,7 +74,7 @@ Examples:
 #[command(after_help = MOUNT_EXAMPLES)]
 pub(crate) struct MountArgs {
     /// Volume managers, volume name and optional subdirectory; :/VOLUME in the default cluster; or a directory on a mount
-    #[arg(value_name = "HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]")]
+    #[arg(value_name = "HOST[:PORT][,HOST...]/VOLUME[/SUBDIR]", value_parser = OsStringValueParser::new().try_map(text_of))]
     pub(crate) source: String,
     /// Mount point: a directory, whose entries the mount hides
     #[arg(value_name = "DIR")]
@@ -174,13 +175,16 @@ pub(crate) fn run(args: MountArgs) -> Result<()> {
     }
     let MountArgs { source, target, options, sloppy, worker, .. } = args;
     let credential = options.iter().rev().find_map(|option| option.strip_prefix("credential="));
-    let source = match source.strip_prefix(FUSE_PREFIX) {
+    let source = match split_prefix(&source) {
+        // A directory on a mount may have a name like the prefix.
+        (prefix, _) if prefix.is_empty() || (prefix.starts_with('/') && Path::new(&source).is_dir()) => {
+            full_source(&source, credential)?
+        }
         // mount.fuse has mounted the directory itself, and passes its connection.
-        Some(_) if target.starts_with("/dev/fd") => {
+        _ if target.starts_with("/dev/fd") => {
             bail!("mount option 'drop_privileges' is not supported; unmount the directory, and use 'setuid=USER'")
         }
-        Some(rest) => FUSE_PREFIX.to_owned() + &full_source(rest, credential)?,
-        None => full_source(&source, credential)?,
+        (prefix, rest) => prefix.to_owned() + &full_source(rest, credential)?,
     };
     let mount = Invocation { source, target, options, sloppy, worker };
     if mount.worker.is_some() {
@@ -199,6 +203,10 @@ pub(crate) fn run(args: MountArgs) -> Result<()> {
         (false, true) => processes::run_keeper(&mount, || ready(std::process::id())),
         (false, false) => processes::start_in_background(&mount, &target).map(ready),
     }
+}
+
+fn text_of(source: std::ffi::OsString) -> Result<String, &'static str> {
+    source.into_string().map_err(|_| "it must be UTF-8; mount the parent directory, and use 'mount --bind'")
 }
 
 /// Resolves the default cluster, and a directory on a mount.

@@ -61,8 +61,9 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
     if volmgr.parse::<Volmgrs>().is_err() || volume.is_empty() {
         bail!(problem());
     }
-    let typed = args.source.split('/').next().unwrap_or(volmgr);
-    let mut mount = MountRequest::new(typed, volume, identity_of(args, volume)?);
+    let (prefix, rest) = source::split_prefix(&args.source);
+    let typed = prefix.to_owned() + rest.split('/').next().unwrap_or(volmgr);
+    let mut mount = MountRequest::new(&typed, volume, identity_of(args, volume)?);
     let (mut options, mut metrics, mut open_metrics) = (Vec::new(), None, false);
     let mut retry = std::env::var(retry::VARIABLE).ok().filter(|time| !time.is_empty());
     for option in &args.options {

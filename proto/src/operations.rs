@@ -61,3 +61,13 @@ macro_rules! housekeeping {
             | $crate::volume::manage::Change::Tick(_)
     };
 }
+
+impl crate::volume::Purge {
+    /// The most entries of the trash that one request may name.
+    pub const IDS_MAX: usize = 1024;
+}
+
+impl crate::volume::Trashed {
+    /// A name with a longer path is not kept.
+    pub const PATH_BYTES_MAX: usize = 4096;
+}

@@ -114,9 +114,6 @@ pub(crate) struct RestoreArgs {
     pub(crate) yes: bool,
 }
 
-/// The limit of one request.
-const PURGED_MAX: usize = 1024;
-
 pub(crate) async fn run(TrashArgs { command, admin }: TrashArgs) -> Result<()> {
     let json = admin.json;
     match &command {
@@ -202,7 +199,7 @@ async fn empty(place: &Place, before_ns: i64, yes: bool, json: bool) -> Result<(
     let what = format!("{} ({}) from the trash of {place}", counted(count, "item"), show_size(size_bytes));
     confirm::require(yes || count == 0, format!("This permanently deletes {what}.")).await?;
     let mut line = Progress::begin(json);
-    for (done, batch) in (0..).step_by(PURGED_MAX).zip(found.chunks(PURGED_MAX)) {
+    for (done, batch) in (0..).step_by(Purge::IDS_MAX).zip(found.chunks(Purge::IDS_MAX)) {
         line.show(|_| format!("deleting {}", bar(done, count)));
         place.fs.manage(Change::Purge(Purge { ids: batch.iter().map(|it| it.id).collect() })).await?;
     }

@@ -19,7 +19,7 @@ const END: &str = "-/";
 
 /// Keys are never normalized. No XML document can hold a NUL.
 pub(crate) fn check(key: &str) -> Result<()> {
-    require!(key.len() <= KEY_BYTES_MAX, KeyTooLongError);
+    require!(key.len() <= KEY_BYTES_MAX, KeyTooLongError, "A key can have 1,024 bytes.");
     require!(!key.is_empty() && !key.contains('\0'), InvalidArgument, "A key cannot be empty or contain NUL.");
     Ok(())
 }

@@ -70,6 +70,20 @@ async fn an_address_at_its_limit_leaves_room_for_another_until_the_port_is_full(
 }
 
 #[tokio::test]
+async fn a_second_request_on_a_connection_waits_for_the_first() {
+    let (_acceptor, address, mut requests) = port(LONG).await;
+    let mut stream = get(1, address, "keep-alive").await;
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n").await.unwrap();
+    let first = requests.recv().await.unwrap();
+    let other = get(2, address, "close").await;
+    requests.recv().await.unwrap().send("other".to_owned()).unwrap();
+    assert!(read_until_closed(other).await.ends_with("other") && requests.is_empty());
+    first.send("first".to_owned()).unwrap();
+    requests.recv().await.unwrap().send("second".to_owned()).unwrap();
+    assert!(read_until_closed(stream).await.ends_with("second"));
+}
+
+#[tokio::test]
 async fn a_drain_closes_idle_connections_and_lets_a_request_finish() {
     let (acceptor, address, mut requests) = port(10 * LONG).await;
     let idle = get(1, address, "keep-alive").await;

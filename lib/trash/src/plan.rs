@@ -5,6 +5,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use holdfast_common::limits::NAME_BYTES_MAX;
+use holdfast_proto::volume::Trashed;
 use holdfast_volume::as_path;
 
 use super::journals::{Journals, database_of, doubtful};
@@ -51,6 +53,8 @@ pub struct Plan<'a> {
     pub is_tree: bool,
     /// Entries that were deleted just before the chosen ones have expired or were purged.
     pub may_be_incomplete: bool,
+    /// A chosen directory may have had entries whose paths were too long for the trash.
+    pub is_too_deep: bool,
     related: &'a [Entry],
     mark: Mark,
 }
@@ -101,6 +105,9 @@ impl<S: Store> Request<'_, S> {
                 && chosen
                     .values()
                     .any(|it| it.follows_purged || (0..PAUSE_NS).contains(&it.removed_ns.saturating_sub(purged_ns))),
+            is_too_deep: chosen
+                .values()
+                .any(|it| it.is_directory && it.path.as_os_str().len() + NAME_BYTES_MAX >= Trashed::PATH_BYTES_MAX),
             chosen,
             related,
             mark: Mark::new(&below, &ids),

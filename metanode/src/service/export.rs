@@ -39,6 +39,9 @@ async fn prepare(context: &Arc<Context<RealPlatform>>, request: ExportRequest) -
     let platform = &context.platform;
     let mut job = job_of(platform, &request);
     if job.is_none() {
+        if platform.exports.is_full() {
+            return Some(refusal(Code::Unavailable));
+        }
         let table = match freeze(context, &request).await {
             Ok(table) => table,
             Err(refused) => return Some(refused),
@@ -160,7 +163,7 @@ fn write(platform: &RealPlatform, table: &Table, checks: bool, progress: &Progre
     let file = tempfile::tempfile_in(platform.node.snapshot_directory())?;
     table.save(&mut Counted(&file, progress))?;
     let (transfer, snapshot_bytes) = (u64::from_le_bytes(random_bytes()?) | 1, file.metadata()?.len());
-    platform.exports.keep(transfer, file, platform.now_ms());
+    platform.exports.keep(transfer, file, snapshot_bytes, platform.now_ms());
     Ok(ExportResponse {
         transfer,
         snapshot_bytes,
@@ -170,7 +173,8 @@ fn write(platform: &RealPlatform, table: &Table, checks: bool, progress: &Progre
 }
 
 fn piece(platform: &RealPlatform, request: &ExportRequest) -> io::Result<Reply> {
-    let Some(file) = platform.exports.get(request.transfer, platform.now_ms()) else {
+    let end_offset = request.offset.saturating_add(PIECE_BYTES as u64);
+    let Some(file) = platform.exports.get(request.transfer, end_offset, platform.now_ms()) else {
         return Ok(Reply::message(&refusal(Code::Stale)));
     };
     let mut piece = vec![0; PIECE_BYTES];

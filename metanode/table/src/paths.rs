@@ -8,7 +8,7 @@ use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
 
 /// The trash and the feed store no longer path.
-pub(super) const PATH_BYTES_MAX: usize = 4096;
+pub(super) const PATH_BYTES_MAX: usize = holdfast_proto::volume::Trashed::PATH_BYTES_MAX;
 
 /// The directory and the cookie of a name.
 pub(super) type Link = (InodeId, u64);

@@ -2,10 +2,11 @@
 
 use super::item::Part;
 use super::key::{NameKey, NameProbe};
+use super::level::LIMITS_LEVEL;
 use super::{Outcome, Table};
 use bytes::Bytes;
-use holdfast_common::InodeId;
 use holdfast_common::limits::{CAPABILITY_XATTR, XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
+use holdfast_common::{AclKind, InodeId};
 use holdfast_proto::meta::{Code, MutateResponse, RemoveXattr, SetXattr};
 use holdfast_proto::snapshots::tag_of;
 use std::ops::Bound;
@@ -40,20 +41,26 @@ impl Table {
             None if op.replace => return Err(Code::NoData.into()),
             Some(_) | None => {}
         }
-        let (mut list_bytes, mut value_bytes) = (0, op.value.len());
-        for (key, length) in self.xattrs_of(id) {
-            list_bytes += key.name().len() + 1;
-            value_bytes += length;
-        }
-        if former.is_none() {
-            list_bytes += op.name.len() + 1;
-        }
-        if list_bytes > XATTR_LIST_BYTES_MAX || value_bytes - former.unwrap_or(0) > XATTR_TOTAL_BYTES_MAX {
+        let others = self.xattrs_of(id).filter(|(key, _)| key.name() != op.name);
+        let others = others.map(|(key, length)| self.xattr_charge(key.name(), length));
+        let add = |(list, values), (name_bytes, value_bytes)| (list + name_bytes, values + value_bytes);
+        let (list_bytes, value_bytes) = others.fold(self.xattr_charge(&op.name, op.value.len()), add);
+        if list_bytes > XATTR_LIST_BYTES_MAX || value_bytes > XATTR_TOTAL_BYTES_MAX {
             return Err(Code::NoSpace.into());
         }
         self.put_xattr(probe.to_key(), op.value.clone());
         self.known_mut(id)?.ctime_ns = self.change_time(id, now_ns);
         Ok(MutateResponse::default())
+    }
+
+    /// The bytes with which an attribute counts against the limits of names and of values. Users' attributes must not
+    /// keep a file from getting an S3 record, nor an ACL a copy from getting the attributes of its original.
+    fn xattr_charge(&self, name: &[u8], value_bytes: usize) -> (usize, usize) {
+        match self.feature_level() >= LIMITS_LEVEL {
+            true if name == holdfast_proto::RECORD_XATTR => (0, 0),
+            true if AclKind::of_xattr(name).is_some() => (name.len() + 1, 0),
+            _ => (name.len() + 1, value_bytes),
+        }
     }
 
     pub(super) fn remove_xattr(&mut self, op: &RemoveXattr, now_ns: i64) -> Outcome<MutateResponse> {

@@ -99,7 +99,19 @@ fn sizes_times_and_inline_writes_reach_their_limits(room: &mut Room) {
         let seen = fs::metadata(volume.join("b/d/largest")).unwrap();
         assert_eq!((seen.mtime(), seen.mtime_nsec()), (1 << 32, nanoseconds.into()));
     }
+    for (time, kept) in [("2400-01-01", "2262-04-11"), ("1600-01-01", "1677-09-21")] {
+        volume.ok(&format!("export TZ=UTC; touch -d {time} a/d/dated; stat -c %y b/d/dated | grep ^{kept}"));
+    }
     drop(file);
+
+    // The sizes add up to more than 64 bits hold.
+    volume.ok(&format!(
+        "mkdir a/d/sparse; truncate -s {FILE_BYTES_MAX} a/d/sparse/{{1..7}}; printf data 1<> a/d/sparse/1
+        holdfast du --apparent-size ./a/d; holdfast snapshot create sizes sparse"
+    ));
+    assert_eq!(volume.query("clone sizes/d/sparse sizes/d/copy", ".shared_bytes"), "4096");
+    volume.ok("rm -r a/d/sparse a/d/copy; holdfast trash restore sizes/d/copy
+        holdfast snapshot rollback sizes sparse --yes; test $(head -c 4 b/d/sparse/1) = data");
 
     // The longer write is not refused: it goes to the datanodes.
     for length in [64 << 10, (64 << 10) + 1] {
@@ -125,6 +137,7 @@ fn extended_attributes_and_acls_reach_their_limits(room: &mut Room) {
     let value = vec![0xff; 64 << 10];
     assert_eq!(errno(attribute::set(&values, b"user.a", &[&value[..], b"x"].concat(), 0)), libc::E2BIG);
     assert_eq!(errno(attribute::set(&values, &repeated("user.", b"n", 256), b"", 0)), libc::ERANGE);
+    attribute::set(&values, b"system.posix_acl_access", &acl(8), 0).unwrap();
     (0..16).for_each(|number| attribute::set(&values, &name(number), &value, 0).unwrap());
     assert_eq!(errno(attribute::set(&values, b"user.a", b"x", 0)), libc::ENOSPC);
     (0..256).for_each(|number| attribute::set(&names, &name(number), b"", 0).unwrap());
@@ -164,7 +177,8 @@ fn directories_nest_beyond_the_longest_path(room: &mut Room) {
         file.write_all_at(b"data", 0).and_then(|()| file.sync_all()).unwrap();
     }
     assert_eq!(volume.ok("find a/d -type f -printf '%d %s\\n' | sort -n"), format!("21 4\n{} 4\n", levels + 1));
-    volume.ok("holdfast du ./a/d");
+    volume.ok("holdfast du ./a/d; holdfast clone ./a/d ./a/deep; rm -r a/deep");
+    volume.ok("holdfast trash restore deep/deep 2>&1 | grep 'paths over 4,096 bytes'");
     volume.remove_all();
 }
 

@@ -73,6 +73,9 @@ fn a_volume_takes_256_schedules(room: &mut Room) {
         let name = format!("{number:05}{}", "文".repeat(65));
         Change::SetSchedule(Schedule { directory: directories[number], name, period_s: 1 << 30, keep_count: 1 })
     });
+    let named = |length| format!("holdfast snapshot schedule schedules {} --every 1d --keep 1", "n".repeat(length));
+    volume.fails(&named(201), "200 bytes");
+    volume.fails(&named(200), "256 schedules");
     volume.fails("holdfast snapshot schedule schedules surplus --every 1d --keep 1", "256 schedules");
     volume.wait_for("snapshot list schedules", "length == 257");
     volume.finish();
@@ -109,7 +112,7 @@ fn a_volume_takes_4096_export_holds(room: &mut Room) {
     let volume = Volume::new(room.cluster(), "holds");
     let export = "holdfast volume export-metadata holds";
     for _ in 0..16 {
-        volume.ok(&format!("seq 256 | xargs -n 1 {export} > /dev/null"));
+        volume.ok(&format!("seq 256 | xargs -P 8 -n 1 {export} > /dev/null"));
     }
     // The export succeeds without a hold, and says so.
     volume.ok(&format!("{export} surplus 2>&1 | grep 'not protected.*too many holds'"));

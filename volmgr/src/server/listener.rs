@@ -97,3 +97,46 @@ async fn connection(socket: TcpStream, mut place: Place, keyring: Keyring, handl
     http::serve_http2(Box::new(stream), service, streams_max, Some(KEEPALIVE_INTERVAL), Some((closing, CLOSE_GRACE)))
         .await;
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_proto::control::ListVolumesRequest;
+    use holdfast_proto::control::admin_client::AdminClient;
+    use tokio::sync::watch;
+    use tokio::task::JoinSet;
+    use tonic::Code;
+    use tonic::transport::Endpoint;
+
+    use super::*;
+
+    /// Counts requests, and answers none until the count is reset.
+    #[derive(Clone)]
+    struct Stalling(watch::Sender<Option<usize>>);
+
+    impl Handler for Stalling {
+        async fn handle(self, _: Caller, _: Request<Body>) -> Result<Response<Body>, Status> {
+            self.0.send_modify(|count| *count = count.map(|it| it + 1));
+            self.0.subscribe().wait_for(Option::is_none).await.unwrap();
+            Err(Status::aborted("handled"))
+        }
+    }
+
+    #[tokio::test]
+    async fn excess_requests_wait_on_one_connection_and_are_refused_from_one_address() {
+        let (listener, handled) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), watch::Sender::new(Some(0)));
+        let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        let _acceptor = serve(listener, Keyring::default(), Stalling(handled.clone()));
+        let call = |mut client: AdminClient<_>| async move {
+            client.list_volumes(ListVolumesRequest::default()).await.unwrap_err().code()
+        };
+        let mut calls = JoinSet::new();
+        for full_count in 1..=4 {
+            let client = AdminClient::new(endpoint.connect().await.unwrap());
+            (0..=1024).for_each(|_| _ = calls.spawn(call(client.clone())));
+            handled.subscribe().wait_for(|count| *count >= Some(full_count * 1024)).await.unwrap();
+        }
+        assert_eq!(call(AdminClient::new(endpoint.connect().await.unwrap())).await, Code::ResourceExhausted);
+        assert_eq!((calls.try_join_next().is_none(), handled.send_replace(None)), (true, Some(4096)));
+        assert!(calls.join_all().await.iter().all(|code| *code == Code::Aborted));
+    }
+}

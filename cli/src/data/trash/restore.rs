@@ -65,6 +65,11 @@ async fn run(scope: &Scope<'_, impl Store>, to: Option<&Path>, args: &RestoreArg
             "holdfast: warning: items deleted just before these have expired or were purged; files may be missing"
         );
     }
+    if plan.is_too_deep {
+        eprintln!(
+            "holdfast: warning: the trash does not keep paths over 4,096 bytes; the deepest files may be missing"
+        );
+    }
     if args.dry_run {
         lines_of(&plan.left, "would leave").for_each(|line| eprintln!("holdfast: {line}"));
         let (value, text) = list(scope, plan.chosen.into_values(), json);

@@ -54,7 +54,7 @@ fn initial_tags(body: &[u8]) -> Result<Vec<Tag>> {
 /// As in the region us-east-1, creating one's own bucket again succeeds.
 pub(super) async fn create(context: &Context<'_>, input: dto::CreateBucketInput) -> Result<dto::CreateBucketOutput> {
     let (gateway, name) = (context.gateway, input.bucket);
-    require!(crate::is_bucket_name(&name), InvalidBucketName);
+    require!(crate::is_bucket_name(&name), InvalidBucketName, "The bucket name is not valid.");
     let tags = initial_tags(&context.take_body()?)?;
     match gateway.bucket(&name).await? {
         Some(existing) => {

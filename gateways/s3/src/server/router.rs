@@ -124,11 +124,11 @@ pub(super) fn put_for(
     headers: HeaderMap,
     size_bytes: u64,
 ) -> Result<Parts> {
-    require!(s3s::path::check_bucket_name(bucket), InvalidBucketName);
+    require!(s3s::path::check_bucket_name(bucket), InvalidBucketName, "The bucket name is not valid.");
     // That would be CreateBucket.
     require!(!key.is_empty(), InvalidArgument, "A key cannot be empty.");
     let built = Request::put(format!("/{bucket}/{}", urlencoding::encode(key))).body(());
-    let (mut put, ()) = built.map_err(|_| s3_error!(KeyTooLongError))?.into_parts();
+    let (mut put, ()) = built.map_err(|_| s3_error!(KeyTooLongError, "A key can have 1,024 bytes."))?.into_parts();
     put.headers = headers;
     put.headers.insert("content-length", size_bytes.into());
     for name in ["referer", "user-agent"] {

@@ -56,7 +56,7 @@ pub(super) async fn upload(router: &Router, request: Parts, bucket: &str, body: 
         AccessDenied,
         "A presigned URL is for one key, and cannot extract an archive."
     );
-    require!(s3s::path::check_bucket_name(bucket), InvalidBucketName);
+    require!(s3s::path::check_bucket_name(bucket), InvalidBucketName, "The bucket name is not valid.");
     // This keeps the archive's session open.
     let _open = router.gateway.bucket(bucket).await?;
     let (mut put, staged) = (request.clone(), Slot::default());

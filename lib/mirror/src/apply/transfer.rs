@@ -28,6 +28,8 @@ pub(super) struct Transfer<'a> {
     copy: InodeId,
     /// The destination's size at the start. No hole needs to be punched beyond it.
     former_bytes: u64,
+    /// The source's data that has not been counted as shared.
+    uncounted_bytes: Mutex<u64>,
 }
 
 /// The next writes of a file, in their order. Other files may wait for it, so it waits for none of them.
@@ -63,7 +65,9 @@ impl<'a> Transfer<'a> {
     ) -> Result<Self> {
         let reader = open_to_read(from, source).await?;
         let writer = to.open(copy, OpenMode { write: true, ..OpenMode::default() }).await?;
-        Ok(Self { job, from, to, reader, writer, copy, former_bytes: to.open_file(writer)?.1.size_bytes })
+        let former_bytes = to.open_file(writer)?.1.size_bytes;
+        let uncounted_bytes = Mutex::new(from.open_file(reader)?.1.mapped_bytes);
+        Ok(Self { job, from, to, reader, writer, copy, former_bytes, uncounted_bytes })
     }
 
     pub(super) async fn close(self) -> Result<()> {
@@ -83,7 +87,7 @@ impl<'a> Transfer<'a> {
         while start < end {
             let from = (lender, offset + (start - range.start));
             let mut bytes = self.to.copy_range(from, (self.writer, start), end - start, false).await?;
-            self.job.totals.lock().shared_bytes += bytes;
+            self.count_shared(bytes);
             if bytes == 0 {
                 // The table has no space for another copy of inline data.
                 let window = start..end.min(start + INLINE_BYTES_MAX as u64);
@@ -101,6 +105,14 @@ impl<'a> Transfer<'a> {
             start += bytes;
         }
         Ok(())
+    }
+
+    /// A shared range includes its holes, which are not counted.
+    fn count_shared(&self, range_bytes: u64) {
+        let (mut uncounted_bytes, mut totals) = (self.uncounted_bytes.lock(), self.job.totals.lock());
+        let bytes = range_bytes.min(*uncounted_bytes);
+        *uncounted_bytes -= bytes;
+        totals.shared_bytes = totals.shared_bytes.saturating_add(bytes);
     }
 
     /// To another volume. The ranges ascend, and data is written in that order.

@@ -179,6 +179,8 @@ fn extended_attributes_have_the_limits_of_linux() {
         fixture.ok(set(vec![b'v', i + 1], 65_536));
     }
     fixture.refused(set(b"one more".to_vec(), 1), Code::NoSpace);
+    fixture.ok(set(holdfast_proto::RECORD_XATTR.to_vec(), 100));
+    fixture.ok(set(vec![b'v', 3], 65_536));
     fixture.ok(set(vec![b'v', 3], 10));
     fixture.ok(set(b"one more".to_vec(), 1));
 }

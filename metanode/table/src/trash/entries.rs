@@ -11,7 +11,7 @@ use holdfast_proto::volume::{Purge, Remover, Trashed};
 use std::ops::Bound::{Included, Unbounded};
 
 /// Entries that one command purges.
-pub const PURGED_MAX: usize = 1024;
+pub const PURGED_MAX: usize = holdfast_proto::volume::Purge::IDS_MAX;
 /// The longest name of a program on Linux.
 const PROGRAM_BYTES_MAX: usize = 15;
 /// Entries this close may belong to one deletion, which `trash restore` allows the same pause.

@@ -1,4 +1,4 @@
-//! The processes of a mount: a keeper, which goes to the background when the mount is ready, and its worker (decision 58).
+//! The processes of a mount: a keeper, which goes to the background when the mount is ready, and its worker (decision 25).
 //!
 //! The fork comes before any thread exists. The parent waits for one word from the child and takes its exit code from
 //! it, so that mount(8) and scripts know whether it worked.

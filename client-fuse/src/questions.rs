@@ -1,4 +1,4 @@
-//! The channel through which any user asks their mount about their own files (decision 78). `fuse/questions.rs` answers.
+//! The channel through which any user asks their mount about their own files (decision 27). `fuse/questions.rs` answers.
 
 mod trash;
 mod trees;

@@ -1,4 +1,4 @@
-//! The place of mounts in systemd's shutdown (decision 69). Without systemd, nothing here has an effect.
+//! The place of mounts in systemd's shutdown (decision 11). Without systemd, nothing here has an effect.
 
 pub mod guard;
 pub(crate) mod scope;

@@ -1,4 +1,4 @@
-//! Decisions on an order to make a chunk out of parts of others (R10, decision 18): what is read where, which bytes go where, and which
+//! Decisions on an order to make a chunk out of parts of others (R10, decision 16): what is read where, which bytes go where, and which
 //! disk gets which shard. Pure: the caller reads, runs the encoding job, and puts.
 
 mod encoding;

@@ -1,5 +1,5 @@
 //! The host daemon: reads a host's configuration, formats its roles, and runs them with its gateways and scheduled jobs, each as a
-//! [`service::Service`] (decision 75). [`up`] runs a whole cluster on one machine.
+//! [`service::Service`] (decision 10). [`up`] runs a whole cluster on one machine.
 //!
 //! This crate is internal: its API may change in any release.
 

@@ -1,4 +1,4 @@
-//! A server as a pod of a Kubernetes StatefulSet, which founds or joins a secure cluster by itself (decision 108).
+//! A server as a pod of a Kubernetes StatefulSet, which founds or joins a secure cluster by itself (decision 33).
 
 mod args;
 mod disks;

@@ -1,4 +1,4 @@
-//! Stores the leases of one table, so that lookups of different sessions can record theirs at once (decision 104).
+//! Stores the leases of one table, so that lookups of different sessions can record theirs at once (decision 21).
 //!
 //! The locks here are leaves: each is released before another is taken. No decision is made here.
 

@@ -1,5 +1,5 @@
 //! The seam between a metanode's async code and what it runs on: clock, tasks, Raft and other nodes
-//! ([decision 38](../../docs/internals/decisions/0038-one-request-loop.md)).
+//! ([decision 36](../../docs/internals/decisions/0036-build-and-test.md)).
 //!
 //! Code that is generic over [`Platform`] runs in the server and in the simulation. To stay deterministic it must take time and
 //! tasks from the platform, never from tokio, and every `select!` must be `biased`.

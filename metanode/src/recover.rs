@@ -1,4 +1,4 @@
-//! A new log for a metanode that lost its own (R23, [decision 25](../../docs/internals/decisions/0025-lost-replicas-begin-anew.md)). The order is the promise:
+//! A new log for a metanode that lost its own (R23, [decision 2](../../docs/internals/decisions/0002-membership.md)). The order is the promise:
 //!
 //! 1. the volume manager agrees that no replica which the node had is ever used again;
 //! 2. `consensus`, the old log, gets the name `consensus-lost-1` (or 2, ...): nothing of it is deleted;

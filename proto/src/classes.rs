@@ -1,4 +1,4 @@
-//! Storage classes and compression, as volume managers, tables and clients interpret them (decision 50).
+//! Storage classes and compression, as volume managers, tables and clients interpret them (decision 17).
 
 use holdfast_common::InodeFlags;
 use holdfast_common::limits::{SHARDS_MAX, least_parity};

@@ -1,5 +1,5 @@
 //! The names of objects whose keys cannot be paths
-//! ([decision 84](../../docs/internals/decisions/0084-keys-that-are-not-paths.md)).
+//! ([decision 30](../../docs/internals/decisions/0030-s3-gateway.md)).
 
 /// Any directory can have this subdirectory. The paths in it encode the rest of a key, after that directory's own path.
 pub const DIRECTORY: &str = ".holdfast-keys";

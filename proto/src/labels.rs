@@ -1,5 +1,5 @@
 //! The text forms of reasons and session kinds, and the only code that interprets them. They must never change: older peers send and
-//! read nothing else, and released error types have no field for a reason (decision 72).
+//! read nothing else, and released error types have no field for a reason (decision 9).
 
 use crate::meta::{Reason, SessionInfo, SessionKind};
 

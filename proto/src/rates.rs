@@ -1,4 +1,4 @@
-//! Rate limits of a volume and its clients (decision 106).
+//! Rate limits of a volume and its clients (decision 20).
 
 use crate::volume::{ClientRates, Policy, Rates};
 

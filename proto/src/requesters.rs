@@ -1,4 +1,4 @@
-//! Requests that a mount makes for one of its users (decision 78).
+//! Requests that a mount makes for one of its users (decision 27).
 
 use crate::meta::Unlink;
 use crate::meta::mutation::Op;

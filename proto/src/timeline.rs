@@ -1,4 +1,4 @@
-//! Ages that do not depend on the wall clock ([decision 66](../../docs/internals/decisions/0066-running-time.md)). Pure.
+//! Ages that do not depend on the wall clock ([decision 3](../../docs/internals/decisions/0003-metadata-table.md)). Pure.
 //!
 //! Replicas apply this code, so a change of its results needs a feature level.
 

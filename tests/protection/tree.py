@@ -114,7 +114,7 @@ class Node:
         self.identity, self.number = next(IDENTITIES), None
 
     def become(self, base: "Node", target: "Node") -> None:
-        """Changes a tree that equals `base` into `target`. What is in both keeps its inode (decision 79)."""
+        """Changes a tree that equals `base` into `target`. What is in both keeps its inode (decision 29)."""
         own = {theirs.identity: ours for theirs, ours in zip(base.links(), self.links(), strict=True)}
         wanted = target.nodes()
         kept = {identity: own[old.identity] for identity, old in counterparts(base, target).items()}

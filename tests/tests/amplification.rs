@@ -98,7 +98,7 @@ fn fault(file: &File, count: usize) -> usize {
     count
 }
 
-/// By default, the kernel's own reads around the faults exceed that (decision 41).
+/// By default, the kernel's own reads around the faults exceed that (decision 19).
 fn random_faults_of_a_mapping_fetch_less_than_ten_times_their_pages(room: &mut Room) {
     for count in [100, 2000] {
         expect_with("readahead=32K", 10.0, room, &format!("{count} faults"), |file| fault(file, count));

@@ -1,5 +1,5 @@
 //! Disks that are to be replaced (D10): one that failed for good, at once; one that is away, or whose node is silent, after the grace
-//! period. A silent host with several datanodes has a longer one, and needs space (decision 97). None is replaced for silence while so
+//! period. A silent host with several datanodes has a longer one, and needs space (decision 15). None is replaced for silence while so
 //! much is silent that a network, a rack or a zone is more likely to be back soon than lost. Pure: times are passed in.
 
 use std::collections::{BTreeMap, BTreeSet};

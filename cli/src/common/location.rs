@@ -1,4 +1,4 @@
-//! An address argument, and the volume or mount that it stands for (decision 71).
+//! An address argument, and the volume or mount that it stands for (decision 11).
 
 use std::ffi::OsString;
 use std::fs::{File, Metadata};

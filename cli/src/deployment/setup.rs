@@ -1,4 +1,4 @@
-//! `holdfast setup`: turns a host with the package into a server or a client (decision 110).
+//! `holdfast setup`: turns a host with the package into a server or a client (decision 11).
 //!
 //! All checks precede the first change. No progress is recorded: each step can be repeated, and the host's files show what is left.
 

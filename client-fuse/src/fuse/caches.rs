@@ -1,4 +1,4 @@
-//! The kernel's caches, taken back by notifications (decision 29).
+//! The kernel's caches, taken back by notifications (decision 21).
 
 use super::page_cache::PageCache;
 use holdfast_client::kernel::{Invalidation, Kernel};

@@ -1,4 +1,4 @@
-//! Drains the adapter, and moves its state to another process (decision 58).
+//! Drains the adapter, and moves its state to another process (decision 25).
 
 use super::pages::SavedPages;
 use super::resent::Label;

@@ -1,4 +1,4 @@
-//! Keeps the kernel's page cache consistent with direct writes and with growing files (decision 33).
+//! Keeps the kernel's page cache consistent with direct writes and with growing files (decision 24).
 //!
 //! Linux before 6.6 ignores the page cache in direct transfers, and later versions may cache old bytes again during a direct write.
 //! So the mount drops the pages itself, on every version, before it answers the write. [`Pages`] decides; this file notifies and waits.

@@ -1,4 +1,4 @@
-//! Tracks which pages of open files the kernel may have cached (decision 33). Pure.
+//! Tracks which pages of open files the kernel may have cached (decision 24). Pure.
 //!
 //! The kernel fills the page that holds the end of a file with zeros, and serves them as data as soon as it learns a larger size.
 //! Such a page is a *tail*. The kernel must not learn a size beyond a tail until that page is dropped.

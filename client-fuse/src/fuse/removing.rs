@@ -1,4 +1,4 @@
-//! unlink(2) and rmdir(2), with the calling process for the trash (decision 63).
+//! unlink(2) and rmdir(2), with the calling process for the trash (decision 27).
 
 use super::Adapter;
 use super::convert::errno;

@@ -1,4 +1,4 @@
-//! Requests that a crashed process had read. It may have executed any part of them (decision 58).
+//! Requests that a crashed process had read. It may have executed any part of them (decision 25).
 
 use super::Adapter;
 use super::convert::errno;

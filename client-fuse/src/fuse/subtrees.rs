@@ -1,4 +1,4 @@
-//! Batched listings and removals for a user of the mount (decision 105).
+//! Batched listings and removals for a user of the mount (decision 27).
 //!
 //! They bypass the kernel, and the table knows only ids, modes and ACLs. So they are refused wherever the kernel may
 //! apply other rules, and the command then makes ordinary system calls.

@@ -1,4 +1,4 @@
-//! Mounts beneath an existing mount, so that detaching that one never uncovers the directory (decision 64).
+//! Mounts beneath an existing mount, so that detaching that one never uncovers the directory (decision 25).
 //!
 //! `MOVE_MOUNT_BENEATH` needs Linux 6.5. But every supported kernel puts a *propagated* mount beneath one that is already in its place.
 //! So a thread with its own mount namespace mounts on a peer of the parent mount, in which the directory is not covered.

@@ -1,4 +1,4 @@
-//! Moves a mount between processes while it stays mounted (decision 58).
+//! Moves a mount between processes while it stays mounted (decision 25).
 
 use super::{Mount, MountError, MountOptions, MountPoint, Place};
 use crate::fuse::{Adapter, AdapterState};

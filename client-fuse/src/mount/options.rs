@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// Smallest read request that makes sense: a page. The kernel raises less to it anyway.
 const READ_BYTES_MIN: u32 = 4096;
-/// The kernel reads this much ahead of a reader, but also around every fault of a mapping (decision 41).
+/// The kernel reads this much ahead of a reader, but also around every fault of a mapping (decision 19).
 const READAHEAD_BYTES: u32 = 256 << 10;
 /// Each has a descriptor, and an upgrade passes all of them in one message.
 const THREADS_MAX: usize = 64;
@@ -61,7 +61,7 @@ impl Default for MountOptions {
             allow_other: None,
             max_read_bytes: REQUEST_BYTES_MAX,
             readahead_bytes: READAHEAD_BYTES,
-            // Faster than io_uring while nearly every request waits for the network (decision 27).
+            // Faster than io_uring while nearly every request waits for the network (decision 24).
             transport: Transport::Device,
             threads_count: None,
         }

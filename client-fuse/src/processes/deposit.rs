@@ -1,4 +1,4 @@
-//! The messages between a keeper and the holder of its descriptors (decision 111).
+//! The messages between a keeper and the holder of its descriptors (decision 33).
 //!
 //! Either side may be of a later release: add only fields with defaults.
 

@@ -1,4 +1,4 @@
-//! A counter that a worker raises while it is responsive, in an anonymous file (decision 64).
+//! A counter that a worker raises while it is responsive, in an anonymous file (decision 25).
 //!
 //! Unlike messages, it cannot fill the channel of a frozen keeper, and earlier releases ignore it.
 

@@ -1,4 +1,4 @@
-//! Holds the descriptors of mounts in another container, and gives them to the next keeper if theirs exits (decision 111).
+//! Holds the descriptors of mounts in another container, and gives them to the next keeper if theirs exits (decision 33).
 //!
 //! Calls on an orphaned mount wait, so no orphan is held for long.
 

@@ -1,4 +1,4 @@
-//! The process that the user starts. It holds the mount's descriptors, and runs one worker after another to serve it (decision 58).
+//! The process that the user starts. It holds the mount's descriptors, and runs one worker after another to serve it (decision 25).
 //!
 //! It never talks to the cluster and never waits for the mount, so that neither can block it.
 

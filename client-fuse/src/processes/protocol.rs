@@ -1,4 +1,4 @@
-//! The messages between a keeper and its workers (decision 58).
+//! The messages between a keeper and its workers (decision 25).
 //!
 //! A keeper is never replaced, so workers of all later releases must speak this protocol. Add only fields with defaults.
 
@@ -40,7 +40,7 @@ pub(super) struct Start {
     /// Earlier keepers send [`Order::Stop`] for every signal, also for the SIGHUP that accompanies a SIGTERM.
     #[serde(default)]
     pub(super) filters_hangups: bool,
-    /// Another keeper may continue the mount and its session (decision 111).
+    /// Another keeper may continue the mount and its session (decision 33).
     #[serde(default)]
     pub(super) has_holder: bool,
 }

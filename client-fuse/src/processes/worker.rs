@@ -1,4 +1,4 @@
-//! The process that serves a mount, on the orders of its keeper (decision 58).
+//! The process that serves a mount, on the orders of its keeper (decision 25).
 
 mod link;
 mod start;

@@ -1,4 +1,4 @@
-//! A tree on a mount, for `holdfast du` and `holdfast rm` (decision 105).
+//! A tree on a mount, for `holdfast du` and `holdfast rm` (decision 27).
 
 mod plain;
 

@@ -1,4 +1,4 @@
-//! One disk's io_uring. Network threads submit reads, and a task hands out their results (decision 103).
+//! One disk's io_uring. Network threads submit reads, and a task hands out their results (decision 13).
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,7 @@
 //! The checkpoint: the index as a file, so that a start scans only what was appended since. It is never trusted beyond
 //! its checksum and its fit with the segments; a wrong one is dropped and everything scanned.
 //!
-//! A large index keeps its shards in a *shard log*, to which each checkpoint appends the changes (decision 94). The file `checkpoint`
+//! A large index keeps its shards in a *shard log*, to which each checkpoint appends the changes (decision 13). The file `checkpoint`
 //! names the log's valid prefix, so its rename is the only commit point.
 
 mod codec;

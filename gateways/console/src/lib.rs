@@ -1,4 +1,4 @@
-//! The web console ([decision 60](../../../docs/internals/decisions/0060-web-console.md)): the pages in `web/`, and the JSON that they show.
+//! The web console ([decision 34](../../../docs/internals/decisions/0034-console.md)): the pages in `web/`, and the JSON that they show.
 //!
 //! This crate is internal: its API and its JSON may change in any release.
 

@@ -1,4 +1,4 @@
-//! A driver for the Container Storage Interface ([decision 59](../../../docs/internals/decisions/0059-csi-driver.md)).
+//! A driver for the Container Storage Interface ([decision 33](../../../docs/internals/decisions/0033-kubernetes.md)).
 //!
 //! It consists of three processes: the [`controller`] manages volumes and snapshots, the [`node`] plugin answers the kubelet,
 //! and the [`mounter`] is the parent of a node's mounts.

@@ -1,4 +1,4 @@
-//! An image as one session has it open. An export replaces it when that session has expired (decision 64).
+//! An image as one session has it open. An export replaces it when that session has expired (decision 32).
 
 use crate::claim::{self, Claim};
 use crate::disk::Disk;

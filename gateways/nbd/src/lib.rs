@@ -1,4 +1,4 @@
-//! The NBD gateway: serves files of a volume as block devices (decision 46).
+//! The NBD gateway: serves files of a volume as block devices (decision 32).
 //!
 //! [`protocol`] parses and encodes without I/O. An [`Image`] is a file, an [`Export`] is an image that is being served, and a [`Server`]
 //! connects clients to exports.

@@ -1,6 +1,6 @@
 //! Signatures, Versions 2 and 4. Pure.
 //!
-//! s3s never sees one ([decision 85](../../../docs/internals/decisions/0085-one-authenticator.md)).
+//! s3s never sees one ([decision 30](../../../docs/internals/decisions/0030-s3-gateway.md)).
 
 mod query;
 mod v2;

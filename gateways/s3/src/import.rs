@@ -1,4 +1,4 @@
-//! Imports buckets from another S3 server ([decision 88](../../../docs/internals/decisions/0088-an-import-compares-histories.md)).
+//! Imports buckets from another S3 server ([decision 30](../../../docs/internals/decisions/0030-s3-gateway.md)).
 //!
 //! An import keeps no state of its own. It compares the history of each key with that in the volume, and stores the difference.
 

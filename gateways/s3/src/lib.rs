@@ -1,4 +1,4 @@
-//! The S3 gateway: a bucket is a volume, and a key is a path ([decision 45](../../../docs/internals/decisions/0045-objects-are-files.md)).
+//! The S3 gateway: a bucket is a volume, and a key is a path ([decision 30](../../../docs/internals/decisions/0030-s3-gateway.md)).
 //!
 //! A request passes `server`, `auth`, `guard`, s3s (routing, XML), `access` and `api`. `store` turns it into transactions of the
 //! volume's table. The gateway itself stores nothing.

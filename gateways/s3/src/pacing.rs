@@ -1,4 +1,4 @@
-//! Queues requests for their turn and for memory, so that no address and no bucket shuts out the others (decision 83).
+//! Queues requests for their turn and for memory, so that no address and no bucket shuts out the others (decision 30).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Announces the stop of this host's nodes, and keeps them serving while clients depend on them (decision 69).
+//! Announces the stop of this host's nodes, and keeps them serving while clients depend on them (decision 11).
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! Exports a volume's metadata to a file, and restores the volume from one
-//! ([decision 26](../../../docs/internals/decisions/0026-tables-that-are-restored.md)).
+//! ([decision 6](../../../docs/internals/decisions/0006-metadata-restore.md)).
 //!
 //! Everything that can be wrong with a file is found before the volume's table is discarded.
 

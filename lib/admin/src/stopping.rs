@@ -1,4 +1,4 @@
-//! Decides whether some nodes can stop now without making anything unavailable (decision 110). Pure, except for [`check`].
+//! Decides whether some nodes can stop now without making anything unavailable (decision 11). Pure, except for [`check`].
 
 mod estimate;
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Full and incremental backups of snapshots as pax archives
-//! ([decision 81](../../../docs/internals/decisions/0081-backups-are-pax-streams.md)).
+//! ([decision 29](../../../docs/internals/decisions/0029-replication.md)).
 //!
 //! Sessions must [stop on a loss](holdfast_client::FileSystem::stop_on_loss), and should be closed afterwards.
 //!

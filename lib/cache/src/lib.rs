@@ -1,4 +1,4 @@
-//! Pages of shards in a bounded set of files on a local disk (decision 54).
+//! Pages of shards in a bounded set of files on a local disk (decision 19).
 //!
 //! Shards are immutable, so nothing is ever invalidated. Nothing is synced either: each page is verified against its full name when it is
 //! read, and any failure is a miss. Any number of threads read a [`Store`], and one [`Writer`] changes its files.

@@ -1,4 +1,4 @@
-//! Sealed inline data: one AES-GCM frame with its tag, followed by the salt of its key (decision 100).
+//! Sealed inline data: one AES-GCM frame with its tag, followed by the salt of its key (decision 18).
 
 use bytes::Bytes;
 use holdfast_proto::meta::Inline;

@@ -1,4 +1,4 @@
-//! Memory for direct I/O: aligned, reused without clearing, and in huge pages where the kernel grants them (decision 102).
+//! Memory for direct I/O: aligned, reused without clearing, and in huge pages where the kernel grants them (decision 35).
 
 mod pool;
 

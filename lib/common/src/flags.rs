@@ -28,7 +28,7 @@ bitflags::bitflags! {
 }
 
 bitflags::bitflags! {
-    /// A session's lease on an inode (decision 29). The bits are part of the wire format.
+    /// A session's lease on an inode (decision 21). The bits are part of the wire format.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Rights: u32 {
         /// The file may be open, and its pages kept. It is not reaped, and the session hears of each change of content.
@@ -39,9 +39,9 @@ bitflags::bitflags! {
         const CACHE = 1 << 2;
         /// Written data may stay in memory. No other session has any right.
         const HOLD_BACK = 1 << 3;
-        /// Data written to one range of a shared file may stay in memory. No other session caches or buffers those bytes (decision 42).
+        /// Data written to one range of a shared file may stay in memory. No other session caches or buffers those bytes (decision 22).
         const HOLD_RANGE = 1 << 4;
-        /// Changes of names and attributes may stay in memory. No other session has any right (decision 43).
+        /// Changes of names and attributes may stay in memory. No other session has any right (decision 23).
         const DEFER = 1 << 5;
     }
 }

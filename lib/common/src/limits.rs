@@ -14,7 +14,7 @@ pub const SMALL_SHARD_BYTES: u32 = 64 << 10;
 pub const SHARDS_MAX: usize = 64;
 /// Most disks that an order to rebuild a shard names as sources: for each of the chunk's slots a member, or a former and a next disk.
 pub const SOURCES_MAX: usize = 2 * SHARDS_MAX;
-/// Sets of disks that each disk is in, on average, once there are as many as may be (decision 19).
+/// Sets of disks that each disk is in, on average, once there are as many as may be (decision 8).
 pub const SETS_PER_DISK: usize = 16;
 /// Longest name of a directory entry, as Linux has it (NAME_MAX).
 pub const NAME_BYTES_MAX: usize = 255;
@@ -48,7 +48,7 @@ pub const SESSION_LEASE_MS: u32 = 10_000;
 pub const CACHE_VALIDITY_MS: u32 = 1_000;
 /// Most inodes that a session caches.
 pub const SESSION_LEASES_MAX: usize = 1 << 17;
-/// Time after the last conflicting change of a directory for which a mount withholds its names from the kernel (decision 42).
+/// Time after the last conflicting change of a directory for which a mount withholds its names from the kernel (decision 22).
 pub const NAMES_WITHHELD_MS: u64 = 30_000;
 /// Interval at which a client renews.
 pub const SESSION_KEEPALIVE_MS: u32 = 1_000;
@@ -56,7 +56,7 @@ pub const SESSION_KEEPALIVE_MS: u32 = 1_000;
 pub const REQUEST_DEADLINE_MS: u32 = 60_000;
 /// Longest that a caller waits for its data to become durable, while data does.
 pub const FLUSH_DEADLINE_MS: u32 = 10 * REQUEST_DEADLINE_MS;
-/// A freed chunk is deleted this long after (docs/internals/decisions/0008); a reader that comes later re-reads the map (R5).
+/// A freed chunk is deleted this long after (docs/internals/decisions/0014); a reader that comes later re-reads the map (R5).
 pub const FREED_CHUNK_DELAY_MS: u32 = 10_000;
 /// Most names of one walk; what a path has more is looked up by itself.
 pub const WALK_NAMES_MAX: usize = 16;

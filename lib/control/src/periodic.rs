@@ -1,4 +1,4 @@
-//! Runs background work in rounds: the pauses, retries, cancellation, logging and duty reports (decision 75).
+//! Runs background work in rounds: the pauses, retries, cancellation, logging and duty reports (decision 10).
 
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};

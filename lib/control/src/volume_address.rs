@@ -1,4 +1,4 @@
-//! The address of a volume or of a path in it, as commands and configuration files give it (decision 71). Pure.
+//! The address of a volume or of a path in it, as commands and configuration files give it (decision 11). Pure.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;

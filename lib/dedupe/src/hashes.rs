@@ -1,5 +1,5 @@
 //! Keeps hashes between runs, in files that are sorted by address
-//! ([decision 96](../../../docs/internals/decisions/0096-jobs-keep-their-place.md)). They are hints, so no failure here ends a run.
+//! ([decision 16](../../../docs/internals/decisions/0016-repacking.md)). They are hints, so no failure here ends a run.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Write as _};

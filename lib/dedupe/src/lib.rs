@@ -1,5 +1,5 @@
 //! Finds equal blocks within a volume, and makes files share one copy
-//! ([decision 53](../../../docs/internals/decisions/0053-deduplication-is-a-client.md)).
+//! ([decision 16](../../../docs/internals/decisions/0016-repacking.md)).
 //!
 //! A run can be abandoned at any point. It spawns no task and reads no clock, but it blocks its thread for hashing and sorting.
 

@@ -1,4 +1,4 @@
-//! Requests from a pod to the Kubernetes API, with the pod's service account (decision 108).
+//! Requests from a pod to the Kubernetes API, with the pod's service account (decision 33).
 //!
 //! This crate is internal: its API may change in any release.
 

@@ -1,5 +1,5 @@
 //! Differences between snapshots, and their application to a directory: clones, rollback and replication
-//! ([decision 49](../../../docs/internals/decisions/0049-one-diff-and-one-applier.md)).
+//! ([decision 29](../../../docs/internals/decisions/0029-replication.md)).
 //!
 //! Everything is done with a client's ordinary operations. The crate spawns no task and reads no clock. Its sessions must
 //! [stop on a loss](holdfast_client::FileSystem::stop_on_loss), and should be closed after a failure, which may leave files open.

@@ -1,5 +1,5 @@
 //! The steps from one tree to another. Inodes that both trees have keep their identity, wherever they are
-//! ([decision 79](../../../docs/internals/decisions/0079-rollbacks-finish.md)).
+//! ([decision 29](../../../docs/internals/decisions/0029-replication.md)).
 //!
 //! A plan depends only on its two snapshots, so a repeated attempt makes the same one.
 

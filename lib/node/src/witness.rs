@@ -1,4 +1,4 @@
-//! A node's copy of the latest cluster state that it has seen. It shows a restored volume manager what that one has lost (decision 67).
+//! A node's copy of the latest cluster state that it has seen. It shows a restored volume manager what that one has lost (decision 7).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! A core without work halts, which in a virtual machine hands it to the host; to wake it again costs the core that has work
 //! for it an exit to the host, and a request that goes through a dozen threads pays that a dozen times. PM QoS is the
 //! kernel's interface for who cannot wait so long: while `/dev/cpu_dma_latency` is held open with 0 in it, cores without work
-//! look for some instead. Decision 11 has what it costs and brings.
+//! look for some instead. Decision 35 has what it costs and brings.
 //!
 //! The request concerns the whole machine, which a service shares with others. So `up` makes it by itself, for its children
 //! too, and a role or a mount that was started alone only if the environment says so.

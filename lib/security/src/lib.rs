@@ -1,4 +1,4 @@
-//! Certificates, mutual TLS and authorization ([decision 44](../../../docs/internals/decisions/0044-certificates-are-capabilities.md)).
+//! Certificates, mutual TLS and authorization ([decision 12](../../../docs/internals/decisions/0012-security.md)).
 //!
 //! A [`Keyring`] holds a process's [`Credential`] and the cluster's policy. It makes and accepts connections, and says which [`Peer`] is at the
 //! other end. [`authorize`] decides whether that peer may make a request.

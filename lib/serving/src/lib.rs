@@ -1,5 +1,5 @@
 //! What all servers do with connections: accept, limit, serve HTTP and drain
-//! ([decision 73](../../../docs/internals/decisions/0073-one-serving-library.md)).
+//! ([decision 10](../../../docs/internals/decisions/0010-services.md)).
 //!
 //! This crate is internal: its API may change in any release.
 

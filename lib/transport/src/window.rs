@@ -1,4 +1,4 @@
-//! Bound on the bytes in flight, sized by what is being delivered (docs/internals/decisions/0032). Pure.
+//! Bound on the bytes in flight, sized by what is being delivered (docs/internals/decisions/0020). Pure.
 //!
 //! A request's latency is compared with its *base latency*: its time in the server plus the path's round trip. The difference
 //! was spent in network queues. The bound moves towards the amount in flight at which that difference is [`QUEUE_TARGET`].

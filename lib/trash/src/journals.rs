@@ -1,4 +1,4 @@
-//! Journals of databases. A database replays whichever journal it finds beside it, so one may return only with the state that it belongs to (decision 63).
+//! Journals of databases. A database replays whichever journal it finds beside it, so one may return only with the state that it belongs to (decision 27).
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt as _;

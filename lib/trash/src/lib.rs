@@ -1,4 +1,4 @@
-//! Restores a tree from a volume's trash as it stood before its deletion (decision 63).
+//! Restores a tree from a volume's trash as it stood before its deletion (decision 27).
 //!
 //! This crate is internal: its API may change in any release.
 

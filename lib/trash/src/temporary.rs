@@ -1,4 +1,4 @@
-//! Recognizes the lock and scratch files that programs deleted in the course of their work (decision 63). Pure.
+//! Recognizes the lock and scratch files that programs deleted in the course of their work (decision 27). Pure.
 //!
 //! File servers delete users' files with the same system calls, so an entry counts as a user's unless its name says otherwise.
 

@@ -1,4 +1,4 @@
-//! The engines of `holdfast du` and `holdfast rm` (decision 105).
+//! The engines of `holdfast du` and `holdfast rm` (decision 27).
 //!
 //! They take trait objects and return boxed futures, so that they are compiled here and not in the unoptimized binary.
 

@@ -2,7 +2,7 @@
 //! passed in, in milliseconds.
 //!
 //! Nothing of it is replicated. A new leader knows nobody's open files until every session has attached in its term
-//! with its whole list; until then it reaps no orphan (docs/internals/decisions/0003-open-files-are-soft-state.md).
+//! with its whole list; until then it reaps no orphan (docs/internals/decisions/0014-deletion.md).
 
 use super::leases::{Leases, Lessor, SharedLessor};
 use holdfast_common::limits::SESSION_LEASE_MS;

@@ -1,4 +1,4 @@
-//! Tables that nobody uses sleep (R27, decision 24): when all of the leader's own work has found nothing left to do, in the same state of table and
+//! Tables that nobody uses sleep (R27, decision 5): when all of the leader's own work has found nothing left to do, in the same state of table and
 //! cluster, and that for a while.
 
 use super::patience::Patience;

@@ -1,4 +1,4 @@
-//! The lease table: rights of sessions to inodes, as one leader knows them in one term (D5, decision 29). Nothing of it is replicated.
+//! The lease table: rights of sessions to inodes, as one leader knows them in one term (D5, decision 21). Nothing of it is replicated.
 //!
 //! No request waits *in* the table. One that finds a lease in its way has it recalled and is told "not yet"; its caller keeps it, and
 //! tries again when the table is [stirred](Leases::take_stirred) or time has passed. So a request that is lost, doubled or given up

@@ -1,4 +1,4 @@
-//! Protocol levels of a table's clients ([decision 35](../../../docs/internals/decisions/0035-protocol-levels.md)).
+//! Protocol levels of a table's clients ([decision 9](../../../docs/internals/decisions/0009-compatibility.md)).
 //!
 //! They are not replicated: a leader learns each from the session's next keep-alive. Session ids are never reused within a table, so
 //! a level once learnt stays true.

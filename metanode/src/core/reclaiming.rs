@@ -1,4 +1,4 @@
-//! Frees quota for a refused request: recalls reservations, awaits deleted files, and purges the trash (decision 77).
+//! Frees quota for a refused request: recalls reservations, awaits deleted files, and purges the trash (decision 26).
 
 use super::view::View;
 use bytes::Bytes;

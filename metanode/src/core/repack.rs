@@ -1,4 +1,4 @@
-//! The rewrite engine (R10, decision 18). Pulled, as the healer is, whose questions it asks.
+//! The rewrite engine (R10, decision 16). Pulled, as the healer is, whose questions it asks.
 //!
 //! Batches of extents come from three sources: [`spill`] takes inline data out of the table, [`compact`] frees sparse chunks and defragments
 //! files, and [`convert`] brings data to its layout and compression. A datanode makes a new chunk of each batch, and an entry redirects the

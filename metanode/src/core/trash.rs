@@ -1,4 +1,4 @@
-//! The decisions about the trash that need more than the table: the free space of the disks, and which files are open (decision 78).
+//! The decisions about the trash that need more than the table: the free space of the disks, and which files are open (decision 27).
 
 use super::view::View;
 use holdfast_common::InodeId;

@@ -402,7 +402,7 @@ impl Upkeep {
         Some(Step::Propose(Op::Maintain(change.into())))
     }
 
-    /// Frees in steps what truncations and commits of badly split files left (docs/internals/decisions/0012).
+    /// Frees in steps what truncations and commits of badly split files left (docs/internals/decisions/0003).
     fn free_dead(&mut self, view: &impl View) -> Option<Step> {
         let inodes = view.table(|table| table.extents().inodes_with_dead(DEAD_INODES_PER_ENTRY_MAX));
         if inodes.is_empty() || self.dead_entries == DEAD_ENTRIES_PER_ROUND_MAX {

@@ -1,4 +1,4 @@
-//! Limits of the background calls that all volumes of a metanode have open together (decision 93). An order may take a minute, and a
+//! Limits of the background calls that all volumes of a metanode have open together (decision 8). An order may take a minute, and a
 //! connection carries 256 calls: without these limits, deletions, listings and probes would time out behind the orders.
 
 use holdfast_common::NodeId;

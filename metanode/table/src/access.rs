@@ -1,5 +1,5 @@
 //! The limits of a credential that depend on the table's contents: one directory, and root squash
-//! ([decision 44](../../../docs/internals/decisions/0044-certificates-are-capabilities.md)).
+//! ([decision 12](../../../docs/internals/decisions/0012-security.md)).
 //!
 //! Changes are checked when they are applied, by the limits stored with their session. Requests name no user, and a squashed host may claim
 //! any user and group except 0. So it has all rights to the inodes of others, and to root's inodes those that some other user could have.

@@ -1,4 +1,4 @@
-//! Deferred changes of a mount, applied in order as one entry (R21, decision 43).
+//! Deferred changes of a mount, applied in order as one entry (R21, decision 23).
 //!
 //! The mount has already shown their results, so it chooses their inode numbers and times.
 
@@ -40,7 +40,7 @@ impl Table {
         Ok(MutateResponse { first_inode, ..MutateResponse::default() })
     }
 
-    /// The commit of a batch is executed as if it were the next entry, so its refusal leaves the changes in place (decision 100).
+    /// The commit of a batch is executed as if it were the next entry, so its refusal leaves the changes in place (decision 18).
     pub(super) fn execute_with_commit(
         &mut self,
         op: &Op,

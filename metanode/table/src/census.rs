@@ -1,4 +1,4 @@
-//! Live chunks, counted by the shards that they have and want (decision 30).
+//! Live chunks, counted by the shards that they have and want (decision 15).
 //!
 //! The table keeps a count for each set of slots that chunks of a block group use. So a census reads no chunk, but for those of which a
 //! shard was found wanting.

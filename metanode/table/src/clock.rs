@@ -1,5 +1,5 @@
 //! The table's time: corrections of a wrong clock, and the ages by which things expire
-//! ([decision 66](../../../docs/internals/decisions/0066-running-time.md)).
+//! ([decision 3](../../../docs/internals/decisions/0003-metadata-table.md)).
 
 use super::Table;
 use holdfast_common::InodeId;

@@ -1,4 +1,4 @@
-//! The disk space that chunks take, and the space that their live bytes need (decision 18). Totals are derived, and kept by layout.
+//! The disk space that chunks take, and the space that their live bytes need (decision 16). Totals are derived, and kept by layout.
 
 use super::Table;
 use super::counts::{Counts, adjust};

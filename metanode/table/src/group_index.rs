@@ -1,4 +1,4 @@
-//! The block groups, with the indexes and totals that spare heartbeats and upkeep a walk over them (decision 95).
+//! The block groups, with the indexes and totals that spare heartbeats and upkeep a walk over them (decision 16).
 
 use crate::counts::{Counts, adjust};
 use crate::hasher::Digest;

@@ -1,4 +1,4 @@
-//! Export holds ([decision 34](../../../docs/internals/decisions/0034-export-holds.md)). An export names chunks by id, and repacking frees chunks of files that
+//! Export holds ([decision 6](../../../docs/internals/decisions/0006-metadata-restore.md)). An export names chunks by id, and repacking frees chunks of files that
 //! nobody changed. So while a hold covers a chunk, a repack that moves data out of it *retains* it: the hold owns one of its live bytes. Healing,
 //! draining and collection then treat it as any other live chunk.
 //!

@@ -1,4 +1,4 @@
-//! A table that is restored from a copy ([decision 26](../../../docs/internals/decisions/0026-tables-that-are-restored.md)). The importer makes the copy fit for
+//! A table that is restored from a copy ([decision 6](../../../docs/internals/decisions/0006-metadata-restore.md)). The importer makes the copy fit for
 //! the next incarnation and cuts it into entries; the empty table of that incarnation takes them one by one, and serves from the last one on.
 
 mod settings;

@@ -1,5 +1,5 @@
 //! Inline chunks: small synced writes whose bytes the table keeps itself, until the leader has them packed into a chunk with shards
-//! ([decision 31](../../../docs/internals/decisions/0031-small-syncs-ride-in-their-commit.md)).
+//! ([decision 18](../../../docs/internals/decisions/0018-inline-writes.md)).
 //!
 //! Extents lead to them as to any chunk. They are in a tree of their own, so that nothing that deals with shards meets one. Each belongs
 //! to one range of one file, where the leader finds its extents. It goes with its last live byte: readers got the bytes with their map.

@@ -1,4 +1,4 @@
-//! Recent changes, by which a leader avoids walks (decision 95). They are kept in memory only, and apply never reads them.
+//! Recent changes, by which a leader avoids walks (decision 16). They are kept in memory only, and apply never reads them.
 
 use super::Table;
 use super::hasher::{Digest, Hasher};

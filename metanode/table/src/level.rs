@@ -48,45 +48,45 @@ use holdfast_proto::volume::manage::Change;
 
 pub use holdfast_common::limits::FEATURE_LEVEL;
 
-/// The level of decision 28.
+/// The level of ACLs and the other POSIX features (decision 24).
 pub(super) const POSIX_LEVEL: u32 = 8;
 /// The level that settles races of two mounts: for a file's owner, and between writes and truncations.
 pub(super) const CONTENTION_LEVEL: u32 = 10;
 /// The level from which a late request for a session ends no later session.
 pub(super) const FENCING_LEVEL: u32 = 11;
-/// The level of decision 31.
+/// The level of inline writes (decision 18).
 pub(super) const INLINE_LEVEL: u32 = 12;
-/// The level of decision 100.
+/// The level of inline first syncs (decision 18).
 pub(super) const FIRST_SYNC_LEVEL: u32 = 19;
-/// The level of decision 34.
+/// The level of export holds (decision 6).
 pub(super) const HOLDS_LEVEL: u32 = 13;
-/// The level of decisions 42 and 43.
+/// The level of byte-range leases and deferred changes (decisions 22 and 23).
 pub(super) const BATCH_LEVEL: u32 = 14;
-/// The level of decision 44.
+/// The level of sessions with credentials (decision 12).
 const OWNERS_LEVEL: u32 = 15;
-/// The level of decision 45.
+/// The level of transactions and object records (decision 30).
 pub(super) const OBJECTS_LEVEL: u32 = 16;
-/// The level of decisions 47 and 48.
+/// The level of modes, quotas, the trash and snapshots (decisions 26 and 28).
 pub(super) const RULES_LEVEL: u32 = 17;
 /// Replicas keep snapshots and their source's settings.
 pub(super) const REPLICA_LEVEL: u32 = 19;
-/// The level of decisions 63 and 78.
+/// The level of the trash's limits and users (decision 27).
 pub(super) const TRASH_LEVEL: u32 = 19;
 /// A run of deduplication reports on the hashes that it keeps.
 pub(super) const HASHES_LEVEL: u32 = 19;
-/// The level of decision 79.
+/// The level of snapshot holds and rollbacks (decision 29).
 pub(super) const ROLLBACK_LEVEL: u32 = 19;
-/// The level of decision 77.
+/// The level of recalled reservations (decision 26).
 pub(super) const RECLAIMING_LEVEL: u32 = 19;
-/// The level of decision 87.
+/// The level of Object Lock (decision 31).
 pub(super) const LOCK_LEVEL: u32 = 19;
-/// The level of decision 92.
+/// The level of bounded requests on snapshots (decision 28).
 pub(super) const HISTORY_LEVEL: u32 = 19;
-/// The level of decision 105.
+/// The level of batched tree removal (decision 27).
 pub(super) const SUBTREES_LEVEL: u32 = 19;
-/// The level of decision 72.
+/// The level of typed refusals and session kinds (decision 9).
 const KINDS_LEVEL: u32 = 19;
-/// The level of decision 112.
+/// The level of fencing tokens (decision 33).
 pub(super) const TENURE_LEVEL: u32 = 19;
 /// The level that checks the limits of allocations, inode numbers and imported records.
 pub(super) const LIMITS_LEVEL: u32 = 20;
@@ -112,12 +112,12 @@ impl Table {
         self.feature_level() >= OWNERS_LEVEL
     }
 
-    /// Whether every replica that may lead heeds the leases of a former leader (decision 29).
+    /// Whether every replica that may lead heeds the leases of a former leader (decision 21).
     pub fn gives_leases(&self) -> bool {
         self.feature_level() >= 9
     }
 
-    /// Whether they also heed leases on byte ranges (decision 42).
+    /// Whether they also heed leases on byte ranges (decision 22).
     pub fn leases_ranges(&self) -> bool {
         self.feature_level() >= BATCH_LEVEL
     }

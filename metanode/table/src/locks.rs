@@ -1,4 +1,4 @@
-//! The Object Locks that are in force, and their end ([decision 87](../../../docs/internals/decisions/0087-object-lock.md)).
+//! The Object Locks that are in force, and their end ([decision 31](../../../docs/internals/decisions/0031-object-lock.md)).
 
 mod fence;
 mod rules;

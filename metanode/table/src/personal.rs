@@ -1,4 +1,4 @@
-//! The records that one user of a mount may see and restore (decision 78).
+//! The records that one user of a mount may see and restore (decision 27).
 //!
 //! An entry is located by its chain of directories, live or deleted. Its stored path may lead to other directories by now.
 

@@ -1,4 +1,4 @@
-//! Quotas of directories, users and groups ([decision 47](../../../docs/internals/decisions/0047-rules-quotas-and-trash.md)).
+//! Quotas of directories, users and groups ([decision 26](../../../docs/internals/decisions/0026-quotas.md)).
 
 mod accounts;
 mod crossing;

@@ -1,4 +1,4 @@
-//! Stores rate limits, which clients enforce (decision 106).
+//! Stores rate limits, which clients enforce (decision 20).
 
 use super::Table;
 use holdfast_common::SessionId;

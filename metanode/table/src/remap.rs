@@ -1,5 +1,5 @@
 //! Deduplication: lists extents, redirects them to equal data, and records the schedule and the latest run
-//! ([decision 53](../../../docs/internals/decisions/0053-deduplication-is-a-client.md)). The sender vouches that the data is equal.
+//! ([decision 16](../../../docs/internals/decisions/0016-repacking.md)). The sender vouches that the data is equal.
 
 use super::item::Item;
 use super::level::HASHES_LEVEL;

@@ -1,4 +1,4 @@
-//! Chunks that the leader makes out of what is left of others (R10, decision 18): their ids, and the extents that pass to them.
+//! Chunks that the leader makes out of what is left of others (R10, decision 16): their ids, and the extents that pass to them.
 
 use super::extents::{Fragmented, intersecting};
 use super::records::{HOLE, Run};

@@ -1,5 +1,5 @@
 //! The table's part in replication: a replica's own snapshots, its source's settings, and the undoing of a round
-//! ([decision 80](../../../docs/internals/decisions/0080-replicas-to-work-from.md)).
+//! ([decision 29](../../../docs/internals/decisions/0029-replication.md)).
 
 use super::level::REPLICA_LEVEL;
 use super::records::Body;

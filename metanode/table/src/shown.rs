@@ -1,4 +1,4 @@
-//! A replica as its readers see it ([decision 80](../../../docs/internals/decisions/0080-replicas-to-work-from.md)).
+//! A replica as its readers see it ([decision 29](../../../docs/internals/decisions/0029-replication.md)).
 //!
 //! Directories have their live numbers, and the contents of the shown snapshot. Other inodes have that snapshot's numbers.
 

@@ -25,7 +25,7 @@ pub type SlotKey = (GroupId, u8);
 pub enum Health {
     /// It is in normal use.
     Serving,
-    /// It serves, and is to be emptied (decision 17).
+    /// It serves, and is to be emptied (decision 15).
     Leaving,
     /// It may come back as it was.
     Away,

@@ -1,4 +1,4 @@
-//! Snapshots, and the former values that they read ([decision 48](../../../docs/internals/decisions/0048-snapshots-are-undo-records.md)).
+//! Snapshots, and the former values that they read ([decision 28](../../../docs/internals/decisions/0028-snapshots.md)).
 
 mod catalog;
 mod diff;

@@ -1,4 +1,4 @@
-//! Storage classes in the table: the volume's settings, those of inodes, and the layouts of block groups (decision 50).
+//! Storage classes in the table: the volume's settings, those of inodes, and the layouts of block groups (decision 17).
 
 use super::group_index::Set;
 use super::records::{Group, Slot};

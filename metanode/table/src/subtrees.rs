@@ -1,4 +1,4 @@
-//! Lists and removes the names below a requester's top directory, in batches (decision 105).
+//! Lists and removes the names below a requester's top directory, in batches (decision 27).
 
 use super::access::{READ, SEARCH, STICKY, WRITE};
 use super::key::{NameProbe, dentry_probe};

@@ -1,4 +1,4 @@
-//! Exclusive use of a volume ([decision 112](../../../docs/internals/decisions/0112-tenures-and-republishing.md)).
+//! Exclusive use of a volume ([decision 33](../../../docs/internals/decisions/0033-kubernetes.md)).
 //!
 //! The token outlasts its sessions, so a holder continues after an outage unless another one has begun meanwhile.
 

@@ -1,5 +1,5 @@
 //! Conditional changes of several names in one entry, and the records of objects
-//! ([decision 45](../../../docs/internals/decisions/0045-objects-are-files.md)).
+//! ([decision 30](../../../docs/internals/decisions/0030-s3-gateway.md)).
 
 use super::events::EVENT_BYTES_MAX;
 use super::level::OBJECTS_LEVEL;

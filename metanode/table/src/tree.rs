@@ -1,4 +1,4 @@
-//! The ordered copy-on-write maps under the table ([decision 40](../../../docs/internals/decisions/0040-packed-trees.md)).
+//! The ordered copy-on-write maps under the table ([decision 3](../../../docs/internals/decisions/0003-metadata-table.md)).
 //!
 //! A clone is O(1) and shares structure: changing one of the two copies the path to what changes, nothing else. Each map keeps
 //! the sum of its records' hashes, for the digest.

@@ -227,7 +227,7 @@ impl Model {
         Ok(file)
     }
 
-    /// The pages of a file may be stale once an own change of it has waited for a second (decision 29).
+    /// The pages of a file may be stale once an own change of it has waited for a second (decision 21).
     async fn change<T>(&self, file: OpenFile, change: impl Future<Output = T>) -> T {
         self.let_read(file, self.runtime.now() + Duration::from_secs(1));
         let outcome = change.await;

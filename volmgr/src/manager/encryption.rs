@@ -1,4 +1,4 @@
-//! Decisions about volume keys and master keys ([decision 52](../../../docs/internals/decisions/0052-encryption-at-rest.md)).
+//! Decisions about volume keys and master keys ([decision 12](../../../docs/internals/decisions/0012-security.md)).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Protocol levels of nodes and clients, and the minimum that the cluster admits
-//! ([decision 35](../../../docs/internals/decisions/0035-protocol-levels.md)).
+//! ([decision 9](../../../docs/internals/decisions/0009-compatibility.md)).
 
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::{NodeId, VolumeId};

@@ -1,4 +1,4 @@
-//! Tables that change their metanodes ([decision 22](../../../docs/internals/decisions/0022-replicas-that-move.md)).
+//! Tables that change their metanodes ([decision 2](../../../docs/internals/decisions/0002-membership.md)).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The check of Object Lock that precedes every deletion or replacement of a volume's table (decision 87).
+//! The check of Object Lock that precedes every deletion or replacement of a volume's table (decision 31).
 
 use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::cluster::VolumeRecord;

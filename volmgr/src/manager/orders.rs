@@ -1,7 +1,7 @@
 //! Orders to nodes: tables to host, volumes to drop, and where the others are.
 //!
 //! A metanode may have a million tables of which nobody uses any. So it is told of a table when it said something of it, and when something has
-//! changed since the answer that it heard last ([decision 24](../../../docs/internals/decisions/0024-idle-volumes-sleep.md)).
+//! changed since the answer that it heard last ([decision 5](../../../docs/internals/decisions/0005-idle-volumes.md)).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

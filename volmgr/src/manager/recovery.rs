@@ -1,4 +1,4 @@
-//! Detects that the state was restored, and reconciles it with the nodes before their requests are answered (decision 67).
+//! Detects that the state was restored, and reconciles it with the nodes before their requests are answered (decision 7).
 //!
 //! Any start may be that of a directory that was copied back, so nothing here depends on `holdfast volmgr restore` having run.
 

@@ -1,5 +1,5 @@
-//! Replicas that begin anew: one that lost its log or checkpoint, or differs from the others (R23, R26, decision 25), or all of a table that is restored
-//! (decision 26).
+//! Replicas that begin anew: one that lost its log or checkpoint, or differs from the others (R23, R26, decision 2), or all of a table that is restored
+//! (decision 6).
 
 use holdfast_common::limits::FEATURE_LEVEL;
 use holdfast_common::limits::GROUP_CAPACITY_BYTES;

@@ -21,9 +21,9 @@ holdfast_common::injected_bugs! {
         AnswerBeforeTable,
         /// A deleted volume is forgotten by the first heartbeats, though no node said that it dropped its shards (R7).
         ConfirmUnreported,
-        /// A drain is done as soon as it began (decision 17).
+        /// A drain is done as soon as it began (decision 15).
         DrainEndedEarly,
-        /// No slot moves to a disk that has less than its part (decision 17).
+        /// No slot moves to a disk that has less than its part (decision 15).
         NothingBalanced,
         /// The disks of a silent datanode are lost without a grace period (D10).
         GraceSkipped,
@@ -31,11 +31,11 @@ holdfast_common::injected_bugs! {
         BrakeReleased,
         /// A slot gets any disk that is no member yet, whatever its failure domain (D9).
         DomainsIgnored,
-        /// Replicas that are to go are dropped before the new ones vote (decision 22).
+        /// Replicas that are to go are dropped before the new ones vote (decision 2).
         FormerDroppedAtOnce,
         /// A metanode that lost its log gets its replicas again under the ids that they had (R23).
         LostReplicasUsedAgain,
-        /// Heartbeats are answered by what this volume manager knows, though another one may lead (decision 23).
+        /// Heartbeats are answered by what this volume manager knows, though another one may lead (decision 7).
         HeartbeatUnread,
     }
 }

@@ -1,4 +1,4 @@
-//! Orderly stops (decision 69): finds the volumes that a stop makes unavailable, and follows the flush of their clients.
+//! Orderly stops (decision 11): finds the volumes that a stop makes unavailable, and follows the flush of their clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Plans changes of a volume's classes and compression, and of the labels of disks (decision 50).
+//! Plans changes of a volume's classes and compression, and of the labels of disks (decision 17).
 
 use holdfast_common::{NodeId, VolumeId};
 use holdfast_erasure::CodeMode;

@@ -1,4 +1,4 @@
-//! Disks that are emptied, as tables tell of them ([decision 17](../../../docs/internals/decisions/0017-slots-that-move.md)).
+//! Disks that are emptied, as tables tell of them ([decision 15](../../../docs/internals/decisions/0015-healing.md)).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

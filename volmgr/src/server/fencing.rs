@@ -1,4 +1,4 @@
-//! Stops the volume managers of a group that a restore has replaced (decision 68).
+//! Stops the volume managers of a group that a restore has replaced (decision 7).
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Makes a stopped volume manager the only member of a new group, from a backup or from its own log (decision 68).
+//! Makes a stopped volume manager the only member of a new group, from a backup or from its own log (decision 7).
 //!
 //! The superblock is written last. Until then the directory does not start, and the same command can be repeated.
 

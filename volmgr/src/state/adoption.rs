@@ -1,4 +1,4 @@
-//! Volume records as their metanodes keep them, and their return to a restored state (decision 67).
+//! Volume records as their metanodes keep them, and their return to a restored state (decision 7).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The lineage of the cluster state. It tells whether a node has seen changes that a restore has lost (decision 67).
+//! The lineage of the cluster state. It tells whether a node has seen changes that a restore has lost (decision 7).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Metanodes of a table ([decision 22](../../../docs/internals/decisions/0022-replicas-that-move.md)): where it is to be, where it may still be, and who
+//! Metanodes of a table ([decision 2](../../../docs/internals/decisions/0002-membership.md)): where it is to be, where it may still be, and who
 //! began it.
 
 use std::collections::{BTreeMap, BTreeSet};

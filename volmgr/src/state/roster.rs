@@ -1,4 +1,4 @@
-//! The roster: the nodes, settings and credentials, of which every node keeps a copy for a restored volume manager (decision 67).
+//! The roster: the nodes, settings and credentials, of which every node keeps a copy for a restored volume manager (decision 7).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Storage classes of volumes, and labels of disks (decision 50).
+//! Storage classes of volumes, and labels of disks (decision 17).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Work that people ask for and that takes long: disks to be emptied ([decision 17](../../../docs/internals/decisions/0017-slots-that-move.md)).
+//! Work that people ask for and that takes long: disks to be emptied ([decision 15](../../../docs/internals/decisions/0015-healing.md)).
 
 use std::collections::{BTreeMap, BTreeSet};
 

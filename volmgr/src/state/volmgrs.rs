@@ -1,4 +1,4 @@
-//! Volume managers that keep this state ([decision 23](../../../docs/internals/decisions/0023-volume-managers-in-threes.md)).
+//! Volume managers that keep this state ([decision 7](../../../docs/internals/decisions/0007-volume-managers.md)).
 
 use std::collections::BTreeSet;
 

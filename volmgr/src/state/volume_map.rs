@@ -1,4 +1,4 @@
-//! All volumes, with their indexes and a journal of changes (decision 97). A clone shares nearly all memory.
+//! All volumes, with their indexes and a journal of changes (decision 5). A clone shares nearly all memory.
 //!
 //! A volume leaves the indexes when a command borrows it mutably, and returns in [`Volumes::finish_edits`]. So no command can forget them.
 

@@ -106,7 +106,7 @@ impl ClusterState {
         Ok(replicas)
     }
 
-    /// Begins a volume's next incarnation (R3, decision 26).
+    /// Begins a volume's next incarnation (R3, decision 6).
     pub(super) fn restore_volume(&mut self, command: &RestoreVolume) -> Result<ClusterReply, Refusal> {
         let (volume, present) = (VolumeId(command.volume), Incarnation(command.incarnation));
         let reply = ClusterReply { volume: volume.0, ..ClusterReply::default() };

@@ -1,4 +1,4 @@
-//! `holdfast cluster shutdown` (decision 69).
+//! `holdfast cluster shutdown` (decision 11).
 
 use std::time::{Duration, Instant};
 

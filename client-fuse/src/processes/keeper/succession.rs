@@ -1,4 +1,4 @@
-//! Passes a mount from one keeper to the next, through a holder (decision 111).
+//! Passes a mount from one keeper to the next, through a holder (decision 33).
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Starts mounts again that have lost their process, and ends fenced ones. The kubelet does neither (decision 111).
+//! Starts mounts again that have lost their process, and ends fenced ones. The kubelet does neither (decision 33).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Enforces ReadWriteOnce (decision 112). Only a starting pod begins a tenure; mounts and their recoveries can only continue it.
+//! Enforces ReadWriteOnce (decision 33). Only a starting pod begins a tenure; mounts and their recoveries can only continue it.
 
 use std::io::ErrorKind;
 

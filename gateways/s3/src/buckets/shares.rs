@@ -1,4 +1,4 @@
-//! Divides memory among the open buckets by their recent traffic (decision 83). Pure.
+//! Divides memory among the open buckets by their recent traffic (decision 30). Pure.
 
 /// With this much a bucket still reads and writes, one piece at a time.
 pub(super) const SHARE_BYTES_MIN: usize = 64 << 10;

@@ -1,5 +1,5 @@
 //! Divides the sweep of a bucket into slices, which any gateway can continue
-//! ([decision 96](../../../../docs/internals/decisions/0096-jobs-keep-their-place.md)).
+//! ([decision 30](../../../../docs/internals/decisions/0030-s3-gateway.md)).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Discards a table only while it has no Object Locks and accepts none ([decision 87](../../../../docs/internals/decisions/0087-object-lock.md)).
+//! Discards a table only while it has no Object Locks and accepts none ([decision 31](../../../../docs/internals/decisions/0031-object-lock.md)).
 
 use std::time::{Duration, Instant};
 

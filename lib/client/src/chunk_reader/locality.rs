@@ -1,4 +1,4 @@
-//! Keeps reads within the client's zone (decision 51).
+//! Keeps reads within the client's zone (decision 8).
 
 use super::{ChunkReader, ShardPart};
 use crate::core::Core;

@@ -1,4 +1,4 @@
-//! Spreads bulk calls over several connections to each peer (decision 107).
+//! Spreads bulk calls over several connections to each peer (decision 20).
 
 use holdfast_metrics::serial::Mutex;
 use holdfast_transport::Client;

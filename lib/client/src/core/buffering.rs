@@ -1,4 +1,4 @@
-//! Decides whether a write may stay in memory, and under which lease (decisions 29 and 42).
+//! Decides whether a write may stay in memory, and under which lease (decisions 21 and 22).
 //!
 //! Another mount's commit may wait for the data of a leased range. That data must therefore never wait for another mount: it is
 //! flushed in a lane of its own, and never follows a write-through or a change of its file.

@@ -1,4 +1,4 @@
-//! Leases of this mount, and the attributes, names and maps that it caches under them (decision 29). Pure.
+//! Leases of this mount, and the attributes, names and maps that it caches under them (decision 21). Pure.
 //!
 //! Answers overtake each other and recalls. The leader's stamps put them in order again: a grant is void if it is from before the
 //! last recall, release or own change of its inode.

@@ -1,4 +1,4 @@
-//! Recognizes the removals and renames by which programs commit or unlock (decision 43). Pure.
+//! Recognizes the removals and renames by which programs commit or unlock (decision 23). Pure.
 //!
 //! Unlike a power failure, a crash of the mount leaves its programs running. A journal that comes back then undoes a transaction
 //! that has returned, and a lock file blocks the next one. Such changes are therefore not deferred.

@@ -1,4 +1,4 @@
-//! Asynchronous directory operations: a change of inodes that this mount has to itself returns from memory (decision 43).
+//! Asynchronous directory operations: a change of inodes that this mount has to itself returns from memory (decision 23).
 
 use super::cached::UNKNOWN_INODE;
 use super::commit_points::CommitPoints;

@@ -1,4 +1,4 @@
-//! Deltas of inline writes: the bytes that the table has already are left out (decision 31). Pure.
+//! Deltas of inline writes: the bytes that the table has already are left out (decision 18). Pure.
 //!
 //! A database writes the last page of its log again with each transaction, and changes a small part of it. The *base* of a file is its
 //! last inline write that was committed. It is of one data version, as the known map is.

@@ -1,4 +1,4 @@
-//! How much a writer reserves ahead, and how long it waits for what others have reserved (decision 77). Pure.
+//! How much a writer reserves ahead, and how long it waits for what others have reserved (decision 26). Pure.
 
 use super::time::Moment;
 use holdfast_common::limits::{REQUEST_DEADLINE_MS, SESSION_LEASE_MS};

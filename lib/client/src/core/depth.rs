@@ -1,4 +1,4 @@
-//! Sizes readahead and flushes by the bandwidth-delay product of the path to the datanodes (decision 107). Pure.
+//! Sizes readahead and flushes by the bandwidth-delay product of the path to the datanodes (decision 20). Pure.
 
 use super::time::Moment;
 use super::writeback::LARGE_JOBS_MIN;

@@ -1,4 +1,4 @@
-//! Hands a mount from one process to the next: with its session in an upgrade, or without it after a crash (decision 57). Pure.
+//! Hands a mount from one process to the next: with its session in an upgrade, or without it after a crash (decision 25). Pure.
 
 use super::effects::{Answer, HandoverStep, Input, OpId};
 use super::operations::{State, Then};

@@ -1,4 +1,4 @@
-//! Small synced writes that ride in their commit, past the datanodes (decisions 31 and 100).
+//! Small synced writes that ride in their commit, past the datanodes (decision 18).
 
 use super::deltas::{Base, Bases};
 use super::dirty::FrozenRanges;

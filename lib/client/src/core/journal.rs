@@ -1,4 +1,4 @@
-//! The ordered log of deferred changes: they have returned to their callers, and the table lacks them (R21, decision 43). Pure.
+//! The ordered log of deferred changes: they have returned to their callers, and the table lacks them (R21, decision 23). Pure.
 //!
 //! One batch is in flight at a time, so the table always has a prefix. A *position* counts the changes before it.
 

@@ -1,4 +1,4 @@
-//! Keeps an unreachable storage class from stalling writes to the others (decision 98). Pure.
+//! Keeps an unreachable storage class from stalling writes to the others (decision 17). Pure.
 //!
 //! Unflushed data is in *lanes*, one for each layout. A file keeps its lane until all its data is flushed, even if its class changes:
 //! its generations commit in order, so jobs of two lanes could otherwise wait for each other.

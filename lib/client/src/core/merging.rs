@@ -1,4 +1,4 @@
-//! Merges a stream's durable generations into one commit, so that it is not limited to one chunk for each round trip (decision 107).
+//! Merges a stream's durable generations into one commit, so that it is not limited to one chunk for each round trip (decision 20).
 
 use super::Core;
 use super::writeback::{Job, JobId, JobState, LARGE_JOBS_MIN, Payload, Work};

@@ -1,4 +1,4 @@
-//! Token buckets for the rate limits of a client (decision 106). Pure.
+//! Token buckets for the rate limits of a client (decision 20). Pure.
 //!
 //! A call is charged when it arrives, and may begin once all earlier charges are earned. So calls keep their order, none is too
 //! large for a bucket, and a new limit applies to those that are waiting. Only a few small calls overtake others.

@@ -1,4 +1,4 @@
-//! Computes from the cache what the table will make of a change (decision 43). Pure.
+//! Computes from the cache what the table will make of a change (decision 23). Pure.
 //!
 //! Only the common, successful cases are predicted; the table decides everything else, and every error. The rules must be those of
 //! `metanode/table/src`: the simulation compares the two.

@@ -1,4 +1,4 @@
-//! Reserves quota before a write is accepted, and returns what is unused (R29). A *payer* stands for the quotas of a file (decision 47).
+//! Reserves quota before a write is accepted, and returns what is unused (R29). A *payer* stands for the quotas of a file (decision 26).
 
 use super::effects::OpId;
 use super::inode::Freeze;

@@ -1,4 +1,4 @@
-//! The quota that the table holds for this session, by payer (R29, decision 47). Pure.
+//! The quota that the table holds for this session, by payer (R29, decision 26). Pure.
 
 use super::demand::Rate;
 use super::time::Moment;

@@ -1,4 +1,4 @@
-//! When to fetch more than a reader asks for, and how much (decision 41). Pure.
+//! When to fetch more than a reader asks for, and how much (decision 19). Pure.
 //!
 //! The reads of an open file are grouped into *runs*. A run earns whole blocks, and then readahead, by the amount that it has read.
 

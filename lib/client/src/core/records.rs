@@ -1,4 +1,4 @@
-//! The records of the ledger: what a process needs to take over after a crash (decision 57). Pure.
+//! The records of the ledger: what a process needs to take over after a crash (decision 25). Pure.
 
 use super::loss::Guard;
 use crate::Error;

@@ -1,4 +1,4 @@
-//! Tells logs and databases from other files, by how they are synced (decision 31). Pure.
+//! Tells logs and databases from other files, by how they are synced (decision 18). Pure.
 
 /// Syncs in a row of one write each, after which the next is expected too. A wrong guess costs one more commit.
 const LONE_SYNCS_MIN: u8 = 3;

@@ -1,4 +1,4 @@
-//! The volume's mode, and barriers: flushes that the leader asks of all mounts (decision 47).
+//! The volume's mode, and barriers: flushes that the leader asks of all mounts (decision 26).
 
 use super::Core;
 use super::pending::PendingWrite;

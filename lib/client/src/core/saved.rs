@@ -1,4 +1,4 @@
-//! The state that a suspended mount passes to its successor, in addition to the ledger (decision 57). Pure.
+//! The state that a suspended mount passes to its successor, in addition to the ledger (decision 25). Pure.
 //!
 //! Different releases exchange these messages. Never reuse a tag, and raise the format for a field that a reader must not ignore.
 

@@ -1,4 +1,4 @@
-//! The mount's state that a batched listing or removal bypasses (decision 105).
+//! The mount's state that a batched listing or removal bypasses (decision 27).
 
 use super::Core;
 use super::time::Moment;

@@ -1,4 +1,4 @@
-//! Chooses the layout and the compression of written data (decision 50). The table accepts any, and its leader corrects them later.
+//! Chooses the layout and the compression of written data (decision 17). The table accepts any, and its leader corrects them later.
 
 use super::Core;
 use super::effects::WriteId;

@@ -1,4 +1,4 @@
-//! Passes a mount to another process, in an upgrade or after a crash (decision 57). It is not part of the stable API.
+//! Passes a mount to another process, in an upgrade or after a crash (decision 25). It is not part of the stable API.
 
 use super::FileSystem;
 use crate::core::effects::{Call, HandoverStep, Input};

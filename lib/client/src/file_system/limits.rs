@@ -1,4 +1,4 @@
-//! Rate limits: their settings, and the cost of each call (decision 106).
+//! Rate limits: their settings, and the cost of each call (decision 20).
 
 use super::{FileHandle, FileSystem};
 use crate::core::effects::{Answer, Call};

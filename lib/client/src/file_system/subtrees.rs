@@ -1,4 +1,4 @@
-//! Support for `holdfast du` and `holdfast rm` (decision 105). These methods are not part of the stable API.
+//! Support for `holdfast du` and `holdfast rm` (decision 27). These methods are not part of the stable API.
 
 use super::{Call, FileSystem, missing};
 use crate::Error;

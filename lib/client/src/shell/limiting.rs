@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 const BLOCKED_AFTER: Duration = Duration::from_millis(10);
 /// A waiting call looks this often for a new limit, and for the mount's own notifications.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// Looks in a row after which a read yields to such a notification. Some of those are awaited for only a second (decision 33).
+/// Looks in a row after which a read yields to such a notification. Some of those are awaited for only a second (decision 24).
 const NOTIFYING_LOOKS_MAX: u32 = 3;
 
 #[derive(Default)]

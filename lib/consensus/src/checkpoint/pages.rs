@@ -1,4 +1,4 @@
-//! Page files: the immutable parts of a checkpoint, which it shares with its predecessors (decision 90).
+//! Page files: the immutable parts of a checkpoint, which it shares with its predecessors (decision 4).
 //!
 //! A page file exists as long as a checkpoint lists it. A checkpoint that is being written lists all files of its base.
 

@@ -1,4 +1,4 @@
-//! Committed commands that a follower has not applied yet (decision 101). Pure.
+//! Committed commands that a follower has not applied yet (decision 1). Pure.
 //!
 //! An append commits the entries before it. Applying them first would delay the write that the leader waits for.
 

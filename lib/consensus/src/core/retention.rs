@@ -1,5 +1,5 @@
 //! Decides which followers a leader keeps a [backlog](super::backlog) for
-//! ([decision 91](../../../../docs/internals/decisions/0091-backlogs-and-table-jobs.md)). Pure.
+//! ([decision 4](../../../../docs/internals/decisions/0004-checkpoints.md)). Pure.
 
 use holdfast_common::LogIndex;
 use raft::{Progress, ProgressState};

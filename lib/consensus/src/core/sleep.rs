@@ -1,4 +1,4 @@
-//! Sleep of a Raft group that nobody needs (R27, [decision 24](../../../../docs/internals/decisions/0024-idle-volumes-sleep.md)). Pure.
+//! Sleep of a Raft group that nobody needs (R27, [decision 5](../../../../docs/internals/decisions/0005-idle-volumes.md)). Pure.
 //!
 //! A leader that is told that nothing is left to do tells the other replicas, and stops counting ticks; so does each of them that has all that it has.
 //! Nothing is promised for it: the lease runs out as always, and a promise not to vote only lasts longer. Whatever comes wakes a replica, and a

@@ -1,4 +1,4 @@
-//! The compact form of a sleeping replica ([decision 24](../../../../docs/internals/decisions/0024-idle-volumes-sleep.md)). Pure.
+//! The compact form of a sleeping replica ([decision 5](../../../../docs/internals/decisions/0005-idle-volumes.md)). Pure.
 //!
 //! Other replicas cannot tell that it was unloaded: it keeps its role, its promises and its lease. It gives up the entries below its
 //! snapshot, and what it knew of followers that are behind.

@@ -1,5 +1,5 @@
 //! Stores the progress of a job in its destination, so that another attempt continues there
-//! ([decision 96](../../../../docs/internals/decisions/0096-jobs-keep-their-place.md)).
+//! ([decision 29](../../../../docs/internals/decisions/0029-replication.md)).
 
 use super::Applier;
 use super::frontier::Frontier;

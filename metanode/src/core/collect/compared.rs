@@ -1,4 +1,4 @@
-//! The last comparison of a disk, which decides when the next one is due and how much it lists (decision 95).
+//! The last comparison of a disk, which decides when the next one is due and how much it lists (decision 14).
 
 use super::scope::Scope;
 use crate::core::patience::Patience;

@@ -1,4 +1,4 @@
-//! The order in which a volume's slots are healed, within a budget for each disk (decision 93). Slots that need the same disks wait in one
+//! The order in which a volume's slots are healed, within a budget for each disk (decision 8). Slots that need the same disks wait in one
 //! lane, so a step costs as much as there are copysets, however many slots wait.
 
 use holdfast_common::DiskId;

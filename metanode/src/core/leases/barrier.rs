@@ -1,4 +1,4 @@
-//! Waits until all sessions have committed what they accepted before a barrier (decision 47).
+//! Waits until all sessions have committed what they accepted before a barrier (decision 26).
 
 use super::{BLOCKED_LANE, Leases, Lessor};
 use holdfast_common::{Rights, SessionId};
@@ -17,7 +17,7 @@ pub(super) enum Progress {
     Flushed(u64),
 }
 
-/// The flush for the last outage notice (decision 69).
+/// The flush for the last outage notice (decision 11).
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Outage {
     notice: u64,

@@ -1,4 +1,4 @@
-//! The right DEFER: a session changes inodes in its memory, and sends the changes later (R21, decision 43).
+//! The right DEFER: a session changes inodes in its memory, and sends the changes later (R21, decision 23).
 
 use super::Lessor;
 use holdfast_common::{InodeId, Rights, SessionId};

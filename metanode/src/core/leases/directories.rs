@@ -1,4 +1,4 @@
-//! Decides how much of a changing directory a session may cache, by what its recalls have cost (decision 42).
+//! Decides how much of a changing directory a session may cache, by what its recalls have cost (decision 22).
 //!
 //! This is policy only: whatever a session caches is recalled before it changes.
 

@@ -1,4 +1,4 @@
-//! Byte ranges of shared files: which bytes a session may have cached, and which it may buffer (decision 42).
+//! Byte ranges of shared files: which bytes a session may have cached, and which it may buffer (decision 22).
 //!
 //! A session without the right CACHE asks the leader before every read, and commits every write. So once its pages are dropped, the
 //! leader knows every byte that its kernel can cache. A writer may buffer the bytes that no other session can show.

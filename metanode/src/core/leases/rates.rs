@@ -1,4 +1,4 @@
-//! Divides a volume's rate limits among its clients, by the demand that their watches report (decision 106).
+//! Divides a volume's rate limits among its clients, by the demand that their watches report (decision 20).
 
 use super::Lessor;
 use holdfast_common::SessionId;

@@ -1,4 +1,4 @@
-//! The quotas that requests wait for, and the recall of their reservations (decision 77).
+//! The quotas that requests wait for, and the recall of their reservations (decision 26).
 //!
 //! A waiting client repeats its request, so a demand that is not renewed lapses, and a new leader needs nothing from the old one.
 

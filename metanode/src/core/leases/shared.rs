@@ -1,4 +1,4 @@
-//! The steps of a lookup that could change the lease table, for exclusive and for shared access (decision 104).
+//! The steps of a lookup that could change the lease table, for exclusive and for shared access (decision 21).
 //!
 //! Under shared access, the only change is that sessions gain rights to read. No lookup's decision depends on another session's
 //! gain: only a file's writer looks for readers, and a file with a writer gains none.

@@ -1,4 +1,4 @@
-//! Clears the caches of all directories before a replica shows another tree (decision 80).
+//! Clears the caches of all directories before a replica shows another tree (decision 29).
 
 use super::{LAPSE_MS, LeaseAccess, Lessor};
 use holdfast_common::{InodeId, Rights, SessionId};

@@ -1,4 +1,4 @@
-//! Decides when data is rewritten to its target, and gathers it into batches (decision 55).
+//! Decides when data is rewritten to its target, and gathers it into batches (decision 17).
 //!
 //! A survey fills the backlog, and passes work it off. Nothing is persistent: a new leader surveys again.
 //! After a survey that found nothing, later ones read only the chunks that have changed, until a transition is due.

@@ -1,4 +1,4 @@
-//! Decides when inline chunks leave the table for the datanodes, and gathers them into batches (decision 31).
+//! Decides when inline chunks leave the table for the datanodes, and gathers them into batches (decision 18).
 
 use super::ROUND_INTERVAL_MS;
 use super::batch::{Batch, INLINE_BATCH_BYTES, Purpose, file_bytes};

@@ -1,4 +1,4 @@
-//! Chooses the fragmented ranges of files that are rewritten (decision 95). A file that was written once, in random order, wastes no
+//! Chooses the fragmented ranges of files that are rewritten (decision 16). A file that was written once, in random order, wastes no
 //! space, and yet each of its pages costs an extent and a read.
 
 use super::hidden::{HiddenWaste, PAUSE_FACTOR};

@@ -1,4 +1,4 @@
-//! The number of block groups that a volume keeps open (decision 93).
+//! The number of block groups that a volume keeps open (decision 8).
 
 use crate::core::known::Known;
 use crate::core::view::View;

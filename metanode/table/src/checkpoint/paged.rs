@@ -1,4 +1,4 @@
-//! Incremental checkpoints (decision 90). The trees that grow with the files go into pages, derived ones included. The stream has
+//! Incremental checkpoints (decision 4). The trees that grow with the files go into pages, derived ones included. The stream has
 //! one block with their roots, and then the records of everything else.
 
 use super::RestoreError;

@@ -1,5 +1,5 @@
 //! Gives a copy the settings of the table that it replaces, and describes the changes of access and protection that remain
-//! ([decision 79](../../../../docs/internals/decisions/0079-rollbacks-finish.md)). It runs in the importer, never in apply.
+//! ([decision 29](../../../../docs/internals/decisions/0029-replication.md)). It runs in the importer, never in apply.
 
 use crate::{Outcome, Table};
 use holdfast_common::{AclKind, InodeFlags, InodeId, SessionId};

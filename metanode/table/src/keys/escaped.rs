@@ -10,7 +10,7 @@ use prost::Message as _;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The level of decision 84.
+/// The level of escaped keys (decision 30).
 pub(super) const ESCAPING_LEVEL: u32 = 19;
 /// Names that one request skips because they stand for no key. Only mounts create those.
 const SKIPPED_MAX: usize = 16 * EXAMINED_MAX;

@@ -1,4 +1,4 @@
-//! Explains a refusal by a quota, so that the leader can tell used quota from quota that it can reclaim (decision 77).
+//! Explains a refusal by a quota, so that the leader can tell used quota from quota that it can reclaim (decision 26).
 
 use super::reservations::accounts;
 use crate::Table;

@@ -1,4 +1,4 @@
-//! Files that count against no quota, so that a multipart upload and the object that shares its data count once (decision 77).
+//! Files that count against no quota, so that a multipart upload and the object that shares its data count once (decision 26).
 
 use crate::extents::PAGE;
 use crate::level::RECLAIMING_LEVEL;

@@ -1,5 +1,5 @@
 //! Holds keep snapshots from being deleted, and record unfinished rollbacks and restores
-//! ([decision 79](../../../../docs/internals/decisions/0079-rollbacks-finish.md)).
+//! ([decision 29](../../../../docs/internals/decisions/0029-replication.md)).
 
 use crate::level::ROLLBACK_LEVEL;
 use crate::{Denial, Outcome, Table};

@@ -1,5 +1,5 @@
 //! Merges the layers of a file in the order of offsets, with bounded work
-//! ([decision 92](../../../../docs/internals/decisions/0092-bounded-history-and-maps.md)).
+//! ([decision 28](../../../../docs/internals/decisions/0028-snapshots.md)).
 //!
 //! The steps decide how far a copy gets. They depend only on the table's contents, and counting them differently needs a feature level.
 

@@ -1,5 +1,5 @@
 //! A replica's snapshots while rounds change its tree
-//! ([decision 82](../../../../docs/internals/decisions/0082-snapshots-outlast-rounds.md)).
+//! ([decision 29](../../../../docs/internals/decisions/0029-replication.md)).
 
 use crate::level::REPLICA_LEVEL;
 use crate::paths::PATH_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! Inline chunks (decision 31): what is taken, what readers get, and when their memory is free again.
+//! Inline chunks (decision 18): what is taken, what readers get, and when their memory is free again.
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::extents::PiecesMax;

@@ -81,7 +81,7 @@ fn random_operations_agree_with_a_plain_model() {
     assert!(chosen.is_some() || missing.is_empty(), "no operation answered {missing:?}");
 }
 
-/// Decision 12: whatever is left dead, readers see what the model has, and after the leader has freed it everything agrees.
+/// Decision 3: whatever is left dead, readers see what the model has, and after the leader has freed it everything agrees.
 #[test]
 fn random_operations_agree_with_a_plain_model_when_nearly_everything_is_left_dead() {
     let chosen = std::env::var("HOLDFAST_SEED").ok().and_then(|seed| seed.parse().ok());

@@ -1,4 +1,4 @@
-//! The size of the trash by owner, and the order in which entries go when it is too large (decision 78). It is derived, and not stored.
+//! The size of the trash by owner, and the order in which entries go when it is too large (decision 27). It is derived, and not stored.
 //!
 //! A *pool* is the whole trash, or the part that was deleted within one quota. Only inodes without a name are charged.
 

@@ -1,4 +1,4 @@
-//! The bounds of the trash: its retention, its size limit, the shares of quotas, and the volume's quota (decision 78).
+//! The bounds of the trash: its retention, its size limit, the shares of quotas, and the volume's quota (decision 27).
 
 use super::entries::PURGED_MAX;
 use crate::extents::PAGE;

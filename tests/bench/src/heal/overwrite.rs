@@ -1,4 +1,4 @@
-//! Room that a file takes while it is overwritten at random, and afterwards (decision 18).
+//! Room that a file takes while it is overwritten at random, and afterwards (decision 16).
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

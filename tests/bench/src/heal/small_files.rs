@@ -1,4 +1,4 @@
-//! Room that small files take when they were just written, and when their narrow stripes have been packed into wide ones (decision 18).
+//! Room that small files take when they were just written, and when their narrow stripes have been packed into wide ones (decision 16).
 
 use std::fs::File;
 use std::io::Write;

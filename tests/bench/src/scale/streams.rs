@@ -57,7 +57,7 @@ fn measure_code(context: &Context, code: &str, shard_bytes: u32) -> Result<Row> 
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let codes = [("4+2", 1 << 20), ("6+3", 684 << 10), ("8+3", 512 << 10)];
-    // The last one shows the limit: its shards are too short for the target (decision 94).
+    // The last one shows the limit: its shards are too short for the target (decision 13).
     codes[..context.size(2_usize, 3)]
         .iter()
         .map(|&(code, shard_bytes)| measure_code(context, code, shard_bytes))

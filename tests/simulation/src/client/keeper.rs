@@ -1,4 +1,4 @@
-//! Upgrades and kills the worker of a mount, and starts its successors (decision 57).
+//! Upgrades and kills the worker of a mount, and starts its successors (decision 25).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Two processes on each client remove one tree through their kernels, as `rm -rf` does (decision 99).
+//! Two processes on each client remove one tree through their kernels, as `rm -rf` does (decision 22).
 
 use std::sync::Arc;
 use std::time::Duration;

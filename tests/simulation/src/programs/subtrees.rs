@@ -1,4 +1,4 @@
-//! Lists and removes names in batches, while other programs replace them and move their directories (decision 105).
+//! Lists and removes names in batches, while other programs replace them and move their directories (decision 27).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A volume's redundancy without some nodes (decision 110). It visits each block group once, and no chunk.
+//! A volume's redundancy without some nodes (decision 11). It visits each block group once, and no chunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 

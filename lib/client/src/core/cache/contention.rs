@@ -1,4 +1,4 @@
-//! Restricts the loans of names while this mount and another one work on the same names (decision 99). Pure.
+//! Restricts the loans of names while this mount and another one work on the same names (decision 22). Pure.
 //!
 //! This is policy only: every loan is recalled before its name changes.
 

@@ -1,4 +1,4 @@
-//! Inodes whose changes may be deferred, and those that have some (decision 43). Pure.
+//! Inodes whose changes may be deferred, and those that have some (decision 23). Pure.
 //!
 //! An inode with deferred changes is *ahead* of the table. It keeps the right DEFER, and grants tell nothing about it.
 

@@ -1,7 +1,7 @@
 //! Attributes and names that the kernel was allowed to cache, and until when. Pure.
 //!
 //! Invalidating a name takes its directory's lock, which a call of this mount may hold while it waits for another mount. So the kernel
-//! is notified only of the names that it has (decision 42).
+//! is notified only of the names that it has (decision 22).
 
 use super::contention::Contention;
 use super::names::{NameKey, name_key};

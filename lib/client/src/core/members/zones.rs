@@ -1,4 +1,4 @@
-//! Availability zones: the client's own, the reads that it can serve, and the outages that justify reduced parity (decision 51). Pure.
+//! Availability zones: the client's own, the reads that it can serve, and the outages that justify reduced parity (decision 8). Pure.
 
 use super::{Member, Members, UNREACHED_FAILURES_MIN};
 use crate::core::time::Moment;

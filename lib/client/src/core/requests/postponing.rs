@@ -1,4 +1,4 @@
-//! Repeats a mutation that a quota has refused, while the leader reclaims quota for it (decision 77).
+//! Repeats a mutation that a quota has refused, while the leader reclaims quota for it (decision 26).
 
 use super::{Body, Outcome, Requests};
 use crate::core::demand::next_attempt;

@@ -1,4 +1,4 @@
-//! Small synced writes that ride in their commit (decision 31).
+//! Small synced writes that ride in their commit (decision 18).
 
 use super::super::effects::{Call, PlanPiece, Reading, Send};
 use super::super::flush::DIRTY_AGE_MAX;

@@ -1,4 +1,4 @@
-//! Merged commits, which hosts with more than four flush jobs send (decision 107).
+//! Merged commits, which hosts with more than four flush jobs send (decision 20).
 
 use super::super::effects::{Call, HandoverStep, Send};
 use super::super::flush::DIRTY_AGE_MAX;

@@ -1,4 +1,4 @@
-//! Disks that are emptied while they serve (decision 17).
+//! Disks that are emptied while they serve (decision 15).
 
 use super::*;
 use crate::core::testing::assignment;

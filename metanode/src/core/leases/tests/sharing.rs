@@ -1,4 +1,4 @@
-//! Directories and files that several sessions use at once (decision 42).
+//! Directories and files that several sessions use at once (decision 22).
 
 use super::*;
 use crate::core::leases::directories::STALL_MS;

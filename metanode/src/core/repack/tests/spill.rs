@@ -1,4 +1,4 @@
-//! Inline chunks on their way to the datanodes (decision 31).
+//! Inline chunks on their way to the datanodes (decision 18).
 
 use super::*;
 use crate::core::leases::Waited;

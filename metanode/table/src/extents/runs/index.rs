@@ -1,4 +1,4 @@
-//! A tree of extents with its two indexes: the extents of each chunk, and the fragmented ranges of files (decision 95).
+//! A tree of extents with its two indexes: the extents of each chunk, and the fragmented ranges of files (decision 16).
 //!
 //! The indexes are derived, and only guide repacking. Checkpoints store them, so the constants here are part of that format.
 

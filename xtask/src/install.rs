@@ -154,7 +154,7 @@ pub(crate) fn tools_of_image() -> Result<()> {
     debian_packages(&[("mmdebstrap", "mmdebstrap"), ("umoci", "umoci")])
 }
 
-/// Programs of `tests/kube/node.sh`. Returns their directory.
+/// Programs of `tests/pods/node.sh`. Returns their directory.
 pub(crate) fn tools_of_pods() -> Result<PathBuf> {
     tools_of_image()?;
     debian_packages(&[("pgrep", "procps")])?;
@@ -263,16 +263,16 @@ fn python_packages() -> Result<()> {
         "--quiet",
         "--disable-pip-version-check",
         "-r",
-        "tests/s3/requirements.txt",
+        "tests/e2e/suites/gateways/s3/requirements.txt",
         "-r",
-        "tests/csi/requirements.txt",
+        "tests/e2e/suites/gateways/csi/requirements.txt",
     ]))
 }
 
 /// npm, in the package with the browser tests and the linters of the web console.
 pub(crate) fn npm() -> Command {
     let mut npm = Command::new("npm");
-    npm.current_dir("tests/console").arg("--no-update-notifier");
+    npm.current_dir("tests/e2e/suites/gateways/console").arg("--no-update-notifier");
     npm
 }
 

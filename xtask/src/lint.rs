@@ -15,7 +15,13 @@ pub(crate) fn sources() -> Result<Tally> {
     violations.iter().for_each(|violation| println!("{violation}"));
     tally.add("house rules", violations.is_empty(), &violations.join("\n"));
     tally += command::check("shellcheck", Command::new("shellcheck").arg("--format=gcc").args(source::scripts(root)?))?;
-    let python = ["tests/csi", "tests/kube", "tests/protection", "tests/s3", "tests/shares"];
+    let python = [
+        "tests/e2e/suites/gateways/csi",
+        "tests/pods",
+        "tests/e2e/suites/data_protection/protection",
+        "tests/e2e/suites/gateways/s3",
+        "tests/e2e/suites/gateways/shares",
+    ];
     let ruff = format!("{}/bin/ruff", crate::install::PYTHON_DIRECTORY);
     tally += command::check("ruff check", Command::new(&ruff).args(["check", "--no-cache"]).args(python))?;
     tally += command::check("ruff format", Command::new(&ruff).args(["format", "--check", "--no-cache"]).args(python))?;

@@ -11,9 +11,10 @@ use std::process::ExitCode;
 use std::time::UNIX_EPOCH;
 
 /// The suites of `cargo xtask torture`.
-const TORTURE_SUITES: [&str; 5] = ["coherence", "damage", "like_ext4", "recalls", "torture"];
+const TORTURE_SUITES: [&str; 5] = ["coherence", "file_corruption", "like_ext4", "recalls", "torture"];
 /// The suites that depend on the servers' local file system.
-const DISK_SUITES: [&str; 7] = ["bad_disks", "bitrot", "crash", "damage", "faulty_disks", "returning_disks", "space"];
+const DISK_SUITES: [&str; 7] =
+    ["crash", "disk_errors", "disk_outages", "file_corruption", "returning_disks", "shard_corruption", "space"];
 /// Cases of each property test, and seeds of each model test.
 const MODEL_CASES: u64 = 2000;
 /// Overwrites of the client's memory test.

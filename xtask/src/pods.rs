@@ -1,4 +1,4 @@
-//! `cargo xtask long --only pods`: the image and the Helm chart on a one-node Kubernetes. The tests are in `tests/kube/`.
+//! `cargo xtask long --only pods`: the image and the Helm chart on a one-node Kubernetes. The tests are in `tests/pods/`.
 
 use crate::command::{self, require};
 use crate::install;
@@ -13,7 +13,7 @@ pub(crate) fn run(filters: &[String]) -> Result<Tally> {
         println!("skipped: the Kubernetes node needs cgroup v1");
         return Ok(Tally { skipped: 1, ..Tally::default() });
     }
-    let tests = std::fs::read_to_string("tests/kube/test_pods.py")?;
+    let tests = std::fs::read_to_string("tests/pods/test_pods.py")?;
     let is_selected = |line: &str| line.starts_with("def test_") && filters.iter().any(|word| line.contains(word));
     if !filters.is_empty() && !tests.lines().any(is_selected) {
         return Ok(Tally::default());
@@ -25,7 +25,7 @@ pub(crate) fn run(filters: &[String]) -> Result<Tally> {
 
     let mut node = Command::new("bash");
     node.env("HOLDFAST_BIN", binary).env("HOLDFAST_TEST_IMAGE", directory.join(image));
-    node.arg("tests/kube/node.sh").arg(tools).arg(absolute(install::PYTHON_DIRECTORY)?.join("bin/python"));
-    node.args(["-B", "-m", "pytest", "-k", &filters.join(" or ")]).arg(absolute("tests/kube")?);
+    node.arg("tests/pods/node.sh").arg(tools).arg(absolute(install::PYTHON_DIRECTORY)?.join("bin/python"));
+    node.args(["-B", "-m", "pytest", "-k", &filters.join(" or ")]).arg(absolute("tests/pods")?);
     command::check("pods", &mut node)
 }

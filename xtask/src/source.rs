@@ -77,7 +77,7 @@ mod tests {
     fn scripts_are_found_by_extension_and_by_first_line() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let scripts = scripts(root).unwrap();
-        for script in [".ci/run", "deploy/debian/postinst", "tests/torture/fsx.sh"] {
+        for script in [".ci/run", "deploy/debian/postinst", "tests/e2e/suites/semantics/torture/fsx.sh"] {
             assert!(scripts.contains(&root.join(script)), "{script} is not in {scripts:?}");
         }
         assert!(!scripts.iter().any(|path| has_extension(path, "rs")));

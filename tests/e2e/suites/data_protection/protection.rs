@@ -1,0 +1,13 @@
+//! Quotas, the trash, snapshots, replication and backups together, against the model in `protection/`.
+
+use holdfast_tests::wait::seconds;
+use holdfast_tests::{Claim, Room, claims, random, suite_folder};
+
+pub(crate) fn claims() -> Vec<Claim> {
+    claims![1520 => random_commands_agree_with_the_model].to_vec()
+}
+
+fn random_commands_agree_with_the_model(_: &mut Room) {
+    let seed = random::fresh("steps").bits().to_string();
+    eprintln!("{}", crate::pytest::command(&suite_folder!(), "model").env("SEED", seed).limit(seconds(1500)).ok());
+}

@@ -1,0 +1,122 @@
+//! The S3 gateway and blobs. The tests are in `s3/`, in Python, because they use boto3.
+
+use holdfast_tests::variables::short_or_long;
+use holdfast_tests::wait::seconds;
+use holdfast_tests::{Claim, Room, claims, needing, suite_folder};
+
+/// Where `cargo xtask` installs MinIO.
+const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/conda/minio/bin");
+
+const CLAIMS: &[Claim] = &claims![
+    420 => objects_are_files_and_the_api_behaves_as_s3,
+    420 => every_valid_key_is_stored_and_listed,
+    420 => versions_lifecycle_policies_and_events_work,
+    420 => acls_public_access_conditions_and_encryption_work,
+    420 => unsafe_and_oversized_requests_are_refused,
+    420 => requests_destroy_and_expose_only_what_they_name,
+    420 => configured_directories_stay_and_private_ones_are_hidden,
+    420 => modes_quotas_and_snapshots_apply_to_buckets,
+    420 => storage_classes_transitions_and_the_disk_cache_work,
+    420 => no_route_removes_a_locked_version,
+    420 => signatures_forms_and_archives_are_verified,
+    420 => real_clients_work_with_their_defaults,
+    420 => applications_for_minio_work,
+    420 => the_compose_service_runs_with_chosen_keys,
+    300 => lifecycle_sweeps_outlast_their_gateway,
+    420 => races_and_failures_leave_whole_objects,
+    420 => secure_clusters_and_blobs_are_served,
+    420 => metadata_and_versions_are_replicated_and_rolled_back,
+];
+
+pub(crate) fn claims() -> Vec<Claim> {
+    let import = short_or_long(claims![420 => buckets_are_imported], claims![7200 => buckets_are_imported]);
+    [CLAIMS, &needing("MinIO", std::path::Path::new(MINIO).exists(), &import)].concat()
+}
+
+fn pytest(name: &str) {
+    eprintln!("{}", crate::pytest::command(&suite_folder!(), name).ok());
+}
+
+fn objects_are_files_and_the_api_behaves_as_s3(_: &mut Room) {
+    pytest("objects");
+}
+
+fn every_valid_key_is_stored_and_listed(_: &mut Room) {
+    eprintln!(
+        "{}",
+        crate::pytest::command(&suite_folder!(), "escaped_keys").env("KEY_SEEDS", short_or_long("1", "8")).ok()
+    );
+}
+
+fn versions_lifecycle_policies_and_events_work(_: &mut Room) {
+    pytest("settings");
+}
+
+fn acls_public_access_conditions_and_encryption_work(_: &mut Room) {
+    pytest("permissions");
+}
+
+fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {
+    pytest("guards");
+}
+
+fn requests_destroy_and_expose_only_what_they_name(_: &mut Room) {
+    pytest("strictness");
+}
+
+fn configured_directories_stay_and_private_ones_are_hidden(_: &mut Room) {
+    pytest("directories");
+}
+
+fn modes_quotas_and_snapshots_apply_to_buckets(_: &mut Room) {
+    pytest("protection");
+}
+
+fn storage_classes_transitions_and_the_disk_cache_work(_: &mut Room) {
+    pytest("storage");
+}
+
+fn no_route_removes_a_locked_version(_: &mut Room) {
+    pytest("lock");
+}
+
+fn signatures_forms_and_archives_are_verified(_: &mut Room) {
+    pytest("requests");
+}
+
+fn real_clients_work_with_their_defaults(_: &mut Room) {
+    pytest("clients");
+}
+
+fn applications_for_minio_work(_: &mut Room) {
+    pytest("minio");
+}
+
+fn the_compose_service_runs_with_chosen_keys(_: &mut Room) {
+    pytest("container");
+}
+
+fn buckets_are_imported(_: &mut Room) {
+    let output = crate::pytest::command(&suite_folder!(), "import")
+        .env("PATH", format!("{MINIO}:{}", std::env::var("PATH").unwrap()))
+        .env("IMPORTED_VERSIONS", short_or_long("1050", "100000"))
+        .limit(seconds(short_or_long(400, 7000)))
+        .ok();
+    eprintln!("{output}");
+}
+
+fn lifecycle_sweeps_outlast_their_gateway(_: &mut Room) {
+    pytest("sweeps");
+}
+
+fn races_and_failures_leave_whole_objects(_: &mut Room) {
+    pytest("faults");
+}
+
+fn secure_clusters_and_blobs_are_served(_: &mut Room) {
+    pytest("deployment");
+}
+
+fn metadata_and_versions_are_replicated_and_rolled_back(_: &mut Room) {
+    pytest("replication");
+}

@@ -1,12 +1,16 @@
 # shellcheck shell=bash
 for disk in /srv/datanode{1..3}-disk; do small_disk "$disk" 80M; done
-small_disk /srv/metanode1 200M
+for disk in /srv/metanode{1..3}; do small_disk "$disk" 200M; done
 cluster 2+1
 
 if cat /dev/zero > /srv/metanode1/filler; then false; fi
 reported raft_log "$(address metanode1)"
+write elsewhere 1
+for disk in /srv/metanode{2,3}; do
+    if cat /dev/zero > "$disk/filler"; then false; fi
+done
 reported metadata_disk_full "('demo')"
-rm /srv/metanode1/filler
+rm /srv/metanode{1..3}/filler
 healthy
 
 # One file is saved again and again.

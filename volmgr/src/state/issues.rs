@@ -36,11 +36,10 @@ impl ClusterState {
     /// An issue is kept as long as its subject is.
     pub(super) fn note_issues(&mut self, added: Vec<Issue>) {
         if !added.is_empty() {
-            self.history.record.issues.retain(|issue| {
-                issue.subject.as_ref().is_some_and(|subject| self.security.has(subject))
-                    && added.iter().all(|new| (new.by, &new.subject) != (issue.by, &issue.subject))
-            });
-            self.history.record.issues.extend(added);
+            let issues = &mut self.history.record.issues;
+            self.security.prune(issues);
+            issues.retain(|issue| added.iter().all(|new| (new.by, &new.subject) != (issue.by, &issue.subject)));
+            issues.extend(added);
         }
     }
 

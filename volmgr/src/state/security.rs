@@ -156,7 +156,7 @@ impl Security {
         record.claims = Some(Claims { issued_s, expires_s, authority, ..claims });
         record.valid_until_s = record.valid_until_s.max(expires_s);
         self.credentials.insert(id, record);
-        self.obsolete(issued_s).into_iter().for_each(|id| _ = self.credentials.remove(id));
+        self.obsolete(issued_s).into_iter().for_each(|id| self.credentials.forget(id));
     }
 
     /// The credentials whose records need not be kept.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_common::Uncompared;
 use holdfast_proto::security::{Claims, CredentialRecord};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -12,6 +13,8 @@ pub(super) struct Credentials {
     /// The end of validity and ID of each record.
     expiries: BTreeSet<(i64, u64)>,
     revoked: BTreeSet<u64>,
+    /// No record was forgotten since [`Self::may_have_forgotten`] was last called. It only saves work.
+    is_unchanged: Uncompared<bool>,
 }
 
 impl Credentials {
@@ -63,6 +66,17 @@ impl Credentials {
         Some(record)
     }
 
+    /// Removes a record for good.
+    pub(super) fn forget(&mut self, id: u64) {
+        self.remove(id);
+        self.is_unchanged.0 = false;
+    }
+
+    /// Whether a record may have been forgotten since the last call.
+    pub(super) fn may_have_forgotten(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_unchanged.0, true)
+    }
+
     /// Returns whether the record exists.
     pub(super) fn update(&mut self, id: u64, change: impl FnOnce(&mut CredentialRecord)) -> bool {
         let Some(mut record) = self.remove(id) else { return false };
@@ -80,6 +94,17 @@ impl Credentials {
 mod tests {
     use super::*;
     use holdfast_common::Random;
+
+    #[test]
+    fn only_a_load_or_a_forgotten_record_calls_for_a_search_of_references() {
+        let mut all = Credentials::default();
+        assert!(all.may_have_forgotten());
+        all.insert(1, CredentialRecord::default());
+        all.revoke(1);
+        assert!(!all.may_have_forgotten());
+        all.forget(1);
+        assert_eq!([all.may_have_forgotten(), all.may_have_forgotten()], [true, false]);
+    }
 
     #[test]
     fn the_indexes_agree_with_a_scan_of_the_records() {

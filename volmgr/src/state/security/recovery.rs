@@ -1,5 +1,6 @@
 //! Recovers credentials and revocations from a node's roster. A node can only restrict access this way: no CA, public key or token is taken from it.
 
+use holdfast_proto::cluster::Issue;
 use holdfast_proto::cluster::issue::Subject;
 use holdfast_proto::control::Role;
 use holdfast_proto::security::{AccessKey, Claims, CredentialRecord, Mode, Policy, State};
@@ -16,12 +17,15 @@ fn is_volmgr(claims: &Claims) -> bool {
 }
 
 impl Security {
-    pub(in crate::state) fn has(&self, subject: &Subject) -> bool {
-        match subject {
-            Subject::Credential(id) => self.credentials.get(*id).is_some(),
-            Subject::Key(id) => self.keys.contains_key(id),
-            Subject::Token(hash) => self.tokens.contains_key(hash),
-        }
+    /// Removes the issues whose subjects are gone. Looking up every credential would take milliseconds for each entry.
+    pub(in crate::state) fn prune(&mut self, issues: &mut Vec<Issue>) {
+        let checks_credentials = self.credentials.may_have_forgotten();
+        issues.retain(|issue| match &issue.subject {
+            Some(Subject::Credential(id)) => !checks_credentials || self.credentials.get(*id).is_some(),
+            Some(Subject::Key(id)) => self.keys.contains_key(id),
+            Some(Subject::Token(hash)) => self.tokens.contains_key(hash),
+            None => false,
+        });
     }
 
     pub(in crate::state) fn for_roster(&self) -> State {

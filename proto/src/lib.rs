@@ -31,6 +31,7 @@ mod labels;
 mod locks;
 mod master_keys;
 mod operations;
+mod origin;
 mod rates;
 mod records;
 mod replication;
@@ -43,6 +44,7 @@ pub mod verdict;
 
 pub use claims::pattern_covers;
 pub use labels::{DENIED, S3_GATEWAY};
+pub use origin::Origin;
 pub use requests::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest};
 pub use transact::{CREATED_INODE, RECORD_XATTR};
 

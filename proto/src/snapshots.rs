@@ -4,20 +4,17 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use holdfast_common::InodeId;
 
+use crate::origin::Origin;
 use crate::volume::{Schedule, Snapshot};
 
 /// The unlisted entry of a directory that leads to its snapshots.
 pub const DIRECTORY_NAME: &[u8] = b".snapshots";
-/// Starts the origin of a snapshot that a command uses internally. It may hold a half-changed tree, so `.snapshots` omits it.
-pub const TEMPORARY_ORIGIN: &str = "temporary:";
 /// Starts the name of an unfinished clone, which bypasses the trash.
 pub const CLONE_PREFIX: &str = ".holdfast-clone-";
 /// The name of the hold that marks a directory while it is rolled back.
 pub const ROLLBACK_HOLD: &str = "rollback";
 /// The name of the hold that marks a directory while a backup is restored into it.
 pub const RESTORE_HOLD: &str = "restore";
-/// Starts the origin of the snapshots that replication takes, on either side.
-pub const REPLICATION_ORIGIN: &str = "replication:";
 const LIVE_BITS: u32 = 44;
 /// The tag of the `.snapshots` directories. Live inodes have tag 0.
 pub const INDEX_TAG: u64 = u64::MAX >> LIVE_BITS;
@@ -80,7 +77,7 @@ impl Schedule {
     /// The origin of its snapshots.
     #[must_use]
     pub fn origin(&self) -> String {
-        format!("schedule:{}", self.name)
+        Origin::Schedule(&self.name).to_string()
     }
 
     /// The request for its snapshot at this time.

@@ -278,7 +278,7 @@ async fn deletable(place: &Place, names: &[String], force: bool) -> Result<Vec<S
     for name in BTreeSet::from_iter(names) {
         let snapshot = place.snapshot(name).await?;
         ensure!(
-            force || !snapshot.origin.starts_with("replication"),
+            force || !snapshot.is_for_replication(),
             "replication needs snapshot '{name}' for incremental transfers; see 'holdfast replication delete', or use --force"
         );
         if let Some(holders) = holds::show(&holds::on(&all_holds, &snapshot)).filter(|_| !force) {

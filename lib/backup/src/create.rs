@@ -104,7 +104,7 @@ fn identity_of(fs: &FileSystem, snapshot: &Snapshot) -> Identity {
 /// Keeps schedules from deleting a snapshot that was backed up, and releases the directory's older ones from this tag.
 /// The base stays held too, because the program that receives the archive may still fail.
 pub async fn keep_as_base(fs: &FileSystem, snapshot: &Snapshot, base: Option<&Snapshot>, tag: &str) -> Result<()> {
-    if snapshot.origin.starts_with("schedule:") {
+    if snapshot.is_scheduled() {
         hold_lasting(fs, snapshot, tag).await?;
     }
     let held = holds(fs).await?;

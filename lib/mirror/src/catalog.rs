@@ -8,8 +8,9 @@ use crate::names::{find, remove};
 use bytes::Bytes;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
+use holdfast_proto::Origin;
 use holdfast_proto::meta::Code;
-use holdfast_proto::snapshots::{CLONE_PREFIX, TEMPORARY_ORIGIN};
+use holdfast_proto::snapshots::CLONE_PREFIX;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Mode, Policy, Snapshot};
@@ -43,8 +44,8 @@ pub(crate) async fn snapshot(fs: &FileSystem, id: u64) -> Result<Snapshot> {
 }
 
 /// Takes a snapshot, and returns its record.
-pub async fn take_snapshot(fs: &FileSystem, directory: InodeId, name: &str, origin: &str) -> Result<Snapshot> {
-    snapshot(fs, fs.take_snapshot(directory, name, origin).await?).await
+pub async fn take_snapshot(fs: &FileSystem, directory: InodeId, name: &str, origin: Origin<'_>) -> Result<Snapshot> {
+    snapshot(fs, fs.take_snapshot(directory, name, &origin.to_string()).await?).await
 }
 
 /// Deletes a snapshot, unless it is gone.
@@ -87,8 +88,8 @@ pub async fn clean_up_after_others(fs: &FileSystem) -> Result<()> {
 pub(crate) async fn take_for_clone(fs: &FileSystem, directory: InodeId, parent: InodeId) -> Result<Snapshot> {
     clean_up_after_others(fs).await?;
     let session = session(fs)?;
-    let (name, origin) = (format!("temporary-{session}"), format!("{TEMPORARY_ORIGIN}{session}:{}", parent.0));
-    let snapshot = take_snapshot(fs, directory, &name, &origin).await?;
+    let (name, owner) = (format!("temporary-{session}"), format!("{session}:{}", parent.0));
+    let snapshot = take_snapshot(fs, directory, &name, Origin::Temporary(&owner)).await?;
     hold(fs, &snapshot, "command").await?;
     Ok(snapshot)
 }
@@ -99,7 +100,8 @@ pub(crate) fn hidden_name(session: u64) -> Bytes {
 }
 
 fn owner_of(snapshot: &Snapshot) -> Option<(u64, InodeId)> {
-    let (session, parent) = snapshot.origin.strip_prefix(TEMPORARY_ORIGIN)?.split_once(':')?;
+    let Origin::Temporary(owner) = snapshot.origin() else { return None };
+    let (session, parent) = owner.split_once(':')?;
     Some((session.parse().ok()?, InodeId(parent.parse().ok()?)))
 }
 

@@ -43,7 +43,7 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
     use manage::Change::*;
     let account = |it: Account| format!("{:?} {}", it.kind(), it.id).to_lowercase();
     let snapshot = |verb, it: &holdfast_proto::volume::Snapshot| {
-        (!it.origin.starts_with("replication")).then(|| format!("{verb} snapshot {:?}", it.name))
+        (!it.is_for_replication()).then(|| format!("{verb} snapshot {:?}", it.name))
     };
     match change {
         SetPolicy(new) => {

@@ -7,7 +7,7 @@ use super::level::REPLICA_LEVEL;
 use super::paths::Link;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Attr, DirectoryEntry, Grant, Kind};
-use holdfast_proto::snapshots::{INDEX_TAG, REPLICATION_ORIGIN, live, tag_of, tagged};
+use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
 
 /// An inode as one session sees it.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +66,7 @@ impl Table {
     /// Whether an inode is in a snapshot that this volume has shown as a replica, at or below the directory with this birth time.
     pub(super) fn was_shown_within(&self, inode: InodeId, directory: InodeId, btime_ns: i64) -> bool {
         let was_shown = (self.policy().replica.as_ref().zip(self.snapshots.snapshot_of(inode)))
-            .is_some_and(|(replica, it)| it.id <= replica.shown && it.origin.starts_with(REPLICATION_ORIGIN));
+            .is_some_and(|(replica, it)| it.id <= replica.shown && it.is_for_replication());
         let top = tagged(tag_of(inode), directory);
         let parents = |below: InodeId| self.links_from(below, Link::default()).map(|(parent, _)| parent);
         // The bound guards against a cycle in a damaged table.

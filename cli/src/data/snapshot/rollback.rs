@@ -8,6 +8,7 @@ use holdfast_mirror::{
     Diff, Excess, Job, Rollback, Scope, Shortage, begin_work, delete_unless_held, end_work, hold, holds,
     require_writable, snapshots, take_snapshot,
 };
+use holdfast_proto::Origin;
 use holdfast_proto::snapshots::ROLLBACK_HOLD;
 use holdfast_proto::volume::{AccountKind, Snapshot};
 use holdfast_volume::find;
@@ -21,8 +22,6 @@ use crate::common::progress::waiting_for_mounts;
 use crate::common::{confirm, job};
 
 const SAVED_PREFIX: &str = "before-rollback-";
-/// The origin of a saved snapshot that has the state which an interrupted rollback has left.
-const PARTIAL_ORIGIN: &str = "partial-rollback";
 const FILE_ADVICE: &str = "to restore one file, copy it from '.snapshots' in the directory that has the snapshot";
 
 struct Command<'a> {
@@ -53,7 +52,9 @@ pub(super) async fn run(place: &Place, name: &str, has_bucket_settings: bool, ye
     if !yes {
         confirm::require(false, Box::pin(command.warning()).await.with_context(failed)?).await?;
     }
-    let saved = save(place, if command.original.is_some() { PARTIAL_ORIGIN } else { "" }).await.with_context(failed)?;
+    let saved = save(place, if command.original.is_some() { Origin::PartialRollback } else { Origin::User })
+        .await
+        .with_context(failed)?;
     match Box::pin(command.begin(&saved)).await {
         Ok((rollback, notes)) if !rollback.is_empty() => Box::pin(command.finish(rollback, &saved.name, &notes)).await,
         unneeded => {
@@ -177,12 +178,12 @@ async fn original(place: &Place) -> Result<Option<String>> {
     let Some(InodeId(directory)) = place.found.map(|it| it.inode) else { return Ok(None) };
     let is_partial = holds(&place.fs).await?.iter().any(|it| it.directory == directory && it.name == ROLLBACK_HOLD);
     let is_saved =
-        |it: &Snapshot| it.directory == directory && it.name.starts_with(SAVED_PREFIX) && it.origin.is_empty();
+        |it: &Snapshot| it.directory == directory && it.name.starts_with(SAVED_PREFIX) && it.origin() == Origin::User;
     Ok(snapshots(&place.fs).await?.into_iter().rfind(is_saved).filter(|_| is_partial).map(|it| it.name))
 }
 
 /// Numbers run through the whole volume, because a snapshot hides those of the same name in the directories above.
-async fn save(place: &Place, origin: &str) -> Result<Snapshot> {
+async fn save(place: &Place, origin: Origin<'_>) -> Result<Snapshot> {
     let (all, directory) = (snapshots(&place.fs).await?, place.directory()?);
     let last = all.iter().filter_map(|it| it.name.strip_prefix(SAVED_PREFIX)?.parse::<u32>().ok()).max();
     let name = format!("{SAVED_PREFIX}{}", last.map_or(0, u64::from) + 1);

@@ -4,7 +4,7 @@ use futures::FutureExt as _;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_control::EVENT_TARGET;
-use holdfast_proto::snapshots::TEMPORARY_ORIGIN;
+use holdfast_proto::Origin;
 use holdfast_proto::volume::Snapshot;
 
 use super::index::Index;
@@ -14,23 +14,21 @@ use crate::names::{SnapshotHandle, VolumeHandle};
 use crate::parameters::signed;
 use crate::wire::{self, Empty, ListSnapshotsRequest, SnapshotEntry, SnapshotPage};
 
-/// The volume's quota at the time follows.
-const ORIGIN: &str = "csi:";
 const NS_PER_S: i64 = 1_000_000_000;
 
 /// The size of a volume that can hold it; 0 if that is unknown.
 pub(super) fn size_bytes(snapshot: &Snapshot) -> u64 {
-    snapshot.origin.strip_prefix(ORIGIN).and_then(|size| size.parse().ok()).unwrap_or(0)
+    if let Origin::Kubernetes(size) = snapshot.origin() { size.parse().unwrap_or(0) } else { 0 }
 }
 
 /// Whether a user asked for this snapshot, through Kubernetes or the command line.
 pub(super) fn outlives_claim(snapshot: &Snapshot) -> bool {
-    snapshot.origin.is_empty() || snapshot.origin.starts_with(ORIGIN)
+    matches!(snapshot.origin(), Origin::User | Origin::Kubernetes(_))
 }
 
 async fn all_of(fs: &FileSystem) -> Result<impl Iterator<Item = Snapshot> + use<>> {
     let all = holdfast_mirror::snapshots(fs).boxed().await?.into_iter();
-    Ok(all.filter(|it| it.directory == InodeId::ROOT.0 && !it.origin.starts_with(TEMPORARY_ORIGIN)))
+    Ok(all.filter(|it| it.directory == InodeId::ROOT.0 && !it.is_temporary()))
 }
 
 pub(super) async fn find(cluster: &Cluster, handle: &SnapshotHandle) -> Result<(FileSystem, Snapshot)> {
@@ -58,8 +56,9 @@ pub(super) async fn create(cluster: &Cluster, index: VolumeHandle, handle: Snaps
     if let Some(existing) = all_of(&fs).await?.find(|it| it.name == handle.name) {
         return Ok(entry_of(&handle.volume, &existing));
     }
-    let origin = format!("{ORIGIN}{}", volume.quota_bytes);
-    let snapshot = holdfast_mirror::take_snapshot(&fs, InodeId::ROOT, &handle.name, &origin).boxed().await?;
+    let size = volume.quota_bytes.to_string();
+    let snapshot =
+        holdfast_mirror::take_snapshot(&fs, InodeId::ROOT, &handle.name, Origin::Kubernetes(&size)).boxed().await?;
     tracing::info!(target: EVENT_TARGET, "created snapshot {handle}");
     Ok(entry_of(&handle.volume, &snapshot))
 }

@@ -70,7 +70,7 @@ impl Seal {
 /// Restored schedules have taken snapshots, which would keep their directories from being removed.
 async fn delete_scheduled_snapshots(tree: &Tree, staging: InodeId) -> Result<()> {
     let Some(above) = paths_of(&tree.fs, staging).await?.pop() else { return Ok(()) };
-    for snapshot in snapshots(&tree.fs).await?.iter().filter(|it| it.origin.starts_with("schedule:")) {
+    for snapshot in snapshots(&tree.fs).await?.iter().filter(|it| it.is_scheduled()) {
         let paths = paths_of(&tree.fs, InodeId(snapshot.directory)).await?;
         if paths.iter().any(|path| as_path(path).starts_with(as_path(&above))) {
             delete_snapshot(&tree.fs, snapshot).await?;

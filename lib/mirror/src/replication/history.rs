@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_proto::snapshots::REPLICATION_ORIGIN;
+use holdfast_proto::Origin;
 use holdfast_proto::volume::Snapshot;
 
 /// The token of a new replica's first snapshot, which the source does not have.
@@ -28,7 +28,7 @@ pub(super) struct History<'a> {
 
 impl<'a> History<'a> {
     pub(super) fn new(fs: &'a FileSystem, peer_id: &str) -> Self {
-        Self { fs, prefix: format!("{REPLICATION_ORIGIN}{peer_id}:") }
+        Self { fs, prefix: format!("{peer_id}:") }
     }
 
     /// Newest first, without the retired ones.
@@ -37,7 +37,9 @@ impl<'a> History<'a> {
             .await?
             .into_iter()
             .rev()
-            .filter(|it| !it.is_retired && it.origin.starts_with(&self.prefix))
+            .filter(|it| {
+                !it.is_retired && matches!(it.origin(), Origin::Replication(it) if it.starts_with(&self.prefix))
+            })
             .collect())
     }
 
@@ -51,7 +53,7 @@ impl<'a> History<'a> {
             self.fs,
             InodeId::ROOT,
             &format!("replication-{}", job.token()),
-            &format!("{}{token}", self.prefix),
+            Origin::Replication(&format!("{}{token}", self.prefix)),
         )
         .await
     }

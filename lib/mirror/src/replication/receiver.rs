@@ -111,7 +111,13 @@ impl<'a> Receiver<'a> {
         let (present, shown) = (take_temporary_snapshot(self.fs, InodeId::ROOT).await?, self.shown.clone());
         let rollback = Rollback::plan(Diff { fs: self.fs, base: &present, target: &shown }).await?;
         if self.state.is_diverged && !rollback.is_empty() {
-            take_snapshot(self.fs, InodeId::ROOT, &format!("before-failback-{}", present.id), "").await?;
+            take_snapshot(
+                self.fs,
+                InodeId::ROOT,
+                &format!("before-failback-{}", present.id),
+                holdfast_proto::Origin::User,
+            )
+            .await?;
         }
         // No snapshot has this token, so an interrupted rollback is repeated, and never taken for a partial round.
         let token = self.job.token();

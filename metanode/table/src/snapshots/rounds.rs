@@ -7,7 +7,7 @@ use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::meta::Code;
-use holdfast_proto::snapshots::{REPLICATION_ORIGIN, TEMPORARY_ORIGIN, tagged};
+use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::{Account, AccountKind, Snapshot};
 
 /// Snapshots that can be taken during one round.
@@ -19,7 +19,7 @@ impl Table {
     }
 
     pub(super) fn spare_ids_for(&self, wanted: &Snapshot) -> u32 {
-        if self.is_current_replica() && wanted.origin.starts_with(REPLICATION_ORIGIN) { SPARE_IDS } else { 0 }
+        if self.is_current_replica() && wanted.is_for_replication() { SPARE_IDS } else { 0 }
     }
 
     /// Whether the live tree may differ from the one that the session sees.
@@ -70,7 +70,7 @@ impl Table {
 
     /// The round may have moved the directory, or one above it.
     fn last_complete_path(&self, directory: InodeId) -> Option<Bytes> {
-        let complete = self.snapshots.in_directory(InodeId::ROOT).filter(|it| !it.origin.starts_with(TEMPORARY_ORIGIN));
+        let complete = self.snapshots.in_directory(InodeId::ROOT).filter(|it| !it.is_temporary());
         let ids = Vec::from_iter(complete.map(|it| it.id).chain(self.replica().map(|it| it.shown)));
         ids.into_iter().rev().find_map(|id| self.path_of(tagged(id, directory))).or_else(|| self.path_of(directory))
     }

@@ -10,7 +10,7 @@ use holdfast_common::limits::FIRST_COOKIE;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{DirectoryEntry, Kind};
 use holdfast_proto::snapshot::InodeRecord;
-use holdfast_proto::snapshots::{INDEX_TAG, TEMPORARY_ORIGIN, live, tag_of, tagged};
+use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
 use holdfast_proto::volume::Snapshot;
 use prost::Message as _;
 
@@ -24,7 +24,7 @@ fn root_dentry(snapshot: &Snapshot) -> Dentry {
 }
 
 fn is_listed(snapshot: &Snapshot) -> bool {
-    !snapshot.origin.starts_with(TEMPORARY_ORIGIN)
+    !snapshot.is_temporary()
 }
 
 impl<'a> Past<'a> {

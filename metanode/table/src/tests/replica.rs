@@ -5,7 +5,7 @@ use holdfast_common::InodeId;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, CopyRange, Kind, Unlink};
 use holdfast_proto::security::Limits;
-use holdfast_proto::snapshots::{REPLICATION_ORIGIN, tagged};
+use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{
@@ -29,7 +29,7 @@ fn set(fixture: &mut Fixture, replica: Replica) {
 /// Makes the volume a replica at rest, with the fixture's session as its receiver.
 fn follow(fixture: &mut Fixture) -> Replica {
     let (shown, freshness) =
-        (fixture.manage(snapshot(REPLICATION_ORIGIN)), Freshness { synced_ns: 1, ..Freshness::default() });
+        (fixture.manage(snapshot("replication:")), Freshness { synced_ns: 1, ..Freshness::default() });
     let replica = Replica { receiver: fixture.session, shown, freshness: Some(freshness), ..Replica::default() };
     set(fixture, replica.clone());
     replica

@@ -26,6 +26,7 @@ pub mod classes;
 mod deduplication;
 mod disks;
 pub mod duties;
+pub mod effects;
 pub mod escaping;
 mod labels;
 mod locks;

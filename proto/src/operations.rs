@@ -42,26 +42,6 @@ macro_rules! bookkeeping {
     };
 }
 
-/// A pattern for the [changes](crate::volume::manage::Change) of quotas, barriers and existing snapshots, which change no file or name.
-#[macro_export]
-macro_rules! housekeeping {
-    () => {
-        $crate::volume::manage::Change::RaiseBarrier(_)
-            | $crate::volume::manage::Change::PassBarrier(_)
-            | $crate::volume::manage::Change::SetQuota(_)
-            | $crate::volume::manage::Change::RemoveQuota(_)
-            | $crate::volume::manage::Change::CountQuota(_)
-            | $crate::volume::manage::Change::DeleteSnapshot(_)
-            | $crate::volume::manage::Change::RetireSnapshot(_)
-            | $crate::volume::manage::Change::HoldSnapshot(_)
-            | $crate::volume::manage::Change::HoldMounted(_)
-            | $crate::volume::manage::Change::ReleaseSnapshot(_)
-            | $crate::volume::manage::Change::MergeHistory(_)
-            | $crate::volume::manage::Change::StoreSettings(_)
-            | $crate::volume::manage::Change::Tick(_)
-    };
-}
-
 impl crate::volume::Purge {
     /// The most entries of the trash that one request may name.
     pub const IDS_MAX: usize = 1024;

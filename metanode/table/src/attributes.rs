@@ -4,11 +4,24 @@ use super::extents::PAGE;
 use super::namespace::with_attr;
 use super::records::Inode;
 use super::{Outcome, Table};
-use holdfast_common::InodeId;
 use holdfast_common::limits::{ACCESSES_MAX, FILE_BYTES_MAX};
-use holdfast_proto::meta::{Code, Kind, MutateResponse, NoteAccesses, OwnerIds, SetAttr};
+use holdfast_common::{InodeFlags, InodeId};
+use holdfast_proto::meta::{Code, Kind, MutateResponse, NoteAccesses, OwnerIds, Protect, SetAttr};
 
 impl Table {
+    pub(super) fn protect(&mut self, op: &Protect, now_ns: i64) -> Outcome<MutateResponse> {
+        let (id, wanted) = (InodeId(op.inode), InodeFlags::from_bits_retain(op.flags));
+        self.inode(id)?;
+        if !InodeFlags::PROTECTION.contains(wanted) {
+            return Err(Code::NotSupported.into());
+        }
+        let ctime_ns = self.change_time(id, now_ns);
+        let mut inode = self.known_mut(id)?;
+        inode.flags = (inode.flags - InodeFlags::PROTECTION) | wanted;
+        inode.ctime_ns = ctime_ns;
+        Ok(with_attr(inode.attr(id)))
+    }
+
     pub(super) fn set_attr(&mut self, op: &SetAttr, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
         let inode = self.inode_of_owner(id, op.if_owner)?;

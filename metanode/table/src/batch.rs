@@ -81,10 +81,8 @@ impl Table {
 
     fn apply_deferred(&mut self, change: &Deferred, session: SessionId, time_ns: i64) -> Outcome<()> {
         let op = change.op().ok_or(Code::Invalid)?;
-        self.access_of(session).check_change(op)?;
-        self.check_mode(op, session, true)?;
-        self.check_protection(op)?;
-        self.check_locks(op, session)?;
+        let effects = op.effects();
+        self.check_guards(op, &effects, session, true)?;
         let response = match op {
             Op::Create(op)
                 if op.exclusive && !op.unnamed && self.session(session)?.inodes.contains(&change.new_inode) =>
@@ -99,7 +97,7 @@ impl Table {
             Op::SetAcl(op) => self.set_acl(op, time_ns),
             _ => Err(Code::Invalid.into()),
         }?;
-        self.feed(op, &response, time_ns);
+        self.feed(&effects, &response, time_ns);
         Ok(())
     }
 }

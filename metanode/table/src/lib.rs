@@ -7,7 +7,6 @@
 //!
 //! This crate is internal: its API may change in any release.
 
-mod access;
 mod acl;
 mod allocate;
 mod ancestry;
@@ -29,6 +28,7 @@ mod fills;
 mod generator;
 mod group_index;
 mod groups;
+mod guards;
 mod hasher;
 mod holds;
 mod import;
@@ -41,18 +41,16 @@ mod key;
 mod keys;
 mod kinds;
 mod level;
-mod locks;
 mod manage;
 mod membership;
 mod memory;
-mod modes;
 mod namespace;
 mod needs;
+mod object_lock;
 mod owed;
 mod packing;
 mod paths;
 mod personal;
-mod protection;
 mod query;
 mod quota;
 mod rates;
@@ -77,7 +75,6 @@ mod trash;
 mod tree;
 mod xattr;
 
-pub use access::{Access, Denial};
 pub use census::{Census, Wanting};
 pub use check::CheckProgress;
 pub use checkpoint::{Outline, RestoreError};
@@ -85,6 +82,7 @@ pub use clock::{CLOCK_LEVEL, Present};
 pub use extents::{ExtentMaps, Fragmented, RANGE_BYTES};
 pub use fills::{Fill, SparseCursor, stripe_bytes};
 pub use generator::{GeneratedFile, Generator};
+pub use guards::access::{Access, Denial};
 pub use inventory::{ImportLoss, Inventory};
 pub use journal::{ChangeLog, LogPosition};
 pub use kinds::{frees, is_leader_only};
@@ -108,6 +106,7 @@ use bytes::Bytes;
 use census::Stripes;
 use extents::PiecesMax;
 use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, InodeId, NodeId, SessionId, Uncompared, VolumeId};
+use holdfast_proto::effects::Effect;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Locking, MutateResponse};
 use holdfast_proto::record::TableCommand;
@@ -216,7 +215,7 @@ pub struct Table {
     /// Disks that were in a slot of some block group and left it: they may have shards of it still.
     departed: Tree<DiskId, NodeId>,
     holds: Holds,
-    locks: locks::Locks,
+    locks: object_lock::Locks,
     governance: manage::Shared,
     quotas: quota::Quotas,
     reservations: quota::Reservations,
@@ -359,10 +358,10 @@ impl Table {
 
     /// Runs the operation; a refusal becomes its response.
     fn execute(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Result<MutateResponse, Broken> {
-        let ignores_quotas = self.is_rolling_back(session);
-        let before = (self.is_limited(op) && !ignores_quotas).then(|| self.clone());
+        let (ignores_quotas, effects) = (self.is_rolling_back(session), op.effects());
+        let before = (self.is_limited(&effects) && !ignores_quotas).then(|| self.clone());
         self.scratch.ignores_quotas = ignores_quotas;
-        let outcome = self.dispatch(op, session, now_ns);
+        let outcome = self.dispatch(op, &effects, session, now_ns);
         let Scratch { footprints, trashed, .. } = std::mem::take(&mut self.scratch);
         trashed.into_iter().for_each(|inode| self.recount_trashed(inode));
         if !self.book(footprints)?
@@ -389,11 +388,14 @@ impl Table {
         }
     }
 
-    fn dispatch(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
-        self.access_of(session).check_change(op)?;
-        self.check_mode(op, session, false)?;
-        self.check_protection(op)?;
-        self.check_locks(op, session)?;
+    fn dispatch(
+        &mut self,
+        op: &Op,
+        effects: &[Effect<'_>],
+        session: SessionId,
+        now_ns: i64,
+    ) -> Outcome<MutateResponse> {
+        self.check_guards(op, effects, session, false)?;
         let response = match op {
             Op::Manage(op) | Op::Maintain(op) => self.manage(op, session, now_ns),
             Op::OpenSession(op) => self.open_session(op, now_ns),
@@ -440,7 +442,7 @@ impl Table {
             Op::ExpireHolds(op) => self.expire_holds(op, now_ns),
             Op::Import(_) => Ok(broken("an import has a session")?),
         }?;
-        self.feed(op, &response, now_ns);
+        self.feed(effects, &response, now_ns);
         Ok(response)
     }
 }

@@ -1,14 +1,12 @@
-//! Inodes and names that an operation depends on, or changes.
+//! The leases that an operation needs on inodes and names.
 
 use crate::Table;
 use bytes::Bytes;
 use holdfast_common::InodeId;
-use holdfast_proto::bookkeeping;
+use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::lease::ByteRange;
-use holdfast_proto::meta::FileCommit;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::snapshots::{DIRECTORY_NAME, live};
-use holdfast_proto::volume::manage::Change;
 
 /// Use that an operation makes of an inode.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,125 +30,77 @@ impl Need {
     pub fn bytes(&self) -> ByteRange {
         if let Self::Write(range) = self { *range } else { ByteRange::ALL }
     }
-}
 
-/// The table refuses extents that do not ascend. An append may land anywhere, because a truncation may precede it.
-fn written(file: &FileCommit) -> ByteRange {
-    match file.extents.first().zip(file.extents.last()).filter(|_| !file.appends) {
-        Some((first, last)) => ByteRange {
-            start: first.file_offset,
-            end: last.file_offset.saturating_add(last.length_bytes).max(file.size_at_least),
-        },
-        None => ByteRange::ALL,
+    fn of(how: Use<'_>) -> Self {
+        match how {
+            Use::Read => Self::Look,
+            Use::Placement => Self::Touch,
+            Use::Indirect | Use::Times | Use::Attributes { .. } | Use::Link => Self::Attributes,
+            Use::Record(_) | Use::Lock | Use::Flags(_) | Use::Storage => Self::Attributes,
+            Use::Size { .. } | Use::Allocate | Use::Zero(_) | Use::Copy(_) => Self::Content,
+            Use::Commit(file) => Self::Write(file.written()),
+        }
     }
 }
 
 /// Needs of an operation, by the inodes that its names lead to now.
 pub fn needs_of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
+    let mut needs = Vec::new();
+    op.effects().into_iter().for_each(|effect| add_needs(effect, table, &mut needs));
+    needs.into_iter().filter(|(inode, _)| *inode != 0).map(|(inode, need)| (InodeId(inode), need)).collect()
+}
+
+fn add_needs(effect: Effect<'_>, table: &Table, needs: &mut Vec<(u64, Need)>) {
     let name = |parent: u64, name: &Bytes| (parent, Need::Name(name.clone()));
     let named = |parent: u64, name: &Bytes| (table.entry(InodeId(parent), name).inode, Need::Attributes);
-    let needs = match op {
-        Op::Create(op) if op.unnamed => Vec::new(),
-        Op::Create(op) => match table.former_directory(op) {
-            Some(former) => vec![name(op.parent, &op.name), (live(former).0, Need::Attributes)],
-            None if op.exclusive => vec![name(op.parent, &op.name)],
-            None => vec![name(op.parent, &op.name), named(op.parent, &op.name)],
-        },
-        Op::Link(op) => vec![name(op.parent, &op.name), (op.inode, Need::Attributes)],
-        Op::Unlink(op) => vec![name(op.parent, &op.name), named(op.parent, &op.name)],
-        Op::Rename(op) => [(op.parent, &op.name), (op.new_parent, &op.new_name)]
-            .into_iter()
-            .flat_map(|(parent, its)| [name(parent, its), named(parent, its)])
-            .collect(),
-        Op::SetAttr(op) if op.size_bytes.is_some() => vec![(op.inode, Need::Content)],
-        Op::SetAttr(op) => vec![(op.inode, Need::Attributes)],
-        Op::SetXattr(op) => vec![(op.inode, Need::Attributes)],
-        Op::RemoveXattr(op) => vec![(op.inode, Need::Attributes)],
-        Op::SetAcl(op) => vec![(op.inode, Need::Attributes)],
-        Op::Protect(op) => vec![(op.inode, Need::Attributes)],
-        Op::SetStorage(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
-        Op::Commit(op) => op.files.iter().map(|file| (file.inode, Need::Write(written(file)))).collect(),
-        Op::Fallocate(op) => vec![(op.inode, Need::Content)],
-        Op::CopyRange(op) => vec![(op.inode, Need::Content), (op.from_inode, Need::Look)],
-        Op::NoteAccesses(op) => op.accesses.iter().map(|access| (access.inode, Need::Touch)).collect(),
-        Op::Repack(op) => op.moves.iter().map(|moved| (moved.inode, Need::Touch)).collect(),
-        Op::Transact(op) => {
-            let steps = op.ops().flat_map(|step| needs_of(&step, table)).map(|(inode, need)| (inode.0, need));
-            let uncharged = op.uncharged.iter().map(|inode| (*inode, Need::Touch));
-            let locked = op.locked().iter().flat_map(|inode| {
-                let above = table.ancestry.parents_of(InodeId(*inode)).flat_map(|parent| pinned_from(parent, table));
-                above.chain([(*inode, Need::Attributes)])
-            });
-            steps.chain(uncharged).chain(locked).chain(op.guarded().map(|inode| (inode, Need::Look))).collect()
+    let index = |directory: u64| (directory, Need::Name(DIRECTORY_NAME.into()));
+    let trashed = |id| table.trash.inode_of(id).unwrap_or_default();
+    match effect {
+        Effect::Inode(inode, how) => {
+            if matches!(how, Use::Lock) {
+                needs.extend(table.ancestry.parents_of(InodeId(inode)).flat_map(|parent| pinned_from(parent, table)));
+            }
+            needs.push((inode, Need::of(how)));
         }
-        Op::Manage(op) => op.change.iter().flat_map(|change| managed(change, table)).collect(),
-        Op::Maintain(op) => op
-            .change
-            .iter()
-            .filter(|it| matches!(it, Change::Purge(_) | Change::ChargePurged(_)))
-            .flat_map(|it| managed(it, table))
-            .collect(),
-        Op::Batch(op) => {
-            let files = op.files.iter().map(|file| (file.inode, Need::Write(written(file))));
-            op.inodes.iter().map(|inode| (*inode, Need::Attributes)).chain(files).collect()
+        Effect::Create(op) if op.unnamed => {}
+        Effect::Create(op) => {
+            needs.push(name(op.parent, &op.name));
+            match table.former_directory(op) {
+                Some(former) => needs.push((live(former).0, Need::Attributes)),
+                None if op.exclusive => {}
+                None => needs.push(named(op.parent, &op.name)),
+            }
         }
-        Op::FreeDead(op) => op.inodes.iter().map(|inode| (*inode, Need::Attributes)).collect(),
-        bookkeeping!()
-        | Op::ExpireHolds(_)
-        | Op::BindSession(_)
-        | Op::ExpireSessions(_)
-        | Op::ReapOrphans(_)
-        | Op::AddGroups(_)
-        | Op::VacateSlot(_)
-        | Op::SetGroupState(_)
-        | Op::ForgetChunks(_)
-        | Op::RaiseFloor(_)
-        | Op::Configure(_)
-        | Op::RaiseFeatureLevel(_)
-        | Op::Swept(_)
-        | Op::AssignSlot(_)
-        | Op::FillSlot(_)
-        | Op::TakeChunks(_)
-        | Op::MoveDisk(_) => Vec::new(),
-    };
-    needs.into_iter().filter(|(inode, _)| *inode != 0).map(|(inode, need)| (InodeId(inode), need)).collect()
+        Effect::AddName(parent, it) => needs.push(name(parent, it)),
+        Effect::RemoveName(parent, it) => needs.extend([name(parent, it), named(parent, it)]),
+        Effect::Rename(op) => {
+            for (parent, it) in [(op.parent, &op.name), (op.new_parent, &op.new_name)] {
+                needs.extend([name(parent, it), named(parent, it)]);
+            }
+        }
+        Effect::Restore(op) => {
+            needs.extend([name(op.parent, &op.name), (trashed(op.id).0, Need::Attributes)]);
+            if table.declared_lock(trashed(op.id)).is_some() {
+                needs.extend(pinned_from(InodeId(op.parent), table));
+            }
+        }
+        Effect::Purge(id) => needs.push((trashed(id).0, Need::Touch)),
+        Effect::AccessTimes(accesses) => needs.extend(accesses.iter().map(|access| (access.inode, Need::Touch))),
+        Effect::SnapshotIndex(directory) => needs.push(index(directory)),
+        Effect::UnlistSnapshot(id) => {
+            needs.extend(table.snapshots.starting_at(id).next().map(|it| index(it.directory)))
+        }
+        Effect::Transaction(op) => {
+            for step in op.ops() {
+                step.effects().into_iter().for_each(|effect| add_needs(effect, table, needs));
+            }
+        }
+        Effect::Removal(op) => needs.extend(table.needs_of_removal(op)),
+        Effect::TakeSnapshot | Effect::SetPolicy(_) | Effect::Administer | Effect::Batch => {}
+    }
 }
 
 /// The directories that a new lock pins. No mount may have deferred their renaming.
 fn pinned_from(directory: InodeId, table: &Table) -> impl Iterator<Item = (u64, Need)> {
     table.ancestry.upward(directory).take_while(|it| !table.ancestry.is_pinned(*it)).map(|it| (it.0, Need::Look))
-}
-
-fn managed(change: &Change, table: &Table) -> Vec<(u64, Need)> {
-    let index = |directory| vec![(directory, Need::Name(DIRECTORY_NAME.into()))];
-    let trashed = |id: &u64| table.trash.inode_of(*id).unwrap_or_default().0;
-    match change {
-        Change::TakeSnapshot(it) => index(it.directory),
-        Change::SetSchedule(it) => index(it.directory),
-        Change::DeleteSnapshot(id) => index(table.snapshots.starting_at(*id).next().map_or(0, |it| it.directory)),
-        Change::Restore(op) => {
-            let mut needs = vec![(op.parent, Need::Name(op.name.clone())), (trashed(&op.id), Need::Attributes)];
-            if table.declared_lock(InodeId(trashed(&op.id))).is_some() {
-                needs.extend(pinned_from(InodeId(op.parent), table));
-            }
-            needs
-        }
-        Change::RemoveNames(op) => table.needs_of_removal(op),
-        Change::Purge(op) => op.ids.iter().map(|id| (trashed(id), Need::Touch)).collect(),
-        Change::ChargePurged(op) => op.inodes.iter().map(|inode| (*inode, Need::Touch)).collect(),
-        Change::Dedupe(op) => op.redirects().iter().map(|it| (it.inode, Need::Touch)).collect(),
-        Change::SetPolicy(_)
-        | Change::StoreSettings(_)
-        | Change::RaiseBarrier(_)
-        | Change::PassBarrier(_)
-        | Change::HoldSnapshot(_)
-        | Change::HoldMounted(_)
-        | Change::RetireSnapshot(_)
-        | Change::ReleaseSnapshot(_)
-        | Change::SetQuota(_)
-        | Change::RemoveQuota(_)
-        | Change::CountQuota(_)
-        | Change::Tick(_)
-        | Change::MergeHistory(_) => Vec::new(),
-    }
 }

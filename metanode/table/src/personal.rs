@@ -2,7 +2,7 @@
 //!
 //! An entry is located by its chain of directories, live or deleted. Its stored path may lead to other directories by now.
 
-use super::access::{SEARCH, WRITE};
+use super::guards::access::{SEARCH, WRITE};
 use super::level::TRASH_LEVEL;
 use super::paths::{Link, PATH_BYTES_MAX};
 use super::{Denial, Table};

@@ -18,12 +18,10 @@ use super::{Broken, Outcome, Sabotage, Table};
 use accounts::{COUNTED, directory_of};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};
-use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::meta::{Code, FileCommit, FsStat, MutateResponse, ReserveQuota};
 use holdfast_proto::snapshot::Reservation;
-use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Account, Quota, VolumeQuota};
-use holdfast_proto::{bookkeeping, leader_only};
 use reservations::is_valid;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -56,22 +54,24 @@ impl Table {
         }
     }
 
-    /// Whether an operation is undone if it exceeds a quota.
-    pub(super) fn is_limited(&self, op: &Op) -> bool {
-        self.quotas.len() > 0
-            && match op {
-                Op::Create(_) | Op::Link(_) | Op::Rename(_) | Op::Fallocate(_) | Op::CopyRange(_) | Op::Transact(_) => {
-                    true
-                }
-                Op::Manage(op) => !matches!(op.change, Some(Change::RemoveNames(_))),
-                Op::SetAttr(op) => op.uid.or(op.gid).is_some(),
-                Op::Batch(_) => self.unsettled_barrier().is_none(),
+    /// Whether an operation with these effects is undone if it exceeds a quota.
+    pub(super) fn is_limited(&self, effects: &[Effect<'_>]) -> bool {
+        let may_charge = |effect: &Effect<'_>| match *effect {
+            Effect::Inode(_, how) => match how {
+                Use::Link | Use::Allocate | Use::Zero(_) | Use::Copy(_) => true,
+                Use::Attributes { sets_owner } | Use::Size { sets_owner, .. } => sets_owner,
                 // Its writes have returned, against a reservation.
-                Op::Commit(_) => false,
-                // These add no bytes or inodes to an account.
-                Op::Unlink(_) | Op::SetXattr(_) | Op::RemoveXattr(_) | Op::SetAcl(_) | Op::Protect(_) => false,
-                Op::SetStorage(_) | Op::NoteAccesses(_) | bookkeeping!() | leader_only!() => false,
-            }
+                Use::Commit(_) => false,
+                Use::Read | Use::Placement | Use::Indirect | Use::Times => false,
+                Use::Record(_) | Use::Lock | Use::Flags(_) | Use::Storage => false,
+            },
+            Effect::Create(_) | Effect::AddName(..) | Effect::Rename(_) | Effect::Restore(_) => true,
+            Effect::Transaction(_) | Effect::Administer => true,
+            Effect::Batch => self.unsettled_barrier().is_none(),
+            Effect::RemoveName(..) | Effect::Removal(_) | Effect::Purge(_) | Effect::AccessTimes(_) => false,
+            Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) | Effect::TakeSnapshot | Effect::SetPolicy(_) => false,
+        };
+        self.quotas.len() > 0 && effects.iter().any(may_charge)
     }
 
     pub(super) fn set_quota(&mut self, wanted: &Quota) -> Outcome<()> {

@@ -1,6 +1,6 @@
 //! Lists and removes the names below a requester's top directory, in batches (decision 27).
 
-use super::access::{READ, SEARCH, STICKY, WRITE};
+use super::guards::access::{READ, SEARCH, STICKY, WRITE};
 use super::key::{NameProbe, dentry_probe};
 use super::level::SUBTREES_LEVEL;
 use super::records::{Body, Inode};
@@ -194,7 +194,7 @@ impl Table {
         let (mut scope, mut response) = (Scope::new(by, InodeId(by.top)), MutateResponse::default());
         for ((index, name), unlink) in (0..).zip(&op.names).zip(op.ops()) {
             let checked = self.check_own_removal(&mut scope, name);
-            let denial = match checked.and_then(|()| self.dispatch(&unlink, session, now_ns)) {
+            let denial = match checked.and_then(|()| self.dispatch(&unlink, &unlink.effects(), session, now_ns)) {
                 Ok(_) => continue,
                 Err(Fault::Refused(code)) => Denial::of(code),
                 Err(Fault::Denied(denial)) => denial,

@@ -53,7 +53,7 @@ impl Table {
                 }
                 _ => {}
             }
-            self.dispatch(&op, session, now_ns)?;
+            self.dispatch(&op, &op.effects(), session, now_ns)?;
         }
         if locked.iter().any(|inode| self.declared_lock(InodeId(*inode)).is_some()) {
             self.check_unfenced()?;

@@ -7,11 +7,10 @@ use crate::kernel::Paging;
 use crate::{Error, FileHandle};
 use holdfast_common::limits::{LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_common::{InodeId, Rights};
+use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::{Attr, Code, FileMap, Kind, ReadResponse, mutation, read_request};
 use holdfast_proto::snapshots::DIRECTORY_NAME;
-use holdfast_proto::volume::manage::Change;
-use holdfast_proto::{bookkeeping, housekeeping, leader_only};
 use prost::Message;
 use smallvec::SmallVec;
 use std::time::Duration;
@@ -24,6 +23,16 @@ pub(super) const UNKNOWN_INODE: InodeId = InodeId(0);
 
 /// Inodes that a request changes.
 pub(super) type Changed = SmallVec<[InodeId; 2]>;
+
+/// Whether this use outdates what the cache holds of an inode.
+fn is_cached(how: Use<'_>) -> bool {
+    match how {
+        Use::Times | Use::Attributes { .. } | Use::Link | Use::Record(_) | Use::Flags(_) | Use::Storage => true,
+        Use::Size { .. } | Use::Allocate | Use::Zero(_) | Use::Copy(_) | Use::Commit(_) => true,
+        // The leader recalls moved data from the sender too, and a batch's changes are in the cache already.
+        Use::Read | Use::Placement | Use::Indirect | Use::Lock => false,
+    }
+}
 
 impl Core {
     /// The answer that the leader would give, if leases vouch for all of it.
@@ -80,41 +89,27 @@ impl Core {
         let named = |parent, name: &[u8]| {
             self.cache.names(InodeId(parent)).and_then(|names| names.get(name)).unwrap_or_default().0
         };
-        let of = |inodes: &[u64]| inodes.iter().copied().filter(|inode| *inode != 0).map(InodeId).collect();
-        let mut changed: Changed = match change {
-            Op::Transact(op) => return op.ops().flat_map(|step| self.begin_changes(&step)).collect(),
-            Op::Create(op) => of(&[op.parent]),
-            Op::Link(op) => of(&[op.parent, op.inode]),
-            Op::Unlink(op) => of(&[op.parent, named(op.parent, &op.name)]),
-            Op::Rename(op) => {
-                of(&[op.parent, op.new_parent, named(op.parent, &op.name), named(op.new_parent, &op.new_name)])
-            }
-            Op::SetAttr(op) => of(&[op.inode]),
-            Op::Fallocate(op) => of(&[op.inode]),
-            Op::SetXattr(op) => of(&[op.inode]),
-            Op::RemoveXattr(op) => of(&[op.inode]),
-            Op::SetAcl(op) => of(&[op.inode]),
-            Op::Protect(op) => of(&[op.inode]),
-            Op::SetStorage(op) => of(&op.inodes),
-            Op::CopyRange(op) => of(&[op.inode]),
-            Op::Batch(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
-            Op::Commit(op) => op.files.iter().map(|file| InodeId(file.inode)).collect(),
-            Op::Manage(op) => match &op.change {
-                Some(Change::Restore(op)) => of(&[op.parent]),
-                Some(Change::TakeSnapshot(op)) => of(&[op.directory]),
-                Some(Change::SetSchedule(op)) => of(&[op.directory]),
-                Some(Change::RemoveNames(op)) => {
-                    op.names.iter().flat_map(|it| [it.parent, it.inode]).map(InodeId).collect()
+        let mut inodes = SmallVec::<[u64; 4]>::new();
+        for effect in change.effects() {
+            match effect {
+                Effect::Transaction(op) => return op.ops().flat_map(|step| self.begin_changes(&step)).collect(),
+                Effect::Inode(inode, how) => inodes.extend(is_cached(how).then_some(inode)),
+                Effect::Create(op) => inodes.push(op.parent),
+                Effect::Restore(op) => inodes.push(op.parent),
+                Effect::AddName(directory, _) | Effect::SnapshotIndex(directory) => inodes.push(directory),
+                Effect::RemoveName(parent, name) => inodes.extend([parent, named(parent, name)]),
+                Effect::Rename(op) => {
+                    inodes.extend([op.parent, op.new_parent]);
+                    inodes.extend([named(op.parent, &op.name), named(op.new_parent, &op.new_name)]);
                 }
+                Effect::Removal(op) => inodes.extend(op.names.iter().flat_map(|it| [it.parent, it.inode])),
                 // The leader recalls what these change from the sender too.
-                Some(Change::Purge(_) | Change::ChargePurged(_) | Change::Dedupe(_) | Change::SetPolicy(_)) => {
-                    Changed::new()
-                }
-                Some(housekeeping!()) | None => Changed::new(),
-            },
-            // No lease covers access times.
-            Op::NoteAccesses(_) | bookkeeping!() | leader_only!() => Changed::new(),
-        };
+                Effect::Purge(_) | Effect::SetPolicy(_) => {}
+                Effect::AccessTimes(_) | Effect::UnlistSnapshot(_) | Effect::TakeSnapshot => {}
+                Effect::Administer | Effect::Batch => {}
+            }
+        }
+        let mut changed: Changed = inodes.into_iter().filter(|inode| *inode != 0).map(InodeId).collect();
         let is_unknown = |parent: u64, name: &[u8]| {
             let facts = self.cache.facts(InodeId(parent), self.now).filter(|_| self.cache.may_defer(InodeId(parent)));
             facts.and_then(|facts| facts.names.as_ref()?.get(name)).is_none()

@@ -69,7 +69,7 @@ impl Table {
     fn demand(&self, op: &Op, session: SessionId) -> Option<Demand> {
         let mut trial = self.clone();
         trial.scratch.is_trial = true;
-        trial.dispatch(op, session, self.last_time_ns()).ok()?;
+        trial.dispatch(op, &op.effects(), session, self.last_time_ns()).ok()?;
         let footprints = std::mem::take(&mut trial.scratch).footprints;
         let touched: BTreeSet<u64> = footprints.keys().flat_map(|id| trial.footprint(*id).accounts).collect();
         trial.book(footprints).ok()?;

@@ -1,11 +1,11 @@
 //! The limits of a credential that depend on the table's contents: one directory, and root squash
-//! ([decision 12](../../../docs/internals/decisions/0012-security.md)).
+//! ([decision 12](../../../../docs/internals/decisions/0012-security.md)).
 //!
 //! Changes are checked when they are applied, by the limits stored with their session. Requests name no user, and a squashed host may claim
 //! any user and group except 0. So it has all rights to the inodes of others, and to root's inodes those that some other user could have.
 
-use super::Table;
-use super::records::Inode;
+use crate::Table;
+use crate::records::Inode;
 use bytes::Bytes;
 use holdfast_common::mode::{SET_GID, SUID_SGID};
 use holdfast_common::{InodeFlags, InodeId, SessionId};
@@ -18,17 +18,17 @@ use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Requester};
 
-pub(super) const READ: u32 = 4;
-pub(super) const WRITE: u32 = 2;
-pub(super) const SEARCH: u32 = 1;
-pub(super) const STICKY: u32 = 0o1000;
+pub(crate) const READ: u32 = 4;
+pub(crate) const WRITE: u32 = 2;
+pub(crate) const SEARCH: u32 = 1;
+pub(crate) const STICKY: u32 = 0o1000;
 
 /// A refusal, with a reason if its code says too little.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Denial {
     /// The code of the response.
     pub code: Code,
-    pub(super) reason: Reason,
+    pub(crate) reason: Reason,
     text: &'static str,
 }
 
@@ -42,19 +42,19 @@ impl Denial {
         Self { code, reason: Reason::Denied, text }
     }
 
-    pub(super) fn read_only(text: &'static str) -> Self {
+    pub(crate) fn read_only(text: &'static str) -> Self {
         Self { code: Code::NotPermitted, reason: Reason::ReadOnly, text }
     }
 
-    pub(super) fn retained(text: &'static str) -> Self {
+    pub(crate) fn retained(text: &'static str) -> Self {
         Self { code: Code::NotPermitted, reason: Reason::Retained, text }
     }
 
-    pub(super) fn crossing(text: &'static str) -> Self {
+    pub(crate) fn crossing(text: &'static str) -> Self {
         Self { code: Code::NotSupported, reason: Reason::Crossing, text }
     }
 
-    pub(super) fn unless(holds: bool, code: Code, text: &'static str) -> Check {
+    pub(crate) fn unless(holds: bool, code: Code, text: &'static str) -> Check {
         if holds { Ok(()) } else { Err(Self { code, reason: Reason::Unspecified, text }) }
     }
 
@@ -64,7 +64,7 @@ impl Denial {
     }
 
     /// A client takes `Stale` from a commit to mean that the file is gone, and would not report the lost write.
-    pub(super) fn commit_code(self) -> Code {
+    pub(crate) fn commit_code(self) -> Code {
         if self == Self::OUTSIDE { Code::NotPermitted } else { self.code }
     }
 
@@ -179,7 +179,7 @@ impl Access<'_> {
     }
 
     /// The client decides whether a write clears the set-user-ID bit, so privileged programs are not writable at all.
-    pub(super) fn check_write(self, inode: u64) -> Check {
+    pub(crate) fn check_write(self, inode: u64) -> Check {
         self.check(inode, |inode| unprivileged_bits(inode) & WRITE != 0 && !is_privileged(inode))
     }
 
@@ -243,7 +243,7 @@ impl Access<'_> {
     }
 
     /// Checks every inode that a change names.
-    pub(super) fn check_change(self, op: &mutation::Op) -> Check {
+    pub(crate) fn check_change(self, op: &mutation::Op) -> Check {
         use mutation::Op;
         match op {
             _ if self.is_unlimited() => Ok(()),
@@ -279,7 +279,9 @@ impl Access<'_> {
                 Ok(())
             }
             // The others are for administrators, or are applied without a session.
-            _ => Err(Code::Invalid.into()),
+            Op::Manage(_) | Op::OpenSession(_) | Op::Import(_) | Op::ChangeHold(_) | holdfast_proto::leader_only!() => {
+                Err(Code::Invalid.into())
+            }
         }
     }
 

@@ -1,8 +1,5 @@
 //! The Object Locks that are in force, and their end ([decision 31](../../../docs/internals/decisions/0031-object-lock.md)).
 
-mod fence;
-mod rules;
-
 use super::hasher::{Digest, Hasher};
 use super::level::LOCK_LEVEL;
 use super::tree::PackedTree;
@@ -15,7 +12,7 @@ use holdfast_proto::snapshot::LockRecord;
 use prost::Message as _;
 use std::ops::Bound::{Included, Unbounded};
 
-const MILLISECOND_NS: i64 = 1_000_000;
+pub(super) const MILLISECOND_NS: i64 = 1_000_000;
 /// Retention periods that one entry examines.
 const EXPIRED_MAX: usize = 256;
 /// The longest wait before a clock that is behind the running time is read again.
@@ -63,11 +60,15 @@ impl Locks {
         self.by_due.iter().next().map(|(key, ())| key)
     }
 
-    fn get(&self, inode: u64) -> Option<Lock> {
-        decode(self.by_inode.get(&InodeId(inode))?).lock
+    pub(super) fn record(&self, inode: u64) -> Option<LockRecord> {
+        self.by_inode.get(&InodeId(inode)).map(decode)
     }
 
-    fn are_all_in(&self, snapshot: u64) -> bool {
+    pub(super) fn get(&self, inode: u64) -> Option<Lock> {
+        self.record(inode)?.lock
+    }
+
+    pub(super) fn are_all_in(&self, snapshot: u64) -> bool {
         self.by_snapshot.range(Included(&(snapshot, InodeId(0))), Unbounded).next().is_none()
     }
 }
@@ -97,7 +98,16 @@ impl Table {
         position(copy) < position(self) && !self.locks.records().all(is_kept)
     }
 
-    fn store_directory(&self) -> Option<InodeId> {
+    pub(crate) fn stored_record(&self, id: InodeId) -> Record {
+        Record::read(self.key_entry(id).unwrap_or_default().record)
+    }
+
+    /// Whether it is the `.s3` of a bucket with Object Lock.
+    pub(crate) fn is_locking_store(&self, id: InodeId) -> bool {
+        self.store_directory() == Some(id) && self.stored_record(id).settings.is_some_and(|it| it.object_lock.is_some())
+    }
+
+    pub(crate) fn store_directory(&self) -> Option<InodeId> {
         self.dentry(InodeId::ROOT, b".s3").map(|it| it.inode)
     }
 

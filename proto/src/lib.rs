@@ -38,6 +38,7 @@ mod records;
 mod replication;
 mod requesters;
 mod requests;
+pub mod settings;
 pub mod snapshots;
 pub mod timeline;
 mod transact;

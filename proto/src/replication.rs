@@ -11,15 +11,7 @@ impl SettingsPart {
 }
 
 impl Replica {
-    /// The bit of `own_settings` for `trash_s`.
-    pub const OWN_TRASH: u32 = 1;
-    /// The bit for `trash_limit_bytes`.
-    pub const OWN_TRASH_LIMIT: u32 = 2;
-    /// The bit for `trash_yields`.
-    pub const OWN_TRASH_YIELDS: u32 = 4;
-    /// The bit for `has_feed`.
-    pub const OWN_FEED: u32 = 8;
-    /// The bit for `rates`.
+    /// The bit of `own_settings` for `rates`. The others are in [`crate::settings`].
     pub const OWN_RATES: u32 = 16;
 
     /// Whether the live tree equals the shown snapshot.

@@ -4,6 +4,7 @@ pub(crate) mod args;
 pub(crate) mod chunks;
 mod policy;
 pub(crate) mod restore;
+mod settings;
 mod storage;
 pub(crate) mod unknown;
 
@@ -302,8 +303,13 @@ fn print_volume(volume: &Volume, summary: Option<Summary>, survival: Option<Surv
         line("metanodes", metanodes.collect::<Vec<_>>().join(", ")),
         line("cluster", volume.cluster.clone()),
     ];
-    let rows =
-        [&settings[..], &facts.map(|fact| line(fact.label, fact.text)), &storage::lines(volume), &usage].concat();
+    let rows = [
+        &settings[..],
+        &Vec::from_iter(facts.into_iter().map(|fact| line(fact.label, fact.text))),
+        &storage::lines(volume),
+        &usage,
+    ]
+    .concat();
     let classes = if volume.storage.is_some() { class::text_of(volume) } else { String::new() };
     print(json, value, format!("{}\n{classes}", table(&rows)))
 }

@@ -141,25 +141,13 @@ fn merge<T: Copy + Default + PartialEq>(own: &mut T, given: T, is_open: bool, pr
 }
 
 fn merge_policy(own: &mut Policy, given: &Policy, precedence: Precedence) {
-    // Exhaustive, so that a new setting is not forgotten.
-    let Policy {
-        trash_s,
-        trash_limit_bytes,
-        trash_yields,
-        has_feed,
-        has_trash_limits: _,
-        rates: _,
-        version: _,
-        mode: _,
-        replica: _,
-        replications: _,
-    } = *given;
     let chosen = own.incoming().map_or(0, |it| it.own_settings);
     let is_open = |bit: u32| chosen & bit == 0;
-    merge(&mut own.trash_s, trash_s, is_open(Replica::OWN_TRASH), precedence);
-    merge(&mut own.trash_limit_bytes, trash_limit_bytes, is_open(Replica::OWN_TRASH_LIMIT), precedence);
-    merge(&mut own.trash_yields, trash_yields, is_open(Replica::OWN_TRASH_YIELDS), precedence);
-    merge(&mut own.has_feed, has_feed, is_open(Replica::OWN_FEED), precedence);
+    for setting in holdfast_proto::settings::ALL {
+        let mut value = (setting.get)(own);
+        merge(&mut value, (setting.get)(given), is_open(setting.own_bit), precedence);
+        (setting.set)(own, value);
+    }
     // The limits of single clients stay with the volume that those use.
     let mut total = own.total_rates();
     merge(&mut total, given.total_rates(), is_open(Replica::OWN_RATES), precedence);
@@ -261,13 +249,14 @@ async fn remove(fs: &FileSystem, places: &Places, settings: &Settings) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_proto::settings::TRASH;
     use holdfast_proto::volume::Mode;
 
     #[test]
     fn each_setting_of_the_policy_has_its_own_precedence() {
         let given = Policy { trash_s: 9, trash_limit_bytes: 8, mode: Mode::ReadOnly.into(), ..Policy::default() };
         let set = Policy { trash_s: 1, has_feed: true, ..Policy::default() };
-        let replica = Some(Box::new(Replica { own_settings: Replica::OWN_TRASH, ..Replica::default() }));
+        let replica = Some(Box::new(Replica { own_settings: TRASH.own_bit, ..Replica::default() }));
         let off = Policy { mode: Mode::Replica.into(), replica, ..Policy::default() };
         for (own, precedence, trash_s) in
             [(&set, Precedence::Own, 1), (&set, Precedence::Given, 9), (&off, Precedence::Own, 0)]

@@ -50,18 +50,10 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
             let rates = changed_rates(table.policy(), new);
             let [old, new] = [table.policy(), new].map(|it| {
                 let names = Vec::from_iter(it.replications.iter().map(|it| &it.name));
-                let limit = if it.trash_limit_bytes > 0 {
-                    format!(" up to {} bytes", it.trash_limit_bytes)
-                } else {
-                    String::new()
-                };
-                let yields = if it.trash_yields { " purged on full disks" } else { "" };
-                format!(
-                    "set mode {}, trash {} s{limit}{yields}, feed {} and replications {names:?}",
-                    it.mode().as_str_name(),
-                    it.trash_s,
-                    it.has_feed
-                )
+                let settings = holdfast_proto::settings::ALL.iter();
+                let settings =
+                    Vec::from_iter(settings.map(|setting| format!("{} {}", setting.label, setting.exact_text(it))));
+                format!("set mode {}, {} and replications {names:?}", it.mode().as_str_name(), settings.join(", "))
             });
             let changes = Vec::from_iter((old != new).then_some(new).into_iter().chain(rates));
             (!changes.is_empty()).then(|| changes.join("; "))

@@ -6,13 +6,15 @@ use clap::builder::TypedValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::control::FailureDomain;
+use holdfast_proto::settings;
 use holdfast_proto::storage::Compression;
 use holdfast_proto::volume::Mode;
 
+use super::settings::SettingArgs;
 use crate::common::layout::{LayoutArgs, counts, domains};
 use crate::common::location::{Location, VOLUME, VOLUME_OR_ALL};
-use crate::common::output::{NoDuration, parse_quota};
-use crate::common::values::{is_off, on_or_off, one_of, parse_period, variants};
+use crate::common::output::parse_quota;
+use crate::common::values::{is_off, on_or_off, parse_period, variants};
 use crate::volumes::rates::RateArgs;
 
 const EXPORT_HELP: &str = "\
@@ -130,7 +132,7 @@ impl CreateVolumeArgs {
 }
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("settings").args(["label", "zones", "mode", "trash_s", "trash_size", "trash_when_full", "change_feed", "read_limit", "write_limit", "ops_limit"]).required(true).multiple(true)))]
+#[command(group(ArgGroup::new("settings").args(["label", "zones", "mode"]).args(settings::ALL.iter().map(|it| it.option)).args(["read_limit", "write_limit", "ops_limit"]).required(true).multiple(true)))]
 pub(crate) struct SetVolumeArgs {
     #[arg(help = VOLUME)]
     pub(crate) name: Location,
@@ -189,28 +191,14 @@ pub(crate) struct PolicyArgs {
     /// Which changes mounts and gateways may make
     #[arg(long, value_parser = variants(&["read-write", "append-only", "read-only"], Mode::from_str_name))]
     pub(crate) mode: Option<Mode>,
-    /// Keep deleted files for this long, such as 7d; 'off' empties the trash
-    #[arg(long = "trash", value_name = "DURATION", value_parser = parse_retention_s)]
-    pub(crate) trash_s: Option<u64>,
-    /// Size limit of the trash, or 'off'; the user with the most in it loses their oldest entries
-    #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
-    pub(crate) trash_size: Option<u64>,
-    /// Action for unexpired trash entries when the disks are nearly full
-    #[arg(long, value_name = "ACTION", value_parser = one_of(&["keep", "purge"]).map(|it| it == "purge"))]
-    pub(crate) trash_when_full: Option<bool>,
-    /// Whether changes are recorded for 'holdfast watch'
-    #[arg(long, value_name = "STATE", value_parser = on_or_off())]
-    pub(crate) change_feed: Option<bool>,
+    #[command(flatten)]
+    pub(crate) settings: SettingArgs,
     #[command(flatten)]
     pub(crate) rates: RateArgs,
 }
 
 fn compressions() -> impl TypedValueParser<Value = Compression> {
     variants(&["none", "lz4", "zstd"], Compression::from_str_name)
-}
-
-fn parse_retention_s(text: &str) -> Result<u64, NoDuration> {
-    parse_period(text).map(|time| time.as_secs())
 }
 
 #[derive(Debug, Subcommand)]

@@ -5,10 +5,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use holdfast_admin::text::counted;
 use holdfast_proto::security::claims::Grant;
+use holdfast_proto::settings::{self, TRASH, TRASH_SIZE, TRASH_WHEN_FULL};
 use holdfast_proto::volume::{Mode, Policy, Replica, Summary};
 use serde_json::Value;
 
 use super::args::PolicyArgs;
+use super::settings::shown;
 use crate::common::confirm;
 use crate::common::output::{show_duration, show_size};
 use crate::common::place::with_sessions;
@@ -17,8 +19,7 @@ use crate::identity::{self, MountIdentity};
 use crate::volumes::rates;
 
 fn is_empty(args: &PolicyArgs) -> bool {
-    (args.mode, args.trash_s, args.trash_size, args.trash_when_full, args.change_feed) == (None, None, None, None, None)
-        && args.rates.is_empty()
+    args.mode.is_none() && args.settings.0.is_empty() && args.rates.is_empty()
 }
 
 /// Refuses a credential that could create a volume, but not give it these settings.
@@ -39,16 +40,18 @@ pub(super) async fn set(volmgr: &str, name: &str, args: &PolicyArgs, yes: bool) 
     with_sessions(None, async |sessions| {
         let fs = sessions.open(volmgr, name, &MountIdentity::of_command(name)).await?;
         let Summary { policy, trash_count, trash_bytes, .. } = fs.summary().await?;
-        if let Some(limit_bytes) = args.trash_size.filter(|new| (1..trash_bytes).contains(new)) {
+        if let Some(limit_bytes) = args.settings.get(&TRASH_SIZE).filter(|new| (1..trash_bytes).contains(new)) {
             let [size, excess] = [trash_bytes, trash_bytes - limit_bytes].map(show_size);
             let warning = format!("The trash of '{name}' has {size}. This permanently deletes at least {excess}.");
             confirm::require(yes, warning).await?;
         }
-        if let Some(trash_s) = args.trash_s.filter(|new| trash_count > 0 && *new < policy.unwrap_or_default().trash_s) {
+        if let Some(trash_s) =
+            args.settings.get(&TRASH).filter(|new| trash_count > 0 && *new < policy.unwrap_or_default().trash_s)
+        {
             let which = if trash_s == 0 {
                 "all of them".to_owned()
             } else {
-                format!("those older than {}", retention(trash_s))
+                format!("those older than {}", show_duration(Duration::from_secs(trash_s)))
             };
             let warning = format!(
                 "The trash of '{name}' has {}. This permanently deletes {which}.",
@@ -64,7 +67,7 @@ pub(super) async fn set(volmgr: &str, name: &str, args: &PolicyArgs, yes: bool) 
         }
         let summary = fs.summary().await?;
         // A metanode of an earlier release drops the fields.
-        let is_limited = args.trash_size > Some(0) || args.trash_when_full == Some(true);
+        let is_limited = [TRASH_SIZE, TRASH_WHEN_FULL].iter().any(|it| args.settings.get(it) > Some(0));
         ensure!(
             !is_limited || summary.policy.as_ref().is_some_and(|it| it.has_trash_limits),
             "the limits of the trash were not set; upgrade all metanodes first"
@@ -86,23 +89,16 @@ fn apply(args: &PolicyArgs, policy: &mut Policy) -> Result<()> {
         );
         policy.set_mode(mode);
     }
-    policy.trash_s = args.trash_s.unwrap_or(policy.trash_s);
-    policy.trash_limit_bytes = args.trash_size.unwrap_or(policy.trash_limit_bytes);
-    policy.trash_yields = args.trash_when_full.unwrap_or(policy.trash_yields);
-    policy.has_feed = args.change_feed.unwrap_or(policy.has_feed);
+    let mut own_bits = if args.rates.is_empty() { 0 } else { Replica::OWN_RATES };
+    for (setting, value) in &args.settings.0 {
+        (setting.set)(policy, *value);
+        own_bits |= setting.own_bit;
+    }
     policy.set_total_rates(args.rates.applied_to(policy.total_rates()));
     if let Some(replica) = &mut policy.replica {
-        replica.own_settings |= args.trash_s.map_or(0, |_| Replica::OWN_TRASH)
-            | args.trash_size.map_or(0, |_| Replica::OWN_TRASH_LIMIT)
-            | args.trash_when_full.map_or(0, |_| Replica::OWN_TRASH_YIELDS)
-            | args.change_feed.map_or(0, |_| Replica::OWN_FEED)
-            | if args.rates.is_empty() { 0 } else { Replica::OWN_RATES };
+        replica.own_settings |= own_bits;
     }
     Ok(())
-}
-
-fn retention(trash_s: u64) -> String {
-    if trash_s == 0 { "off".to_owned() } else { show_duration(Duration::from_secs(trash_s)) }
 }
 
 /// A line of `volume show`, and its field in JSON.
@@ -113,28 +109,27 @@ pub(super) struct Fact {
     pub(super) value: Value,
 }
 
-pub(super) fn facts(summary: Option<Summary>) -> [Fact; 10] {
+pub(super) fn facts(summary: Option<Summary>) -> Vec<Fact> {
     let is_known = summary.is_some();
     let Summary { policy, trash_count, trash_bytes, snapshots_count, locked_count, .. } = summary.unwrap_or_default();
     let locked_count = locked_count.unwrap_or(0);
     let policy = policy.unwrap_or_default();
     let mode = policy.mode().as_str_name().to_lowercase().replace('_', "-");
-    let limit = if policy.trash_limit_bytes == 0 { "none".to_owned() } else { show_size(policy.trash_limit_bytes) };
-    let when_full = if policy.trash_yields { "purge" } else { "keep" };
     let fact = |label, text, key, value| {
         let (text, value) = if is_known { (text, value) } else { ("unknown".to_owned(), Value::Null) };
         Fact { label, text, key, value }
     };
-    [
-        fact("mode", mode.clone(), "mode", mode.into()),
-        fact("trash", retention(policy.trash_s), "trash_s", policy.trash_s.into()),
+    let mut facts = vec![fact("mode", mode.clone(), "mode", mode.into())];
+    for setting in settings::ALL {
+        let (text, value) = shown(setting, &policy);
+        facts.push(fact(setting.label, text, setting.key, value));
+    }
+    facts.extend([
+        fact("rate limits", rates::text(policy.total_rates()), "rate_limits", rates::json_of(policy.total_rates())),
         fact("trash items", trash_count.to_string(), "trash_items", trash_count.into()),
         fact("trash size", show_size(trash_bytes), "trash_bytes", trash_bytes.into()),
-        fact("trash limit", limit, "trash_limit_bytes", policy.trash_limit_bytes.into()),
-        fact("trash if full", when_full.into(), "trash_when_full", when_full.into()),
         fact("snapshots", snapshots_count.to_string(), "snapshots", snapshots_count.into()),
         fact("object locks", locked_count.to_string(), "object_locks", locked_count.into()),
-        fact("change feed", if policy.has_feed { "on" } else { "off" }.into(), "change_feed", policy.has_feed.into()),
-        fact("rate limits", rates::text(policy.total_rates()), "rate_limits", rates::json_of(policy.total_rates())),
-    ]
+    ]);
+    facts
 }

@@ -10,9 +10,10 @@ use holdfast_control::EVENT_TARGET;
 use serde::Deserialize;
 use tracing::{Level, Metadata};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// Beginning of the names of log files; the date follows.
 pub const FILE_PREFIX: &str = "holdfast.log";
@@ -124,10 +125,11 @@ impl Logging {
     }
 
     /// Fails if the level is invalid.
-    pub fn filter(&self) -> Result<EnvFilter> {
+    pub fn filter(&self) -> Result<Targets> {
         let level = self.level.as_deref().unwrap_or_default();
         // s3s logs every 404 as an error, and signatures at the level debug.
-        EnvFilter::try_new(self.complete_directives() + ",s3s=off")
+        (self.complete_directives() + ",s3s=off")
+            .parse()
             .with_context(|| format!("invalid log level '{level}' (examples: info, holdfast_metanode=debug)"))
     }
 
@@ -141,13 +143,14 @@ impl Logging {
     /// Begins to log. Starts no thread: a mount forks afterwards.
     pub fn start(&self) -> Result<()> {
         // The library would report a failed write with `std::eprintln!`, which panics if standard error is closed.
-        let log = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(self.filter()?);
+        let log = tracing_subscriber::fmt().log_internal_errors(false).with_max_level(LevelFilter::TRACE);
+        let filter = self.filter()?;
         match &self.dir {
-            None => log.with_writer(io::stderr.with_filter(is_shown)).init(),
+            None => log.with_writer(io::stderr.with_filter(is_shown)).finish().with(filter).init(),
             Some(dir) => {
                 let files = daily_files(dir, FILE_PREFIX);
                 let files = files.with_context(|| format!("cannot write log files in {}", dir.display()))?;
-                log.with_writer(Mutex::new(LogFiles(files))).init();
+                log.with_writer(Mutex::new(LogFiles(files))).finish().with(filter).init();
             }
         }
         if let Some(mistake) = self.mistake() {
@@ -179,6 +182,23 @@ mod tests {
             assert_eq!(logging(level).complete_directives(), directives);
             logging(level).filter().unwrap();
         }
+    }
+
+    #[test]
+    fn the_most_specific_module_decides_and_an_unknown_level_is_refused() {
+        let filter = logging("holdfast_metanode=debug,holdfast_metanode::core=error,raft").filter().unwrap();
+        let cases = [
+            ("holdfast_metanode::server", Level::DEBUG, true),
+            ("holdfast_metanode::core::leases", Level::WARN, false),
+            ("holdfast_datanode", Level::INFO, false),
+            (EVENT_TARGET, Level::INFO, true),
+            ("raft::raft", Level::TRACE, true),
+            ("s3s::ops", Level::ERROR, false),
+        ];
+        for (module, level, is_logged) in cases {
+            assert_eq!(filter.would_enable(module, &level), is_logged, "{module}");
+        }
+        logging("holdfast_metanode=loud").filter().unwrap_err();
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use holdfast_control::{Patient, Volmgrs, retry_while};
 use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::control::{self as rpc, Cluster, Healing, Node, Task, Volume};
@@ -41,8 +42,8 @@ macro_rules! requests {
     ($check:ident: $($(#[$doc:meta])* $name:ident($request:ident) -> $response:ty;)*) => {$(
         $(#[$doc])*
         #[doc = concat!("Sends a [`rpc::", stringify!($request), "`].")]
-        pub async fn $name(&self, request: rpc::$request) -> Result<$response> {
-            $check(self.rpc.clone().$name(request).await)
+        pub fn $name(&self, request: rpc::$request) -> BoxFuture<'_, Result<$response>> {
+            Box::pin(async move { $check(self.rpc.clone().$name(request).await) })
         }
     )*};
 }
@@ -79,11 +80,13 @@ impl Admin {
     }
 
     /// Creates a volume, and waits until it can be mounted. A volume manager that would ignore its options creates nothing.
-    pub async fn create_volume(&self, request: rpc::CreateVolumeRequest) -> Result<Volume> {
-        if request.options.as_ref().is_none_or(|options| *options == rpc::VolumeOptions::default()) {
-            return Ok(self.rpc.clone().create_volume(request).await?.into_inner());
-        }
-        if_supported(self.rpc.clone().create_volume_with_options(request).await)
+    pub fn create_volume(&self, request: rpc::CreateVolumeRequest) -> BoxFuture<'_, Result<Volume>> {
+        Box::pin(async move {
+            if request.options.as_ref().is_none_or(|options| *options == rpc::VolumeOptions::default()) {
+                return Ok(self.rpc.clone().create_volume(request).await?.into_inner());
+            }
+            if_supported(self.rpc.clone().create_volume_with_options(request).await)
+        })
     }
 
     /// Prepares the cluster for a shutdown, or cancels that. Repeat it to see the progress.
@@ -92,8 +95,8 @@ impl Admin {
     }
 
     /// The cluster and its nodes.
-    pub async fn cluster(&self) -> Result<Cluster> {
-        Ok(self.rpc.clone().show_cluster(rpc::ShowClusterRequest {}).await?.into_inner())
+    pub fn cluster(&self) -> BoxFuture<'_, Result<Cluster>> {
+        Box::pin(async move { Ok(self.rpc.clone().show_cluster(rpc::ShowClusterRequest {}).await?.into_inner()) })
     }
 
     /// The cluster once it satisfies `is_done`, or after `limit`.
@@ -122,19 +125,24 @@ impl Admin {
     }
 
     /// All pages of a listing.
-    pub(crate) async fn list_volumes(&self, query: rpc::ListVolumesRequest) -> Result<rpc::ListVolumesResponse> {
-        let (mut all, mut from) = (rpc::ListVolumesResponse::default(), 0);
-        loop {
-            let request = rpc::ListVolumesRequest { from, limit: PAGE_VOLUMES, ..query.clone() };
-            let page = self.rpc.clone().list_volumes(request).await?.into_inner();
-            // An older volume manager may have become the leader, and sends all.
-            all.volumes.extend(page.volumes.into_iter().filter(|volume| volume.volume >= from));
-            all.remainders.extend(page.remainders);
-            if page.next <= from {
-                return Ok(all);
+    pub(crate) fn list_volumes(
+        &self,
+        query: rpc::ListVolumesRequest,
+    ) -> BoxFuture<'_, Result<rpc::ListVolumesResponse>> {
+        Box::pin(async move {
+            let (mut all, mut from) = (rpc::ListVolumesResponse::default(), 0);
+            loop {
+                let request = rpc::ListVolumesRequest { from, limit: PAGE_VOLUMES, ..query.clone() };
+                let page = self.rpc.clone().list_volumes(request).await?.into_inner();
+                // An older volume manager may have become the leader, and sends all.
+                all.volumes.extend(page.volumes.into_iter().filter(|volume| volume.volume >= from));
+                all.remainders.extend(page.remainders);
+                if page.next <= from {
+                    return Ok(all);
+                }
+                from = page.next;
             }
-            from = page.next;
-        }
+        })
     }
 
     /// The volume with this name.

@@ -10,6 +10,7 @@ use crate::core::extent_map::WHOLE_CHUNK;
 use crate::core::readahead::Advice;
 use crate::runtime::compute;
 use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
 use holdfast_chunk::{Frame, UnpackError, Unpacker, VolumeKey, is_consistent, is_verbatim, stored_range};
 use holdfast_common::ChunkId;
 use holdfast_common::limits::SHARDS_MAX;
@@ -57,17 +58,19 @@ fn stored_at(range: &ChunkRange, Range { start, end }: Range<u32>) -> ChunkRange
     ChunkRange { chunk: Arc::clone(&range.chunk), offset: start, length_bytes: end - start, cacheable }
 }
 
-/// The data of each range, in pieces.
-pub(crate) async fn read(
-    reader: &ChunkReader,
-    ranges: &[ChunkRange],
+/// The data of each range, in pieces. The future is boxed, so that callers in other crates do not compile the read path again.
+pub(crate) fn read<'a>(
+    reader: &'a ChunkReader,
+    ranges: &'a [ChunkRange],
     advice: Advice,
     effort: Effort,
-) -> Result<Vec<Vec<Bytes>>, Error> {
-    if ranges.iter().all(|range| is_verbatim(&range.chunk)) {
-        return reader.read(ranges, advice, effort).await;
-    }
-    Box::pin(Read { reader, advice, effort }.ranges(ranges)).await
+) -> BoxFuture<'a, Result<Vec<Vec<Bytes>>, Error>> {
+    Box::pin(async move {
+        if ranges.iter().all(|range| is_verbatim(&range.chunk)) {
+            return reader.read(ranges, advice, effort).await;
+        }
+        Box::pin(Read { reader, advice, effort }.ranges(ranges)).await
+    })
 }
 
 /// A read that includes encoded chunks.

@@ -15,6 +15,7 @@ use crate::packing::Encryption;
 use crate::runtime::{Runtime, TokioRuntime};
 use crate::shell::Shell;
 use crate::{DiskCache, Error, ledger};
+use futures::future::BoxFuture;
 use holdfast_chunk::VolumeKey;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::proof::NonceKey;
@@ -147,114 +148,130 @@ fn may_mount(volume: &Volume) -> Result<(), Error> {
 }
 
 impl Mounted {
-    pub(crate) async fn new(config: MountConfig, options: &Options) -> Result<Arc<Self>, Error> {
-        let volmgrs: Volmgrs = config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
-        let (volume, following) = find_volume(&config, options, &volmgrs).await?;
-        let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
-            Error::Mount(format!("the volume manager at {} returned an invalid cluster id", config.volmgr))
-        })?;
-        let volume_key = Box::pin(crate::volume_key::fetch(&volmgrs, &volume)).await?;
-        let keyring = volmgrs.keyring().clone();
-        let shared = options.connections.clone();
-        let network = RealNetwork {
-            own: if shared.is_some() {
-                Lanes::single(cluster, &keyring)
-            } else {
-                Lanes::separate(cluster, &keyring, options.streams.connections)
-            },
-            shared,
-            volmgrs,
-            cluster,
-            // Without the name, which another volume may take.
-            volume: ShowVolumeRequest { name: String::new(), volume: volume.volume },
-        };
-        let no_random = |error| Error::Mount(format!("cannot get random numbers: {error}"));
-        let (seed, key) =
-            (u64::from_le_bytes(random_bytes().map_err(no_random)?), random_bytes::<32>().map_err(no_random)?);
-        let encryption = volume_key.map(|key| Encryption { key, seeded: None });
-        let identification = Identification {
-            grant: grant_of(&keyring),
-            cores_count: holdfast_common::cores_count(),
-            seed,
-            nonce_key: NonceKey::derive(&key),
-            encryption,
-            following,
-        };
-        Self::over(config, options, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), identification)
+    pub(crate) fn new(config: MountConfig, options: &Options) -> BoxFuture<'_, Result<Arc<Self>, Error>> {
+        Box::pin(async move {
+            let volmgrs: Volmgrs =
+                config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
+            let (volume, following) = find_volume(&config, options, &volmgrs).await?;
+            let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
+                Error::Mount(format!("the volume manager at {} returned an invalid cluster id", config.volmgr))
+            })?;
+            let volume_key = Box::pin(crate::volume_key::fetch(&volmgrs, &volume)).await?;
+            let keyring = volmgrs.keyring().clone();
+            let shared = options.connections.clone();
+            let network = RealNetwork {
+                own: if shared.is_some() {
+                    Lanes::single(cluster, &keyring)
+                } else {
+                    Lanes::separate(cluster, &keyring, options.streams.connections)
+                },
+                shared,
+                volmgrs,
+                cluster,
+                // Without the name, which another volume may take.
+                volume: ShowVolumeRequest { name: String::new(), volume: volume.volume },
+            };
+            let no_random = |error| Error::Mount(format!("cannot get random numbers: {error}"));
+            let (seed, key) =
+                (u64::from_le_bytes(random_bytes().map_err(no_random)?), random_bytes::<32>().map_err(no_random)?);
+            let encryption = volume_key.map(|key| Encryption { key, seeded: None });
+            let identification = Identification {
+                grant: grant_of(&keyring),
+                cores_count: holdfast_common::cores_count(),
+                seed,
+                nonce_key: NonceKey::derive(&key),
+                encryption,
+                following,
+            };
+            Self::over(
+                config,
+                options,
+                &volume,
+                Arc::new(network),
+                Arc::new(TokioRuntime::on_boot_clock()),
+                identification,
+            )
             .await
+        })
     }
 
     /// Mounts a volume that is known over a network that stands.
-    pub(crate) async fn over(
+    pub(crate) fn over<'a>(
         config: MountConfig,
-        options: &Options,
-        volume: &Volume,
+        options: &'a Options,
+        volume: &'a Volume,
         network: Arc<dyn Network>,
         runtime: Arc<dyn Runtime>,
         Identification { grant, cores_count, seed, nonce_key, encryption, following }: Identification,
-    ) -> Result<Arc<Self>, Error> {
-        if encryption.is_none() && volume.storage.as_ref().is_some_and(|storage| storage.is_encrypted) {
-            return Err(Error::Mount(format!("volume {} is encrypted, and its key is not available", volume.name)));
-        }
-        let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
-        let may_defer = !grant.read_only && !grant.limits.unwrap_or_default().root_squash;
-        let async_directories = may_defer && options.async_directories.unwrap_or(volume.async_dirs);
-        let Budget { dirty_bytes, map_bytes, cache_bytes, readahead_bytes } = Budget::of(config.memory_bytes);
-        let settings = Settings {
-            volume: id,
-            incarnation,
-            replicas: volume.metanodes.iter().map(|e| NodeId(e.node)).collect(),
-            code: code_of(volume)?,
-            encrypts: encryption.is_some(),
-            limited: volume.quota_bytes > 0,
-            client_key: config.client_key,
-            description: config.description,
-            kind: options.kind.unwrap_or(SessionKind::Library),
-            tenure: options.tenure,
-            dirty_bytes,
-            dirty_first_bytes: throttle::FIRST_BYTES,
-            readahead_bytes,
-            depth: DepthSettings { streams: options.streams, cores_count, flush_from_bytes: options.flush_from_bytes },
-            map_bytes,
-            lease_bytes: map_bytes,
-            inline_bytes_max: if options.inline_writes == Some(false) {
-                0
-            } else {
-                config.inline_bytes_max.min(INLINE_BYTES_MAX)
-            },
-            wants_inline: options.inline_writes == Some(true),
-            async_directories,
-            is_standby: options.is_standby,
-            seed,
-            nonce_key,
-            sabotage: config.sabotage.into(),
-        };
-        let mut members = Members::default();
-        members.learn_endpoints(&volume.metanodes);
-        let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id, encryption);
-        shell.set_own_limits(options.rate_limits.each());
-        shell.run(Call::Start).await?;
-        let reader = Arc::new(ChunkReader {
-            shell: Arc::clone(&shell),
-            volume: id,
-            cache: BlockCache::new(cache_bytes),
-            disk: std::sync::OnceLock::new(),
-            hedging: Mutex::default(),
-            allowance: Mutex::default(),
-        });
-        reader.hedging.lock().is_enabled = !options.never_hedges;
-        Ok(Arc::new(Self {
-            read_only: config.read_only || grant.read_only,
-            grant,
-            _following: following,
-            async_directories,
-            cluster: volume.cluster.parse().unwrap_or(ClusterId([0; 16])),
-            volume: id,
-            incarnation,
-            shell,
-            reader,
-            transferred_bytes: AtomicU64::new(0),
-        }))
+    ) -> BoxFuture<'a, Result<Arc<Self>, Error>> {
+        Box::pin(async move {
+            if encryption.is_none() && volume.storage.as_ref().is_some_and(|storage| storage.is_encrypted) {
+                return Err(Error::Mount(format!("volume {} is encrypted, and its key is not available", volume.name)));
+            }
+            let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
+            let may_defer = !grant.read_only && !grant.limits.unwrap_or_default().root_squash;
+            let async_directories = may_defer && options.async_directories.unwrap_or(volume.async_dirs);
+            let Budget { dirty_bytes, map_bytes, cache_bytes, readahead_bytes } = Budget::of(config.memory_bytes);
+            let settings = Settings {
+                volume: id,
+                incarnation,
+                replicas: volume.metanodes.iter().map(|e| NodeId(e.node)).collect(),
+                code: code_of(volume)?,
+                encrypts: encryption.is_some(),
+                limited: volume.quota_bytes > 0,
+                client_key: config.client_key,
+                description: config.description,
+                kind: options.kind.unwrap_or(SessionKind::Library),
+                tenure: options.tenure,
+                dirty_bytes,
+                dirty_first_bytes: throttle::FIRST_BYTES,
+                readahead_bytes,
+                depth: DepthSettings {
+                    streams: options.streams,
+                    cores_count,
+                    flush_from_bytes: options.flush_from_bytes,
+                },
+                map_bytes,
+                lease_bytes: map_bytes,
+                inline_bytes_max: if options.inline_writes == Some(false) {
+                    0
+                } else {
+                    config.inline_bytes_max.min(INLINE_BYTES_MAX)
+                },
+                wants_inline: options.inline_writes == Some(true),
+                async_directories,
+                is_standby: options.is_standby,
+                seed,
+                nonce_key,
+                sabotage: config.sabotage.into(),
+            };
+            let mut members = Members::default();
+            members.learn_endpoints(&volume.metanodes);
+            let shell = Shell::start(|now| Core::new(settings, members, now), (network, runtime), id, encryption);
+            shell.set_own_limits(options.rate_limits.each());
+            shell.run(Call::Start).await?;
+            let reader = Arc::new(ChunkReader {
+                shell: Arc::clone(&shell),
+                volume: id,
+                cache: BlockCache::new(cache_bytes),
+                disk: std::sync::OnceLock::new(),
+                hedging: Mutex::default(),
+                allowance: Mutex::default(),
+            });
+            reader.hedging.lock().is_enabled = !options.never_hedges;
+            Ok(Arc::new(Self {
+                read_only: config.read_only || grant.read_only,
+                grant,
+                _following: following,
+                async_directories,
+                cluster: volume.cluster.parse().unwrap_or(ClusterId([0; 16])),
+                volume: id,
+                incarnation,
+                shell,
+                reader,
+                transferred_bytes: AtomicU64::new(0),
+            }))
+        })
     }
 
     pub(crate) fn count_transfer(&self, bytes: u64) {

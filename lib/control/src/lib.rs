@@ -160,10 +160,13 @@ impl Volmgrs {
     ///
     /// # Errors
     /// [`Unreachable`].
-    pub async fn connect(&self, timeout: Duration) -> Result<Channel, Unreachable> {
-        let connected = Channel::connect(Connector(self.clone()), endpoint(timeout)).await;
-        connected.map_err(|error| {
-            denial_in(&error).unwrap_or_else(|| Unreachable::Failed(self.to_string(), root_cause(&error)))
+    // Boxed, so that only this crate compiles the HTTP/2 client.
+    pub fn connect(&self, timeout: Duration) -> futures::future::BoxFuture<'_, Result<Channel, Unreachable>> {
+        Box::pin(async move {
+            let connected = Channel::connect(Connector(self.clone()), endpoint(timeout)).await;
+            connected.map_err(|error| {
+                denial_in(&error).unwrap_or_else(|| Unreachable::Failed(self.to_string(), root_cause(&error)))
+            })
         })
     }
 
@@ -179,10 +182,16 @@ impl Volmgrs {
     ///
     /// # Errors
     /// The volume manager's refusal, or [`Unreachable`] as a status.
-    pub async fn look_up(&self, wanted: &ShowVolumeRequest) -> Result<Volume, Status> {
-        let own = self.keyring.claims().and_then(|claims| Some(claims.client()?.volume));
-        let request = own.map_or_else(|| wanted.clone(), |volume| ShowVolumeRequest { name: String::new(), volume });
-        Ok(AdminClient::new(self.patient(LOOKUP_TIMEOUT).await?).show_volume(request).await?.into_inner())
+    pub fn look_up<'a>(
+        &'a self,
+        wanted: &'a ShowVolumeRequest,
+    ) -> futures::future::BoxFuture<'a, Result<Volume, Status>> {
+        Box::pin(async move {
+            let own = self.keyring.claims().and_then(|claims| Some(claims.client()?.volume));
+            let request =
+                own.map_or_else(|| wanted.clone(), |volume| ShowVolumeRequest { name: String::new(), volume });
+            Ok(AdminClient::new(self.patient(LOOKUP_TIMEOUT).await?).show_volume(request).await?.into_inner())
+        })
     }
 
     /// The current name of the volume with this id, which was once called `former`. `None` if it was deleted, or is hidden from a service.

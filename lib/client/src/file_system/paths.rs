@@ -5,6 +5,7 @@ use super::traversal::Pages;
 use crate::error::NAMED_MAX;
 use crate::{NodeKind, UnflushedFile};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::InodeId;
 use std::collections::BTreeMap;
 
@@ -33,28 +34,30 @@ pub(super) async fn search(fs: &FileSystem, top: InodeId, paths: &mut BTreeMap<I
     }
 }
 
-async fn path_of(fs: &FileSystem, inode: InodeId) -> Option<Bytes> {
-    let opened = fs.mounted.shell.with(|core, _| core.name_of(inode))?;
-    // It may have been renamed or removed since.
-    if fs.lookup(opened.parent, &opened.name).await.ok()?.inode != inode {
-        return None;
-    }
-    let (mut directory, mut names) = (opened.parent, vec![opened.name]);
-    while directory != InodeId::ROOT {
-        let parent = fs.lookup(directory, b"..").await.ok()?.inode;
-        // A credential's directory is its own parent.
-        if parent == directory {
-            break;
+fn path_of(fs: &FileSystem, inode: InodeId) -> BoxFuture<'_, Option<Bytes>> {
+    Box::pin(async move {
+        let opened = fs.mounted.shell.with(|core, _| core.name_of(inode))?;
+        // It may have been renamed or removed since.
+        if fs.lookup(opened.parent, &opened.name).await.ok()?.inode != inode {
+            return None;
         }
-        names.push(name_in(fs, parent, directory).await?);
-        directory = parent;
-    }
-    let mut path = Vec::new();
-    for name in names.iter().rev() {
-        path.push(b'/');
-        path.extend_from_slice(name);
-    }
-    Some(path.into())
+        let (mut directory, mut names) = (opened.parent, vec![opened.name]);
+        while directory != InodeId::ROOT {
+            let parent = fs.lookup(directory, b"..").await.ok()?.inode;
+            // A credential's directory is its own parent.
+            if parent == directory {
+                break;
+            }
+            names.push(name_in(fs, parent, directory).await?);
+            directory = parent;
+        }
+        let mut path = Vec::new();
+        for name in names.iter().rev() {
+            path.push(b'/');
+            path.extend_from_slice(name);
+        }
+        Some(path.into())
+    })
 }
 
 /// The name of a directory in the one above it.

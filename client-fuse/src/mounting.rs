@@ -16,8 +16,8 @@ use holdfast_client::handover::{Ledger, Standby};
 use holdfast_client::{Error, FileSystem, NodeKind, RateLimits, StreamSettings};
 use holdfast_common::InodeId;
 use holdfast_control::{host_name, retry_while};
-use holdfast_process::cache::CacheConfig;
 use holdfast_process::identity::MountIdentity;
+use holdfast_volume::CacheConfig;
 use holdfast_volume::{Lookalike, Opener, SessionKind, Tenure, names_within_grant};
 use nix::libc::{ENOENT, ESTALE};
 use nix::mount::MntFlags;
@@ -144,7 +144,8 @@ impl MountRequest {
     pub(crate) async fn standby(&self, point: &MountPoint, ledger: &Ledger) -> Result<Standby> {
         let outcome = Opener { volume_id: ledger.volume(), ..self.opener(point)? }.standby().await;
         if let (Err(error), Some(id)) = (&outcome, ledger.volume())
-            && let Ok(None) = self.identity.current_name(volmgrs_of(&self.volmgr), id.0, &self.volume).await
+            && let Ok(None) =
+                holdfast_volume::current_name(&self.identity, volmgrs_of(&self.volmgr), id.0, &self.volume).await
         {
             return Err(Unrecoverable(format!("{error:#}")).into());
         }

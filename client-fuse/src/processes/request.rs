@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_control::Volmgrs;
-use holdfast_process::cache::CacheConfig;
 use holdfast_process::identity::MountIdentity;
 use holdfast_process::units::{parse_bandwidth, parse_duration, parse_operations, parse_size};
+use holdfast_volume::CacheConfig;
 
 use super::retry;
 use crate::mount::MountOptions;

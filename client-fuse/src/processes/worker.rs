@@ -36,7 +36,10 @@ pub(super) async fn run(request: Result<Request>) -> Result<()> {
         request.mount.pid = (!start.has_holder).then(std::os::unix::process::parent_id);
         let mounted = start::start(&request, start, &ledger, &link, &mut endpoint).await?;
         check.get_or_init(|| Box::new(mounted.handover.liveness_check()));
-        tokio::spawn(holdfast_process::systemd::report_shutdown(mounted.file_system.clone()));
+        let fs = mounted.file_system.clone();
+        tokio::spawn(async move {
+            holdfast_process::systemd::report_shutdown(|| fs.expects_outage(), |it| fs.note_host_shutdown(it)).await;
+        });
         let end = serve(&mounted, &link).await;
         finish(mounted, end, &request, &link, endpoint, filters_hangups).await
     });

@@ -7,12 +7,12 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::BoxFuture;
 use holdfast_erasure::CodeMode;
 use holdfast_nbd::Address;
-use holdfast_process::cache::CacheConfig;
 use holdfast_process::identity;
 use holdfast_process::units::parse_duration;
 use holdfast_proto::control::{CreateVolumeRequest, VolumeOptions};
 use holdfast_s3::{Config, Server};
 use holdfast_security::Keyring;
+use holdfast_volume::CacheConfig;
 use serde_json::json;
 
 use crate::config::S3Config;

@@ -4,9 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::Result;
-use holdfast_client::{Error, MountBuilder};
-use holdfast_control::Volmgrs;
-use holdfast_proto::meta::Reason;
 use holdfast_security::{Credential, Keyring};
 
 /// The environment variable that names a credential file.
@@ -109,42 +106,6 @@ impl MountIdentity {
             Self::File(_) => true,
             Self::Expected(path) => path.exists(),
         }
-    }
-
-    /// Makes a session present the credential.
-    pub fn configure(&self, builder: MountBuilder) -> MountBuilder {
-        match self {
-            Self::Plaintext => builder,
-            Self::File(path) => builder.credential(path),
-            Self::Expected(path) => builder.credential_if_present(path),
-        }
-    }
-
-    /// Adds the file to an error that it has caused.
-    pub fn explain(&self, error: Error) -> Error {
-        match (self, &error) {
-            (Self::File(path) | Self::Expected(path), Error::Mount(detail) | Error::Refused { detail, .. })
-                if error.reason() == Reason::Denied =>
-            {
-                let state = if path.exists() { "using" } else { "cannot find" };
-                Error::Mount(format!("{detail} ({state} {})", path.display()))
-            }
-            // A client credential finds its volume by id, so the name may well exist.
-            (Self::File(path) | Self::Expected(path), Error::Mount(detail))
-                if error.reason() == Reason::NoVolume
-                    && Credential::read(path).is_ok_and(|it| it.claims().client().is_some()) =>
-            {
-                Error::Mount(format!("{detail} for this credential: {} is for a deleted volume", path.display()))
-            }
-            _ => error,
-        }
-    }
-
-    /// See [`Volmgrs::current_name`].
-    pub async fn current_name(&self, volmgr: &str, id: u64, former: &str) -> Result<Option<String>> {
-        let volmgrs = volmgr.parse::<Volmgrs>()?.with_keyring(&self.keyring()?);
-        let found = Box::pin(volmgrs.current_name(id, former)).await;
-        found.map_err(|status| self.explain(Error::Mount(status.message().to_owned())).into())
     }
 
     /// A keyring that follows the file.

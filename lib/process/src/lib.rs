@@ -6,7 +6,6 @@
 pub mod stdio;
 
 pub mod allocator;
-pub mod cache;
 pub mod identity;
 pub mod listen;
 pub mod logging;

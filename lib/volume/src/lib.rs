@@ -2,6 +2,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod cache;
+mod credentials;
 mod lookalikes;
 mod opener;
 mod paths;
@@ -11,6 +13,8 @@ mod tasks;
 pub mod trees;
 mod unreachable;
 
+pub use cache::CacheConfig;
+pub use credentials::current_name;
 pub use holdfast_client::Pages;
 pub use holdfast_process::identity::MountIdentity;
 pub use holdfast_proto::meta::{SessionKind, Tenure};

@@ -12,6 +12,7 @@ use holdfast_common::VolumeId;
 use holdfast_process::identity::MountIdentity;
 use holdfast_proto::meta::{SessionKind, Tenure};
 
+use crate::credentials;
 use crate::unreachable::give_up;
 
 /// Longest wait for a volume to answer.
@@ -123,12 +124,14 @@ impl Opener {
         if let Some(is_on) = self.async_directories {
             builder = builder.async_directories(is_on);
         }
-        Ok(self.identity.configure(builder).volume_id(self.volume_id).disk_cache(self.disk_cache.clone()))
+        Ok(credentials::configure(&self.identity, builder)
+            .volume_id(self.volume_id)
+            .disk_cache(self.disk_cache.clone()))
     }
 
     async fn explained<T>(&self, opening: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         tokio::select! {
-            opened = opening => opened.map_err(|error| self.identity.explain(error)),
+            opened = opening => opened.map_err(|error| credentials::explain(&self.identity, error)),
             error = Box::pin(give_up(&self.volmgr, &self.identity, &self.volume, DEADLINE)) => Err(error),
         }
     }

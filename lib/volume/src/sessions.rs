@@ -30,7 +30,7 @@ impl Sessions {
             Err(Error::Refused { code: Code::NotSupported | Code::Invalid, .. }) => Err(Error::Mount(format!(
                 "volume '{volume}' does not support this yet; finish the upgrade of its metanodes (see 'holdfast status')"
             ))),
-            Err(error) => Err(identity.explain(error)),
+            Err(error) => Err(crate::credentials::explain(identity, error)),
         }
     }
 

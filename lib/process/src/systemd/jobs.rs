@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use holdfast_client::FileSystem;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
@@ -52,16 +51,16 @@ impl Jobs {
     }
 }
 
-/// While servers are stopping, tells a client whether its own host is shutting down too.
-pub async fn report_shutdown(file_system: FileSystem) {
+/// While a client expects its servers to stop, tells it if its own host is shutting down too, and whether units are still stopping.
+pub async fn report_shutdown(expects_outage: impl Fn() -> bool, note_shutdown: impl Fn(bool)) {
     // The queue can look idle between two jobs.
     let mut was_busy = true;
     while is_booted() {
         sleep(REPORT_INTERVAL).await;
-        let jobs = if file_system.expects_outage() { Jobs::list().await } else { continue };
+        let jobs = if expects_outage() { Jobs::list().await } else { continue };
         if jobs.is_shutdown() {
             let is_busy = jobs.stopping().next().is_some();
-            file_system.note_host_shutdown(std::mem::replace(&mut was_busy, is_busy) || is_busy);
+            note_shutdown(std::mem::replace(&mut was_busy, is_busy) || is_busy);
         }
     }
 }

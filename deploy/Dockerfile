@@ -10,6 +10,8 @@ RUN cargo build --profile dist --locked --package holdfast \
 # A new binary runs in mounter containers of earlier images, so it must not need a newer C library than theirs.
 FROM debian:bookworm-slim
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
+# Imports and webhooks verify HTTPS servers.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 COPY --from=build /source/target/dist/holdfast /usr/bin/holdfast
 COPY LICENSE /usr/share/doc/holdfast/copyright
 # A new volume at this path inherits its owner.

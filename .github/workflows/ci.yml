@@ -18,6 +18,8 @@ jobs:
       # The tests mount file systems, and use loop devices and network namespaces.
       options: --privileged --init --volume /dev:/dev --volume /mnt:/tmp
     steps:
+      # apt verifies signatures as an unprivileged user, in /tmp.
+      - run: chmod 1777 /tmp
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:

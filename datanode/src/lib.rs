@@ -5,6 +5,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+#![cfg_attr(not(feature = "simulation"), allow(dead_code, unused_imports, reason = "only the stepper uses it"))]
+
 mod assembly;
 mod bays;
 mod clock;
@@ -27,6 +29,7 @@ mod rebuilding;
 mod repack;
 mod scrubbing;
 mod service;
+#[cfg(any(test, feature = "simulation"))]
 mod stepped;
 mod store;
 mod superblock;
@@ -44,6 +47,7 @@ pub use rebuild::{
     DISK_ORDERS_MAX, NODE_ORDERS_MAX, PendingReads, REBUILD_SHARDS_MAX, SHARDS_IN_FLIGHT_MAX, SourceRead,
 };
 pub use repack::ShardPut;
+#[cfg(any(test, feature = "simulation"))]
 pub use stepped::{
     DataRequest, DataResponse, DatanodeOptions, HeldShard, RebuildStep, RepackStep, SteppedDatanode, SteppedRebuild,
     SteppedRepack,

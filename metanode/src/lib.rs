@@ -7,6 +7,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+#![cfg_attr(not(feature = "simulation"), allow(dead_code, unused_imports, reason = "only the stepper uses it"))]
+
 mod budget;
 mod core;
 mod directory;
@@ -28,6 +30,7 @@ mod recover;
 pub mod requests;
 mod server;
 mod service;
+#[cfg(any(test, feature = "simulation"))]
 pub mod stepped;
 mod table_jobs;
 

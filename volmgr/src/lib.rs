@@ -5,6 +5,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+#![cfg_attr(not(feature = "simulation"), allow(dead_code, unused_imports, reason = "only the stepper uses it"))]
+
 mod access_key;
 mod backup;
 mod capacity;
@@ -18,6 +20,7 @@ mod rebuilding;
 mod server;
 mod slow;
 mod state;
+#[cfg(any(test, feature = "simulation"))]
 mod stepped;
 
 pub use access_key::check_access_key;
@@ -30,4 +33,5 @@ pub use server::{
     VolmgrConfig, VolmgrError, cluster_of, epoch_of, format, format_to_join, node_in, start, start_with_backups,
 };
 pub use state::{ClusterState, check_volume_name};
+#[cfg(any(test, feature = "simulation"))]
 pub use stepped::{Answers, SteppedOpenError, SteppedVolmgr, VolmgrOptions, VolmgrOutput};

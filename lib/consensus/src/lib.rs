@@ -2,6 +2,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+#![cfg_attr(not(feature = "simulation"), allow(dead_code, unused_imports, reason = "only the stepper uses it"))]
+
 mod backlog_files;
 mod broken;
 mod checkpoint;
@@ -29,6 +31,7 @@ mod shortfall;
 mod simulation;
 mod snapshot;
 mod status;
+#[cfg(any(test, feature = "simulation"))]
 mod stepped;
 mod stop;
 mod stored;
@@ -50,6 +53,7 @@ pub use scrub::DamagedFile;
 pub use seeding::{seed_log, set_log_aside};
 pub use shortfall::Shortfall;
 pub use status::{GroupError, GroupStatus, OpenError, ProposeError, ReadError, Role, Unapplied};
+#[cfg(any(test, feature = "simulation"))]
 pub use stepped::{SnapshotOut, SteppedNode, Turn};
 pub use stop::{Panicked, StopReason};
 pub use stored::{Rebuilt, StoredGroup, read_groups};

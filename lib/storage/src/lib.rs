@@ -12,6 +12,7 @@ mod durable;
 mod monitor;
 mod real;
 mod seam;
+#[cfg(any(test, feature = "simulation"))]
 pub mod simulated;
 
 pub use directories::{create_directories, make_directories};
@@ -21,4 +22,5 @@ pub use real::RealDirectory;
 pub use seam::{
     BLOCK_BYTES, Cursor, Directory, DiskFile, FileSystemSpace, SECTOR_BYTES, is_no_space, is_out_of_descriptors,
 };
+#[cfg(any(test, feature = "simulation"))]
 pub use simulated::SimulatedDisk;

@@ -1,6 +1,7 @@
 //! The command line: its commands and their help. The man pages, the shell completions and docs/reference/commands.md are generated
 //! from these definitions.
 
+mod omitted;
 mod overview;
 #[cfg(test)]
 mod tests;
@@ -13,12 +14,14 @@ use holdfast_client_fuse::source::FUSE_PREFIX;
 use holdfast_host::config::UpArgs;
 
 use crate::common::admin::{AdminArgs, Administer};
+#[cfg(feature = "backup")]
 use crate::data::backup::BackupCommand;
 use crate::data::class::ClassCommand;
 use crate::data::clone::CloneArgs;
 use crate::data::dedupe::DedupeCommand;
 use crate::data::du::DuArgs;
 use crate::data::quota::QuotaArgs;
+#[cfg(feature = "replication")]
 use crate::data::replication::ReplicationArgs;
 use crate::data::rm::RmArgs;
 use crate::data::snapshot::SnapshotArgs;
@@ -28,12 +31,17 @@ use crate::data::watch::WatchArgs;
 use crate::deployment::host::args::{HostFormatArgs, HostServeArgs};
 use crate::deployment::install::InstallArgs;
 use crate::deployment::plan::PlanArgs;
+#[cfg(feature = "kubernetes")]
 use crate::deployment::pod::PodCommand;
 use crate::deployment::setup::SetupArgs;
 use crate::gateways::blob::BlobArgs;
+#[cfg(feature = "kubernetes")]
 use crate::gateways::csi::CsiArgs;
+#[cfg(feature = "nbd")]
 use crate::gateways::image::ImageCommand;
+#[cfg(feature = "nbd")]
 use crate::gateways::nbd::NbdCommand;
+#[cfg(feature = "s3")]
 use crate::gateways::s3::S3Command;
 use crate::integrity::fsck::FsckArgs;
 use crate::integrity::healing::PAUSE_HELP;
@@ -47,6 +55,7 @@ use crate::maintenance::tasks::TaskCommand;
 use crate::monitoring::bench::BenchArgs;
 use crate::monitoring::blockgroup::GroupCommand;
 use crate::monitoring::bundle::DebugCommand;
+#[cfg(feature = "console")]
 use crate::monitoring::console::ConsoleArgs;
 use crate::monitoring::info::InfoArgs;
 use crate::monitoring::stats::{ProfileArgs, StatsArgs};
@@ -108,9 +117,12 @@ pub(crate) struct Cli {
 
 impl Cli {
     /// Parses the arguments of this process. Exits after a usage error, `--help` or `--version`.
-    pub(crate) fn from_process() -> Self {
-        let matches = overview::grouped(Self::command()).get_matches_from(words_by_name(std::env::args_os().collect()));
-        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    /// Fails if the command was left out of this build.
+    pub(crate) fn from_process() -> anyhow::Result<Self> {
+        let root = overview::grouped(omitted::with_stand_ins(Self::command()));
+        let matches = root.get_matches_from(words_by_name(std::env::args_os().collect()));
+        omitted::refusal(&matches).map_or(Ok(()), Err)?;
+        Ok(Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
     }
 }
 
@@ -160,8 +172,10 @@ pub(crate) enum Command {
     /// Make a writable copy of a file or directory that shares its data
     Clone(CloneArgs),
     /// Back up snapshots as archives; restore and verify them
+    #[cfg(feature = "backup")]
     Backup(Administer<BackupCommand>),
     /// Replicate volumes to another cluster; promote replicas
+    #[cfg(feature = "replication")]
     Replication(ReplicationArgs),
     /// Store identical data of a volume only once
     Dedupe(Administer<DedupeCommand>),
@@ -178,18 +192,23 @@ pub(crate) enum Command {
     /// Print the changes that all mounts and gateways make
     Watch(WatchArgs),
     /// Serve volumes as S3 buckets; manage access keys
+    #[cfg(feature = "s3")]
     S3(Administer<S3Command>),
     /// Store, read or delete blobs
     Blob(BlobArgs),
     /// Manage disk images
+    #[cfg(feature = "nbd")]
     Image(Administer<ImageCommand>),
     /// Export disk images as network block devices
     #[command(subcommand)]
+    #[cfg(feature = "nbd")]
     Nbd(NbdCommand),
     /// Run the CSI driver for Kubernetes
+    #[cfg(feature = "kubernetes")]
     Csi(CsiArgs),
     /// Run a server in a Kubernetes StatefulSet
     #[command(subcommand)]
+    #[cfg(feature = "kubernetes")]
     Pod(PodCommand),
     /// Secure a cluster, enroll hosts, or rotate the CA
     Security(Administer<SecurityCommand>),
@@ -202,6 +221,7 @@ pub(crate) enum Command {
     /// Show cluster health
     Status(StatusArgs),
     /// Run the web console; manage its users
+    #[cfg(feature = "console")]
     Console(ConsoleArgs),
     /// Show a file's layout: chunks, shards and disks
     Info(InfoArgs),

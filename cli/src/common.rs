@@ -4,6 +4,8 @@ pub(crate) mod admin;
 pub(crate) mod confirm;
 pub(crate) mod disks;
 pub(crate) mod job;
+pub(crate) mod keys;
+pub(crate) mod lag;
 pub(crate) mod layout;
 pub(crate) mod lists;
 pub(crate) mod location;

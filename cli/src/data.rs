@@ -1,11 +1,13 @@
 //! Data management commands.
 
+#[cfg(feature = "backup")]
 pub(crate) mod backup;
 pub(crate) mod class;
 pub(crate) mod clone;
 pub(crate) mod dedupe;
 pub(crate) mod du;
 pub(crate) mod quota;
+#[cfg(feature = "replication")]
 pub(crate) mod replication;
 pub(crate) mod rm;
 pub(crate) mod snapshot;

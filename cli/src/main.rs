@@ -1,5 +1,10 @@
 //! The one binary of Holdfast: every role, up, administration and user commands.
 
+#![cfg_attr(
+    not(all(feature = "s3", feature = "nbd", feature = "kubernetes", feature = "backup", feature = "replication")),
+    allow(unused, reason = "the features that were left out use it")
+)]
+
 #[macro_use]
 extern crate holdfast_process;
 
@@ -41,9 +46,7 @@ fn main() -> ExitCode {
     let _ = nix::sys::prctl::set_name(c"holdfast");
     allocator::keep_buffers();
     holdfast_common::build::set_commit(env!("HOLDFAST_BUILT_COMMIT"));
-    let cli = Cli::from_process();
-    identity::init(cli.credential, config::volmgr_dir_of_host);
-    match run(cli.command).and_then(|code| stdio::finish().map(|()| code)) {
+    match Cli::from_process().and_then(run).and_then(|code| stdio::finish().map(|()| code)) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("holdfast: {error:#}");
@@ -84,7 +87,8 @@ fn paths_on_mounts(command: &mut Command) -> &mut [PathBuf] {
     })
 }
 
-fn run(mut command: Command) -> Result<ExitCode> {
+fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
+    identity::init(credential, config::volmgr_dir_of_host);
     config::logging(command.served_config()).start()?;
     holdfast_common::switches::warnings().for_each(|warning| tracing::warn!("{warning}"));
     // Every role holds files and connections by the thousand.
@@ -133,7 +137,9 @@ fn run(mut command: Command) -> Result<ExitCode> {
         Command::Volume(args) => block_on(volumes::volume::run(args)),
         Command::Snapshot(args) => block_on(data::snapshot::run(args)),
         Command::Clone(args) => block_on(data::clone::run(args)),
+        #[cfg(feature = "backup")]
         Command::Backup(args) => block_on(data::backup::run(args)),
+        #[cfg(feature = "replication")]
         Command::Replication(args) => block_on(data::replication::run(args)),
         Command::Dedupe(args) => block_on(data::dedupe::run(args)),
         Command::Du(args) => return block_on(data::du::run(args)),
@@ -142,14 +148,20 @@ fn run(mut command: Command) -> Result<ExitCode> {
         Command::Quota(args) => block_on(data::quota::run(args)),
         Command::Storage(args) => block_on(data::storage::run(args)),
         Command::Watch(args) => block_on(data::watch::run(args)),
+        #[cfg(feature = "console")]
         Command::Console(args) => block_on(monitoring::console::run(args)),
+        #[cfg(feature = "s3")]
         Command::S3(args) => block_on(gateways::s3::run(args)),
         Command::Blob(args) => block_on(gateways::blob::run(args)),
+        #[cfg(feature = "nbd")]
         Command::Image(args) => block_on(gateways::image::run(args)),
+        #[cfg(feature = "nbd")]
         Command::Nbd(command) => block_on(gateways::nbd::run(command)),
+        #[cfg(feature = "kubernetes")]
         Command::Csi(args) => block_on(gateways::csi::run(args)),
         Command::Format(args) => block_on(deployment::host::format(args, None)),
         Command::Serve(args) => block_on(deployment::host::serve(args, None)),
+        #[cfg(feature = "kubernetes")]
         Command::Pod(command) => block_on(deployment::pod::run(command)),
         Command::Volmgr(command) => block_on(roles::volmgr::run(command)),
         Command::Metanode(command) => block_on(roles::metanode::run(command)),

@@ -3,6 +3,7 @@
 pub(crate) mod bench;
 pub(crate) mod blockgroup;
 pub(crate) mod bundle;
+#[cfg(feature = "console")]
 pub(crate) mod console;
 pub(crate) mod info;
 pub(crate) mod stats;

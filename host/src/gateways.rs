@@ -1,9 +1,12 @@
 //! The gateways and replication senders of a host. They are clients of the cluster, so they start after the host's roles and stop before them.
 
 pub mod blob;
+#[cfg(feature = "console")]
 pub mod console;
 mod deferred;
+#[cfg(feature = "nbd")]
 pub mod nbd;
+#[cfg(feature = "s3")]
 pub mod s3;
 mod supervised;
 
@@ -12,22 +15,35 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use holdfast_nbd::Address;
 use holdfast_process::identity::{self, MountIdentity};
+use holdfast_serving::Address;
 
+#[cfg(feature = "console")]
 use self::console::ConsoleGateway;
 use self::deferred::Deferred;
+#[cfg(feature = "nbd")]
 use self::nbd::NbdGateway;
+#[cfg(feature = "s3")]
 use self::s3::S3Gateway;
 pub(crate) use self::supervised::Supervised;
 use crate::config::{Config, NbdConfig};
+use crate::features;
+#[cfg(feature = "replication")]
 use crate::replication::{End, Sender};
 use crate::service::Service;
 
+/// Used once it exists, so that a gateway keeps running while its cluster is secured.
+const S3_CREDENTIAL_DEFAULT: &str = "/etc/holdfast/s3.pem";
+
 /// Checks their sections, and with `is_strict` the files that these name. `volmgrs` overrides the file.
 pub(crate) fn configured(config: &Config, volmgrs: Option<String>, is_strict: bool) -> Result<Vec<Supervised>> {
+    features::NBD.check("the section [[nbd]]", !config.nbd.is_empty())?;
+    features::REPLICATION.check("the section [[replication]]", !config.replication.is_empty())?;
+    features::S3.check("the section [s3]", config.s3.is_some())?;
+    features::CONSOLE.check("the section [console]", config.console.is_some())?;
     let volmgr = || config.required_volmgrs(volmgrs.clone());
     let mut all: Vec<Box<dyn Service>> = Vec::new();
+    #[cfg(feature = "nbd")]
     for (section, number) in config.nbd.iter().cloned().zip(1..) {
         let (name, volmgr) = (format!("[[nbd]] section {number}"), volmgr()?);
         let address = section.address().context(name.clone())?;
@@ -35,17 +51,20 @@ pub(crate) fn configured(config: &Config, volmgrs: Option<String>, is_strict: bo
         let build = move || NbdGateway::new(section.clone(), volmgr.clone());
         all.push(Deferred { kind: "NBD gateway", address, identity, build }.resolve(is_strict).context(name)?);
     }
+    #[cfg(feature = "replication")]
     for section in &config.replication {
         let volmgr = config.required_volmgrs(section.source.volmgr.clone().or_else(|| volmgrs.clone()))?;
         all.push(Box::new(Sender::new(section.clone(), &volmgr, |_, _| ())));
     }
+    #[cfg(feature = "s3")]
     if let Some(section) = config.s3.clone() {
         let (address, volmgr) = (Address::Tcp(section.address().context("[s3] section")?), volmgr()?);
-        let identity = identity_or(section.credential.clone(), s3::CREDENTIAL_DEFAULT.into());
+        let identity = identity_or(section.credential.clone(), S3_CREDENTIAL_DEFAULT.into());
         let build = move || S3Gateway::new(section.clone(), volmgr.clone());
         all.push(Deferred { kind: "S3 gateway", address, identity, build }.resolve(is_strict).context("[s3] section")?);
     }
     // Last, because the metrics use the first gateway's credential.
+    #[cfg(feature = "console")]
     if let Some(section) = config.console.clone() {
         let (address, volmgr) = (Address::Tcp(section.address().context("[console] section")?), volmgr()?);
         let identity = identity_or(section.credential.clone(), identity::expected_admin_file());
@@ -79,13 +98,14 @@ pub(crate) fn files(config: &Config) -> BTreeSet<PathBuf> {
         tls.extend([&section.tls_cert, &section.tls_key, &section.tls_client_ca]);
         identities.extend(nbd_identities(section));
     }
+    #[cfg(feature = "replication")]
     for section in &config.replication {
         identities.push(End::new(section.source.clone(), "", section.credential.as_deref()).identity);
         identities.extend(section.destination_credential.as_deref().map(|file| MountIdentity::find(Some(file), "")));
     }
     if let Some(section) = &config.s3 {
         tls.extend([&section.tls_cert, &section.tls_key]);
-        identities.push(identity_or(section.credential.clone(), s3::CREDENTIAL_DEFAULT.into()));
+        identities.push(identity_or(section.credential.clone(), S3_CREDENTIAL_DEFAULT.into()));
     }
     if let Some(section) = &config.console {
         tls.extend([&section.tls_cert, &section.tls_key]);

@@ -3,6 +3,11 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+#![cfg_attr(
+    not(all(feature = "s3", feature = "nbd", feature = "kubernetes", feature = "backup", feature = "replication")),
+    allow(unused, reason = "the features that were left out use it")
+)]
+
 #[macro_use]
 extern crate holdfast_process;
 
@@ -13,14 +18,17 @@ pub mod dedupe;
 mod directories;
 mod duties;
 pub mod enrollment;
+pub mod features;
 pub mod format;
 pub mod gateways;
 pub mod generator;
 pub mod job;
 mod metrics;
 pub mod ownership;
+#[cfg(feature = "kubernetes")]
 pub mod pod;
 pub mod recover;
+#[cfg(feature = "replication")]
 pub mod replication;
 pub mod roles;
 mod securing;

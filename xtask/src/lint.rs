@@ -42,9 +42,14 @@ pub(crate) fn sources() -> Result<Tally> {
 
 /// clippy, in the profile of the build, so that build scripts and procedural macros are compiled once.
 pub(crate) fn clippy() -> Result<Tally> {
-    let mut clippy = cargo();
-    clippy.args(["clippy", "--profile", TESTS_PROFILE, "--workspace", "--all-targets", "--quiet"]);
-    command::check("clippy", clippy.args(["--", "-D", "warnings"]))
+    let check = |name, targets: &[&str]| {
+        let mut clippy = cargo();
+        clippy.args(["clippy", "--profile", TESTS_PROFILE, "--workspace", "--quiet"]).args(targets);
+        command::check(name, clippy.args(["--", "-D", "warnings"]))
+    };
+    let mut tally = check("clippy", &["--all-targets"])?;
+    tally += check("clippy without features", &["--no-default-features", "--bins"])?;
+    Ok(tally)
 }
 
 /// cargo-deny. Advisory databases are not available offline; `deny.toml` lists the known advisories.

@@ -1,6 +1,5 @@
 //! `holdfast replication`: creates, promotes and deletes replicas.
 
-pub(crate) mod lag;
 mod list;
 
 use std::time::Duration;

@@ -13,12 +13,13 @@ use holdfast_process::listen::parse_listen;
 use holdfast_process::wakefulness;
 use holdfast_proto::security::AccessKey;
 use holdfast_security::show_time;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::s3_import;
 use super::s3_probe::{self, ProbeArgs};
 use crate::common::admin::{AdminArgs, Administer, print, print_all, print_only_copy, volmgr_address};
-use crate::common::output::{listing, shell_quoted};
+use crate::common::keys::{environment_of, json_of, json_with_secret};
+use crate::common::output::listing;
 
 const S3_HELP: &str = "\
 A bucket is a volume, and an object is a file. Any number of gateways can serve the same buckets.
@@ -95,27 +96,6 @@ pub(crate) async fn run(Administer { command, admin }: Administer<S3Command>) ->
     service::serve_metrics(&gateway, metrics, open_metrics).await?;
     wakefulness::start(false)?;
     service::run(&gateway, admin.json).await
-}
-
-/// The variables that S3 clients read.
-pub(crate) fn environment_of(key: &AccessKey) -> String {
-    format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}", key.id, shell_quoted(&key.secret))
-}
-
-pub(crate) fn json_of(key: &AccessKey) -> Value {
-    json!({
-        "name": key.name,
-        "access_key_id": key.id,
-        "buckets": key.buckets,
-        "read_only": key.read_only,
-        "bypass_governance": key.bypasses_governance,
-    })
-}
-
-pub(crate) fn json_with_secret(key: &AccessKey) -> Value {
-    let mut value = json_of(key);
-    value["secret_access_key"] = key.secret.clone().into();
-    value
 }
 
 async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {

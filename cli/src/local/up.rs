@@ -5,15 +5,14 @@ use std::io::Write as _;
 use anyhow::{Result, anyhow};
 use holdfast_client_fuse::SessionEnd;
 use holdfast_host::config::UpArgs;
-use holdfast_host::gateways::console::Console;
 use holdfast_host::roles::is_open;
 use holdfast_host::up::{Absent, Event, Gateway, Gateways, Observer, Plan, Ready, RoleInfo};
 use holdfast_process::identity;
 use serde_json::{Value, json};
 
+use crate::common::keys::{environment_of, json_of, json_with_secret};
 use crate::common::location::BadArgument;
 use crate::common::output::shell_quoted;
-use crate::gateways::s3::{environment_of, json_of, json_with_secret};
 
 pub(crate) async fn run(args: UpArgs) -> Result<()> {
     if let Some(address) = args.exposed_console() {
@@ -54,7 +53,7 @@ impl Observer for Teller {
             "mount": mount,
             "credential": plan.admin_credential(),
             "s3": gateways.s3.as_ref().map(s3_json),
-            "console": gateways.console.as_ref().map(Console::json),
+            "console": gateways.console.as_ref().map(|(json, _)| json),
             "pid": std::process::id(),
             "processes": ready.roles.iter().map(RoleInfo::json).collect::<Vec<_>>(),
             "absent": ready.absent.iter().map(absent_json).collect::<Vec<_>>(),
@@ -62,7 +61,7 @@ impl Observer for Teller {
         }));
         if !self.json {
             let _ = writeln!(std::io::stdout(), "{}", ready_text(plan, ready));
-            let console = gateways.console.iter().map(|console| format!("\n{}", console.text()));
+            let console = gateways.console.iter().map(|(_, text)| format!("\n{text}"));
             gateways.s3.iter().map(s3_text).chain(console).for_each(|text| _ = writeln!(std::io::stdout(), "{text}"));
         }
         if !plan.nodes_ip.is_loopback() && is_open(&plan.layout.volmgr(0)) {
@@ -148,17 +147,17 @@ fn ready_text(plan: &Plan, ready: &Ready) -> String {
 
 fn s3_json(s3: &Gateway) -> Value {
     let mut value = if s3.is_chosen { json_of(&s3.key) } else { json_with_secret(&s3.key) };
-    value["endpoint"] = s3.server.url().into();
+    value["endpoint"] = s3.url.as_str().into();
     value
 }
 
 fn s3_text(s3: &Gateway) -> String {
     if s3.is_chosen {
-        return format!("\nThe S3 gateway is at {}, with the access key ID {}.", s3.server.url(), s3.key.id);
+        return format!("\nThe S3 gateway is at {}, with the access key ID {}.", s3.url, s3.key.id);
     }
     format!(
         "\nThe S3 gateway is at {0}. Try:\n  export {1}\n  aws --endpoint-url {0} s3 ls",
-        s3.server.url(),
+        s3.url,
         environment_of(&s3.key)
     )
 }

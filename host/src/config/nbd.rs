@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail, ensure};
 use holdfast_control::ShortForm;
-use holdfast_nbd::Address;
 use holdfast_process::units::parse_size;
+use holdfast_serving::Address;
 use serde::Deserialize;
 
 use super::Listen;

@@ -72,6 +72,7 @@ pub struct UpArgs {
     #[arg(long, requires = "s3")]
     pub(crate) guess_content_type: bool,
     /// URL at which the console's users reach the S3 gateway, if a proxy or a port mapping changes it
+    #[cfg(feature = "console")]
     #[arg(long, value_name = "URL", requires = "s3", requires = "console")]
     pub(crate) s3_endpoint: Option<holdfast_console::Endpoint>,
     /// Serve plain HTTP beyond loopback: the console, and S3 in a secure cluster

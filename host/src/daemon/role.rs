@@ -12,9 +12,9 @@ use holdfast_admin::Admin;
 use holdfast_admin::survey::{foreign_volmgr, survey, two_clusters};
 use holdfast_common::Pauses;
 use holdfast_datanode::Process;
-use holdfast_nbd::Address;
 use holdfast_node::until_settled;
 use holdfast_security::Keyring;
+use holdfast_serving::Address;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 

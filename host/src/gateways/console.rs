@@ -6,9 +6,9 @@ use anyhow::{Result, bail, ensure};
 use futures::future::BoxFuture;
 use holdfast_admin::text::shell_quoted;
 use holdfast_console::{Config, Endpoint, Server, Users};
-use holdfast_nbd::Address;
 use holdfast_process::identity;
 use holdfast_security::Keyring;
+use holdfast_serving::Address;
 use serde_json::{Value, json};
 
 use crate::config::ConsoleConfig;
@@ -85,7 +85,7 @@ impl Service for ConsoleGateway {
 }
 
 /// A running console.
-pub struct Console {
+pub(crate) struct Console {
     pub(crate) server: Server,
     users: Users,
     link: Option<String>,
@@ -105,12 +105,12 @@ impl Console {
     }
 
     /// Its fields in a ready line.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         json!({ "url": self.server.url(), "login_url": self.link, "users": self.users.0.to_string_lossy() })
     }
 
     /// Its ready message.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let Some(link) = &self.link else { return format!("console ready at {}", self.server.url()) };
         let Users(users) = &self.users;
         let option =

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use futures::future::BoxFuture;
-use holdfast_nbd::Address;
 use holdfast_process::identity::MountIdentity;
 use holdfast_security::{CredentialError, Keyring, TlsFileError};
+use holdfast_serving::Address;
 
 use crate::service::{Context, Service};
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::BoxFuture;
 use holdfast_erasure::CodeMode;
-use holdfast_nbd::Address;
 use holdfast_process::identity;
 use holdfast_process::units::parse_duration;
 use holdfast_proto::control::{CreateVolumeRequest, VolumeOptions};
 use holdfast_s3::{Config, Server};
 use holdfast_security::Keyring;
+use holdfast_serving::Address;
 use holdfast_volume::CacheConfig;
 use serde_json::json;
 
@@ -21,8 +21,6 @@ use crate::service::{Context, Service};
 
 const MEMORY_BYTES_DEFAULT: u64 = 2 << 30;
 const MEMORY_BYTES_MIN: usize = 128 << 20;
-/// Used once it exists, so that a gateway keeps running while its cluster is secured.
-pub(super) const CREDENTIAL_DEFAULT: &str = "/etc/holdfast/s3.pem";
 
 /// A checked configuration.
 pub struct S3Gateway {
@@ -35,7 +33,7 @@ impl S3Gateway {
     /// Changes nothing, and does not contact the cluster.
     pub fn new(section: S3Config, volmgr: String) -> Result<Self> {
         let listen = section.address()?;
-        let credential = super::credential_or(section.credential.clone(), CREDENTIAL_DEFAULT.into())?;
+        let credential = super::credential_or(section.credential.clone(), super::S3_CREDENTIAL_DEFAULT.into())?;
         let tls = match (&section.tls_cert, &section.tls_key) {
             (Some(certificate), Some(key)) => Some(holdfast_security::load_gateway_tls(certificate, key, None)?),
             (None, None) => None,

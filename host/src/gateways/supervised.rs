@@ -8,9 +8,9 @@ use anyhow::Result;
 use futures::future::BoxFuture;
 use holdfast_common::Pauses;
 use holdfast_control::{Duties, Outcome, Periodic};
-use holdfast_nbd::Address;
 use holdfast_proto::duties::{Duty, Severity};
 use holdfast_security::Keyring;
+use holdfast_serving::Address;
 use tracing::Instrument as _;
 
 use crate::duties::publishing;

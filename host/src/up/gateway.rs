@@ -1,41 +1,48 @@
 //! The S3 gateway of `up --s3` and the web console of `up --console`. They run in the process of `up`.
 
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+#[cfg(feature = "s3")]
+mod s3;
 
-use anyhow::{Result, bail};
-use holdfast_admin::{Admin, Error};
-use holdfast_process::identity::{ADMIN_FILE, NONE};
+use anyhow::Result;
+use futures::future::BoxFuture;
+use holdfast_process::identity::ADMIN_FILE;
 use holdfast_proto::security::AccessKey;
-use holdfast_s3::Server;
+use serde_json::Value;
 
 use super::plan::Plan;
-use crate::config::{S3Config, S3Setup};
-use crate::gateways::console::Console;
-use crate::gateways::s3::S3Gateway;
-use crate::service::Service as _;
-
-const KEY_NAME: &str = "up";
-/// A new cluster reaches its protocol level within a few heartbeats. One with nodes of an earlier release does not.
-const LEVEL_WAIT: Duration = Duration::from_secs(10);
-const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The gateways that were asked for.
-#[allow(missing_docs, reason = "the names explain them")]
+#[derive(Default)]
 pub struct Gateways {
+    /// The S3 gateway.
     pub s3: Option<Gateway>,
-    pub console: Option<Console>,
+    /// The console's fields in the ready line, and its ready message.
+    pub console: Option<(Value, String)>,
+    /// Each owns a server, and stops it when it is awaited.
+    shutdowns: Vec<BoxFuture<'static, ()>>,
+}
+
+/// An S3 gateway, with a key for all volumes.
+#[allow(missing_docs, reason = "the names explain them")]
+pub struct Gateway {
+    pub url: String,
+    pub key: AccessKey,
+    /// The user has the secret, so it stays out of the output, which may be the log of a container.
+    pub is_chosen: bool,
 }
 
 impl Gateways {
     pub(super) async fn start(plan: &Plan, volmgr: &str) -> Result<Self> {
-        let mut started = Self { s3: None, console: None };
+        let mut started = Self::default();
+        #[cfg(feature = "s3")]
         if let Some(listen) = plan.args.s3 {
-            started.s3 = Some(Box::pin(Gateway::start(listen, plan, volmgr)).await?);
+            let (gateway, server) = Box::pin(s3::start(listen, plan, volmgr)).await?;
+            started.s3 = Some(gateway);
+            started.shutdowns.push(Box::pin(async move { server.shutdown().await }));
         }
+        #[cfg(feature = "console")]
         if let Some(listen) = plan.args.console {
-            let own =
-                started.s3.as_ref().map(|s3| s3.server.url().parse::<holdfast_console::Endpoint>()).transpose()?;
+            let own = started.s3.as_ref().map(|s3| s3.url.parse::<holdfast_console::Endpoint>()).transpose()?;
             let config = holdfast_console::Config {
                 listen,
                 tls: None,
@@ -45,83 +52,17 @@ impl Gateways {
                 users: holdfast_console::Users(plan.layout.console_users()),
                 s3: plan.args.s3_endpoint.clone().or(own),
             };
-            let console = Console::start(config).await?;
-            started.console = Some(if listen.ip().is_loopback() { console.with_link()? } else { console });
+            let console = crate::gateways::console::Console::start(config).await?;
+            let console = if listen.ip().is_loopback() { console.with_link()? } else { console };
+            started.console = Some((console.json(), console.text()));
+            started.shutdowns.push(Box::pin(async move { console.server.shutdown().await }));
         }
         Ok(started)
     }
 
     pub(super) async fn shutdown(self) {
-        if let Some(console) = self.console {
-            console.server.shutdown().await;
-        }
-        if let Some(s3) = self.s3 {
-            s3.server.shutdown().await;
+        for shutdown in self.shutdowns.into_iter().rev() {
+            shutdown.await;
         }
     }
-}
-
-/// An S3 gateway, with a key for all volumes.
-#[allow(missing_docs, reason = "the names explain them")]
-pub struct Gateway {
-    pub server: Server,
-    pub key: AccessKey,
-    /// The user has the secret, so it stays out of the output, which may be the log of a container.
-    pub is_chosen: bool,
-}
-
-impl Gateway {
-    async fn start(listen: SocketAddr, plan: &Plan, volmgr: &str) -> Result<Self> {
-        let section = S3Config {
-            listen: Some(listen.to_string()),
-            code: Some(plan.args.code.to_string()),
-            encrypt: plan.args.encrypt,
-            credential: plan.admin_credential().or(Some(NONE.into())),
-            domains: vec!["localhost".to_owned()],
-            cors_origins: plan.args.cors_origins.clone(),
-            guess_content_type: plan.args.guess_content_type,
-            insecure: plan.args.insecure,
-            ..S3Config::default()
-        };
-        let mut gateway = S3Gateway::new(section, volmgr.to_owned())?;
-        // It appears if the cluster is secured later.
-        gateway.config.credential = Some(plan.layout.volmgr(0).join(ADMIN_FILE));
-        let admin = Admin::connect(volmgr, &gateway.keyring()?).await?;
-        let is_chosen = plan.s3.key(AccessKey::default()).is_some();
-        let key = provide_key(&admin, &plan.s3).await?;
-        Ok(Self { server: gateway.start().await?, key, is_chosen })
-    }
-}
-
-/// A chosen key replaces that of earlier runs. If the process dies in between, the next run creates it.
-async fn provide_key(admin: &Admin, setup: &S3Setup) -> Result<AccessKey> {
-    let keys = admin.keys(false).await?.keys;
-    if let Some(chosen) = setup.key(AccessKey::default())
-        && let Some(other) = keys.iter().find(|key| key.id == chosen.id && key.name != KEY_NAME)
-    {
-        bail!("S3 key '{}' already has the ID '{}'; choose another ID", other.name, other.id);
-    }
-    if let Some(former) = keys.into_iter().find(|key| key.name == KEY_NAME) {
-        if setup.key(former.clone()).is_none_or(|chosen| chosen == former) {
-            return Ok(former);
-        }
-        tracing::warn!("replacing S3 key '{KEY_NAME}'; its former secret and presigned URLs no longer work");
-        admin.revoke_key(&former.id).await?;
-    }
-    let began = Instant::now();
-    while began.elapsed() < LEVEL_WAIT {
-        match create_key(admin, setup, true).await {
-            Err(Error::Volmgr(tonic::Code::Unavailable, _)) => tokio::time::sleep(POLL_PAUSE).await,
-            created => return Ok(created?),
-        }
-    }
-    tracing::warn!("S3 key '{KEY_NAME}' cannot bypass governance retention, because some nodes are not upgraded");
-    Ok(create_key(admin, setup, false).await?)
-}
-
-async fn create_key(admin: &Admin, setup: &S3Setup, bypasses_governance: bool) -> Result<AccessKey, Error> {
-    let rights = AccessKey { name: KEY_NAME.into(), buckets: "*".into(), bypasses_governance, ..AccessKey::default() };
-    let Some(chosen) = setup.key(rights.clone()) else { return admin.create_key(rights).await };
-    admin.ensure_key(&chosen).await?;
-    Ok(chosen)
 }

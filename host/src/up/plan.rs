@@ -17,6 +17,7 @@ use holdfast_volmgr::check_volume_name;
 
 use super::layout::{Layout, Record};
 use crate::config::{S3Setup, UpArgs};
+use crate::features;
 use crate::roles::{RoleConfig, RoleKind};
 
 /// Nodes of a first `up` that was not told otherwise.
@@ -55,6 +56,8 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
     if let Some(mount) = &mount {
         check_apart(layout.dir(), mount)?;
     }
+    features::S3.check("--s3", args.s3.is_some())?;
+    features::CONSOLE.check("--console", args.console.is_some())?;
     let s3 = s3_setup(args)?;
     let first_bucket = s3.buckets.first().filter(|_| args.no_mount);
     let volume = volume_name(args, args.volume.as_ref().or(first_bucket).map_or(VOLUME_DEFAULT, String::as_str))?;
@@ -96,6 +99,7 @@ fn s3_setup(args: &UpArgs) -> Result<S3Setup> {
     }
     let mut setup = S3Setup::load(args.s3_key_file.as_deref())?;
     setup.buckets.extend_from_slice(&args.buckets);
+    #[cfg(feature = "s3")]
     for name in &setup.buckets {
         ensure!(
             holdfast_s3::is_bucket_name(name),

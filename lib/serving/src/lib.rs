@@ -4,6 +4,7 @@
 //! This crate is internal: its API may change in any release.
 
 mod acceptor;
+mod address;
 mod admission;
 pub mod http;
 mod listener;
@@ -12,5 +13,6 @@ pub mod metrics;
 mod tests;
 
 pub use acceptor::{Acceptor, Stopping, serve_until};
+pub use address::Address;
 pub use admission::{Admission, AdmissionLimits, Place};
 pub use listener::{Duplex, Listener, Stream, accept, bind_unix};

@@ -12,8 +12,8 @@ use holdfast_proto::volume::Policy;
 use holdfast_security::now_s;
 use serde_json::{Value, json};
 
-use super::lag::{json_of, row_of};
 use crate::common::admin::{cell, connect, print};
+use crate::common::lag::{json_of, row_of};
 use crate::common::lists::suggest_volume;
 use crate::common::location::{Access, Location};
 use crate::common::output::{listing, show_duration, show_size};

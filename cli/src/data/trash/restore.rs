@@ -25,6 +25,7 @@ pub(super) async fn as_administrator(sessions: &Sessions, args: &RestoreArgs, js
     if args.to.is_some() && target.found.is_none() {
         target.parent().await?;
     }
+    #[cfg(feature = "s3")]
     mention_versions(&place).await;
     let to = args.to.is_some().then_some(target.path.as_path());
     Box::pin(run(&Scope::of_volume(&place), to, args, json)).await
@@ -89,6 +90,7 @@ async fn run(scope: &Scope<'_, impl Store>, to: Option<&Path>, args: &RestoreArg
     conclude(scope, top, &report, &plan.left, json)
 }
 
+#[cfg(feature = "s3")]
 async fn mention_versions(place: &Place) {
     if holdfast_s3::has_versions(&place.fs, &place.path.to_string_lossy()).await.unwrap_or(false) {
         let (bucket, is_root) = (&place.volume, place.path.as_os_str().is_empty());

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::duties;
 use crate::common::admin::cell;
+use crate::common::lag;
 use crate::common::output::listing;
-use crate::data::replication::lag;
 use crate::maintenance::cluster::{self, levels};
 use crate::maintenance::inventory::{node_json, nodes_text};
 use crate::maintenance::tasks;

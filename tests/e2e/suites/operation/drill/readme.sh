@@ -2,7 +2,7 @@
 # The README's commands. The binary is already built, and `cargo xtask test` is what runs this.
 cargo() {
     case "$*" in
-        "run --release -- "*) holdfast "${@:4}" ;;
+        "run --release --no-default-features -- "*) holdfast "${@:5}" ;;
         *) [ "$*" = "xtask test" ] ;;
     esac
 }

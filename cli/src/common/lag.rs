@@ -6,7 +6,7 @@ use holdfast_admin::health::Status;
 use holdfast_proto::volume::ReplicationReport;
 use serde_json::{Value, json};
 
-use crate::common::output::{listing, show_duration, show_time_ns};
+use super::output::{listing, show_duration, show_time_ns};
 
 fn synced_ns(report: &ReplicationReport) -> Option<i64> {
     report.freshness.map(|it| it.synced_ns).filter(|time| *time != 0)

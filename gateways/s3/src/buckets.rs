@@ -96,16 +96,17 @@ impl Buckets {
                 None => Box::pin(self.attach_patiently(name)).await?,
             };
             let settings = tokio::select! {
-                settings = bucket.settings() => settings?,
+                settings = bucket.settings() => settings,
                 () = self.replaced(&bucket) => continue,
             };
-            if !settings.stored.is_sealed || Box::pin(self.verify(&bucket)).await {
-                return Ok(bucket);
+            // A failure may mean that the volume was deleted, and perhaps created again.
+            if settings.as_ref().is_ok_and(|it| !it.stored.is_sealed) || Box::pin(self.verify(&bucket)).await {
+                return settings.map(|_| bucket);
             }
         }
     }
 
-    /// Returns when the bucket's volume is gone. The client library would wait for it until its deadline.
+    /// Returns when the bucket's volume is gone. The client library notices that only if the metanodes confirm it.
     pub(crate) async fn replaced(&self, bucket: &Arc<Bucket>) {
         sleep(POLL_INTERVAL).await;
         while self.touch(&bucket.name).is_some() && Box::pin(self.verify_if_due(bucket)).await {
@@ -134,7 +135,7 @@ impl Buckets {
     /// manager answers it stays, because it could not be opened again.
     pub(crate) async fn verify(&self, bucket: &Arc<Bucket>) -> bool {
         let found = match self.admin.volume(&bucket.name).await {
-            Ok(volume) => Some((volume.volume, volume.incarnation)),
+            Ok(volume) => (volume.state() != VolumeState::Deleting).then_some((volume.volume, volume.incarnation)),
             Err(holdfast_admin::Error::Volmgr(tonic::Code::NotFound, _)) => None,
             Err(_) => return true,
         };

@@ -230,7 +230,10 @@ async fn sweep(gateway: &Gateway, name: &str, has_failed: bool) -> Result<PassSt
         })
     };
     tokio::select! {
-        outcome = work => outcome,
+        outcome = work => match outcome {
+            Err(_) if !Box::pin(gateway.buckets.verify(&bucket)).await => Ok(PassState::Idle),
+            outcome => outcome,
+        },
         () = gateway.buckets.replaced(&bucket) => Ok(PassState::Idle),
     }
 }

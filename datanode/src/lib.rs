@@ -5,7 +5,10 @@
 //!
 //! This crate is internal: its API may change in any release.
 
-#![cfg_attr(not(feature = "simulation"), allow(dead_code, unused_imports, reason = "only the stepper uses it"))]
+#![cfg_attr(
+    not(feature = "simulation"),
+    allow(dead_code, unreachable_pub, unused_imports, reason = "only the stepper uses it")
+)]
 
 mod assembly;
 mod bays;

@@ -11,7 +11,7 @@ use holdfast_common::Random;
 use holdfast_storage::{Directory, DiskFile, FileSystemSpace, RealDirectory, is_no_space, is_out_of_descriptors};
 use parking_lot::Mutex;
 
-use crate::checkpoint::pages::{PageFiles, lacks_space_to_remove};
+use crate::checkpoint::pages::{PageFiles, fails_to_remove};
 use crate::config::SNAPSHOT_DIRECTORY;
 use crate::health::SharedHealth;
 use crate::shortfall::Shortfall;
@@ -40,7 +40,7 @@ struct State {
     claimed_bytes: u64,
     /// Allocating takes no space on this file system.
     must_write: bool,
-    /// Obsolete files that could not be removed for lack of space.
+    /// Obsolete files that could not be removed.
     obsolete: Vec<String>,
 }
 
@@ -60,7 +60,7 @@ impl SpaceClaim {
 
     /// Removes the file of a failed transfer, or keeps trying if the disk is too full for that. Its name is never used again.
     pub fn abandon(self, name: String) {
-        if lacks_space_to_remove(&*self.reserve.disk, &name) {
+        if fails_to_remove(&*self.reserve.disk, &name) {
             self.reserve.remove_later(vec![name]);
         }
     }
@@ -104,7 +104,7 @@ impl Reserve {
 
     /// Once a tick.
     pub(crate) fn retry_removals(&self) {
-        self.state.lock().obsolete.retain(|name| lacks_space_to_remove(&*self.disk, name));
+        self.state.lock().obsolete.retain(|name| self.disk.discard(name).is_err());
     }
 
     /// Gives back what it holds beyond `wanted_bytes`, if that is more than `slack_bytes`.
@@ -278,6 +278,20 @@ mod tests {
             drop(claim);
             assert!(refilled());
         }
+    }
+
+    #[test]
+    fn a_checkpoint_whose_removal_met_an_io_error_is_removed_later() {
+        let (disk, group) = (SimulatedDisk::default(), holdfast_common::RaftGroupId(2));
+        let reserve = Reserve::open(disk.root()).unwrap();
+        disk.root().create_empty(&crate::snapshot::name(group, 1)).unwrap();
+        disk.fail_all(holdfast_storage::simulated::Fault::Remove(libc::EIO));
+        crate::snapshot::remove(&*disk.root(), &reserve, group, 1);
+        reserve.retry_removals();
+        assert_eq!(disk.root().list().unwrap().len(), 1);
+        disk.fail_no_more();
+        reserve.retry_removals();
+        assert!(disk.root().list().unwrap().is_empty());
     }
 
     #[test]

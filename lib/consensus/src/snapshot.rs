@@ -184,18 +184,19 @@ pub(crate) fn write_frozen(
     }
 }
 
-/// Removes a snapshot whose number is never used again. What a full disk keeps is removed later.
+/// Removes a snapshot whose number is never used again. What cannot be removed now is removed later.
 pub(crate) fn remove(disk: &dyn Directory, reserve: &Reserve, group: RaftGroupId, file: u64) {
     reserve.remove_later(remove_now(disk, reserve, group, file));
 }
 
-/// Removes a snapshot, if it is there, with the page files that only it uses. Returns the names that stay for lack of space.
+/// Removes a snapshot, if it is there, with the page files that only it uses. Returns the names that could not be removed.
 fn remove_now(disk: &dyn Directory, reserve: &Reserve, group: RaftGroupId, file: u64) -> Vec<String> {
     let mut left = reserve.pages.set(disk, (group, file), Vec::new());
     match disk.remove(&name(group, file)).and_then(|()| disk.sync_names()) {
         Err(error) if holdfast_storage::is_no_space(&error) => left.push(name(group, file)),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%group, file, %error, "cannot remove an old snapshot; it will be removed at the next start");
+            tracing::warn!(%group, file, %error, "cannot remove an old snapshot; trying again later");
+            left.push(name(group, file));
         }
         _ => {}
     }

@@ -98,13 +98,12 @@ struct Listed {
 }
 
 /// Removes an obsolete file. True if it must be tried again: on Btrfs, even a removal needs space.
-pub(crate) fn lacks_space_to_remove(disk: &dyn Directory, name: &str) -> bool {
+pub(crate) fn fails_to_remove(disk: &dyn Directory, name: &str) -> bool {
     let Err(error) = disk.discard(name) else { return false };
-    let lacks_space = holdfast_storage::is_no_space(&error);
-    if !lacks_space {
-        tracing::warn!(%name, %error, "cannot remove an old checkpoint file; it will be removed at the next start");
+    if !holdfast_storage::is_no_space(&error) {
+        tracing::warn!(%name, %error, "cannot remove an old checkpoint file; trying again later");
     }
-    lacks_space
+    true
 }
 
 impl PageFiles {
@@ -166,7 +165,7 @@ impl PageFiles {
             former.retain(|file| !listed.files.iter().any(|it| it.is(file)));
         }
         drop(lists);
-        former.iter().map(|file| file.name(group)).filter(|name| lacks_space_to_remove(disk, name)).collect()
+        former.iter().map(|file| file.name(group)).filter(|name| fails_to_remove(disk, name)).collect()
     }
 
     /// Counts a transfer, and returns whether to verify the files, in case followers refuse them. The intervals double.

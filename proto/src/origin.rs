@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::volume::Snapshot;
 
-/// Who has taken a snapshot.
+/// The creator of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin<'a> {
     /// A user.
@@ -73,7 +73,7 @@ impl fmt::Display for Origin<'_> {
 }
 
 impl Snapshot {
-    /// Who has taken it.
+    /// Its creator.
     #[must_use]
     pub fn origin(&self) -> Origin<'_> {
         Origin::parse(&self.origin)

@@ -1,4 +1,4 @@
-//! What a metanode tells a restored volume manager about a volume (decision 7). Pure.
+//! The report on a volume that a metanode sends to a restored volume manager (decision 7). Pure.
 
 use super::reporting::plan_of;
 use crate::machine::{incarnation_of, volume_of};

@@ -158,12 +158,13 @@ impl Repacker {
         duties::follow_pass(view, CONVERSION, self.converter.is_unfinished());
     }
 
-    /// A failure lasts until a chunk of its kind is rewritten, or none is left to rewrite.
+    /// A failure lasts until a chunk of its kind is rewritten, or none is left to attempt. A pause and other obstacles
+    /// are reported separately.
     fn report(&mut self, view: &impl View) {
         let has_work = [
             (SPILL, view.table(Table::inline_bytes) > 0),
-            (REPACK, self.compactor.has_work()),
-            (CONVERSION, self.converter.report().pending_bytes > 0),
+            (REPACK, self.compactor.has_work() && !view.known(Known::is_healing_paused)),
+            (CONVERSION, self.converter.report().pending_bytes > 0 && !self.converter.is_suspended()),
         ];
         view.duties(|log, now_ms| {
             for (purpose, outcome) in self.outcomes.drain(..) {

@@ -145,6 +145,12 @@ impl Converter {
         self.obstacle.is_some()
     }
 
+    /// Whether a survey since the last pass has found no data that may be attempted now.
+    pub(super) fn is_suspended(&self) -> bool {
+        let is_surveyed = self.surveyed_ns.is_some() && self.survey.is_none() && self.pass.is_none();
+        is_surveyed && self.obstacle.is_some_and(|it| !matches!(it, Obstacle::Failed | Obstacle::Unreadable))
+    }
+
     /// Whether work is outstanding that nothing holds back.
     pub(super) fn is_unfinished(&self) -> bool {
         !self.is_held_back() && (self.survey.is_some() || self.backlog.pending_bytes > 0)

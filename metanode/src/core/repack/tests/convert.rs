@@ -1,5 +1,7 @@
 //! Conversion, and repacking in several layouts.
 
+mod obstacles;
+
 use super::*;
 use crate::core::repack::convert::Obstacle;
 use crate::core::testing::{assignment, group, unlink};
@@ -260,51 +262,6 @@ fn a_chunk_with_thousands_of_references_is_converted() {
 }
 
 #[test]
-fn conversion_waits_with_a_reason_and_then_resumes() {
-    type Cause = fn(&mut HeartbeatResponse);
-    let causes: [(Cause, _); 3] = [
-        (|heard| heard.healing_paused = true, Obstacle::Paused),
-        (|heard| heard.nodes[5].alive = false, Obstacle::TooFewDisks),
-        (|heard| heard.tables[0].layouts_available_bytes = vec![1 << 40, 1 << 40, 1 << 20], Obstacle::NoSpace),
-    ];
-    for (cause, obstacle) in causes {
-        let mut world = World::with_stripes(2);
-        world.hear(cause);
-        world.set_class(world.inode, ZONED);
-        world.assert_held_back(obstacle);
-        assert_eq!((world.orders.len(), world.repacker.conversion().pending_bytes), (0, 8 << 20));
-        world.hear(|_| {});
-        assert_eq!(world.convert(), [0, 0, 8, 0]);
-    }
-}
-
-#[test]
-fn a_full_destination_stops_neither_another_nor_the_repacking_of_the_source() {
-    let mut world = World::with_stripes(5);
-    let other = world.copy(16 << 20..20 << 20);
-    world.punch(16 << 20, 4 << 20);
-    (0..4).for_each(|stripe| world.punch(stripe << 22, 3 << 20));
-    world.hear(|heard| heard.tables[0].layouts_available_bytes = vec![1 << 40, 0]);
-    world.set_class(other, ZONED);
-    world.change(|storage| storage.classes[0].layout = COLD);
-    world.assert_held_back(Obstacle::NoSpace);
-    assert_eq!(world.spread(), [4, 0, 4, 0]);
-    assert!(world.rig.table.fill_in(0).stored_bytes <= 6 << 20);
-}
-
-#[test]
-fn held_chunks_are_converted_only_while_there_is_space_for_both_copies() {
-    let mut world = World::with_stripes(20);
-    world.change_hold(change_hold::Change::OpenMs(u64::MAX));
-    world.hear(|heard| heard.tables[0].available_bytes = 60 << 20);
-    world.set_class(world.inode, COLD);
-    world.assert_held_back(Obstacle::Held);
-    assert!((6 << 20..=60 << 20).contains(&world.rig.table.retained_bytes()));
-    world.change_hold(change_hold::Change::Release(true));
-    assert_eq!(world.convert(), [0, 80, 0, 0]);
-}
-
-#[test]
 fn nothing_is_rewritten_without_the_key_and_datanodes_get_only_chunk_keys() {
     let mut world = World::with_classes(true);
     let encoding = Encoding { plain_bytes: 9, salt: vec![1; 16].into(), ..Encoding::default() };
@@ -368,38 +325,6 @@ fn waste_in_a_small_tier_is_reclaimed_beside_a_large_one() {
     world.append(COLD, (1, 2), 4 * MIB, None);
     world.punch(0, 3 << 20);
     assert_eq!((world.settle(), world.spread()), (401 * MIB, [400, 1, 0, 0]));
-}
-
-#[test]
-fn failed_orders_move_nothing_and_are_repeated_after_pauses() {
-    let no_space: Carries = |request| Some(RepackResponse { status: Status::NoSpace.into(), ..rewritten(request)? });
-    for (carries, frees) in [(no_space, true), (done, false), (|_| None, false)] {
-        let mut world = World { carries, ..World::with_stripes(1) };
-        world.set_class(world.inode, COLD);
-        world.assert_held_back(Obstacle::Failed);
-        assert!(world.repacked.is_empty() && world.orders.len() < 10);
-        let freed_count = world.rig.table.freed_chunks((0, ChunkId(0)), usize::MAX).len();
-        assert_eq!(freed_count, if frees { world.orders.len() } else { 0 });
-        world.carries = rewritten;
-        world.run(60_000);
-        assert_eq!(world.convert(), [0, 4, 0, 0]);
-    }
-}
-
-#[test]
-fn an_unreadable_chunk_is_reported_and_holds_up_no_other() {
-    let mut world = World::with_classes(false);
-    overwrite(&mut world, 0..4, MIB);
-    world.carries = |request| match request.rewrite.as_ref()?.chunks[0].header.as_ref()?.chunk {
-        1 => Some(RepackResponse { status: Status::NotFound.into(), unreadable: vec![1], ..RepackResponse::default() }),
-        _ => rewritten(request),
-    };
-    world.set_class(world.inode, COLD);
-    world.assert_held_back(Obstacle::Unreadable);
-    assert_eq!((world.spread(), world.orders.len()), ([1, 3, 0, 0], 3));
-    world.carries = rewritten;
-    world.run(60_000);
-    assert_eq!(world.convert(), [0, 4, 0, 0]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::loop_disk::{self, LoopDisk};
 use crate::selection::Selection;
 use crate::watchdog::Watchdog;
 use crate::{diagnose, namespace, processes, variables};
+use nix::sys::resource::{UsageWho, getrusage};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -232,9 +233,16 @@ fn print_result(passed: usize, failed: usize, skipped: usize, filtered_out: usiz
     let word = if failed == 0 { "ok" } else { "FAILED" };
     println!(
         "\ntest result: {word}. {passed} passed; {failed} failed; {skipped} ignored; 0 measured; {filtered_out} filtered out; \
-         finished in {:.2}s\n",
-        started.elapsed().as_secs_f64()
+         finished in {:.2}s, using {}s of CPU\n",
+        started.elapsed().as_secs_f64(),
+        cpu_seconds()
     );
+}
+
+/// Of this process and the descendants that were waited for.
+fn cpu_seconds() -> i64 {
+    let usages = [UsageWho::RUSAGE_SELF, UsageWho::RUSAGE_CHILDREN].into_iter().flat_map(getrusage);
+    usages.map(|it| (it.user_time() + it.system_time()).tv_sec()).sum()
 }
 
 /// The last guard: no process with our tag, no mount below our directory, and then no directory.

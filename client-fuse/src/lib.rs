@@ -1,8 +1,7 @@
 //! FUSE adapter over the Holdfast client, and mounting.
 //!
 //! `fuse` turns kernel requests into calls of [`holdfast_client::FileSystem`]; `mount` puts it into the file system
-//! tree and takes it out again. [`mounting`] joins a mount with its session, [`processes`] runs it in a keeper and a worker, and
-//! [`umount`] waits for its last flush.
+//! tree and takes it out again. The crate in `daemon/` has the processes of a mount.
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -15,13 +14,9 @@ mod losses;
 mod measured;
 mod mount;
 mod mountinfo;
-pub mod mounting;
-pub mod processes;
 pub mod questions;
-mod snapshot;
+pub mod snapshot;
 pub mod source;
-pub mod systemd;
-pub mod umount;
 pub mod warmup;
 
 pub use losses::LossReport;
@@ -29,5 +24,5 @@ pub use measured::{Request, inode_of, measured, requests, sync, timeline, volume
 pub use mount::{
     Connection, Device, Handover, Mount, MountEntry, MountError, MountOptions, MountPoint, MountState, OptionError,
     SessionEnd, Takeover, UnmountError, Watchdog, bind_beneath, bind_mount, is_automounted, is_connected, mount_points,
-    mounted_at, mounted_volumes, unmount,
+    mounted_at, mounted_volumes, read_packet, unmount,
 };

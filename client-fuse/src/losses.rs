@@ -32,7 +32,7 @@ impl LossReport {
     ///
     /// # Errors
     /// The cluster did not take the data in time.
-    pub(crate) async fn after_sync(fs: &FileSystem, top: InodeId, uid: u32, is_repeated: bool) -> Result<Self, Error> {
+    pub async fn after_sync(fs: &FileSystem, top: InodeId, uid: u32, is_repeated: bool) -> Result<Self, Error> {
         let mut losses = fs.sync_and_report(is_repeated).await?;
         losses.data.sort_by_key(|file| file.is_gone);
         losses.data.truncate(INODES_MAX);

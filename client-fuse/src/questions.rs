@@ -15,10 +15,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_common::{InodeId, random_bytes};
+use holdfast_proto::Wire as _;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
 use holdfast_proto::volume::{Query, Question, Report};
-use prost::Message as _;
 
 /// The number of an ioctl has 14 bits for the size.
 const BUFFER_BYTES: usize = (1 << 14) - 1;
@@ -104,11 +104,15 @@ impl Channel {
 
     fn ask(&self, request: Request) -> io::Result<Report> {
         let question = Question { request: Some(request), ticket: Bytes::copy_from_slice(&self.ticket) };
-        let mut buffer = vec![0_u8; BUFFER_BYTES];
-        question.encode_length_delimited(&mut buffer.as_mut_slice())?;
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+        question.encode_length_delimited(&mut buffer);
+        if buffer.len() > BUFFER_BYTES {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the request is too large"));
+        }
+        buffer.resize(BUFFER_BYTES, 0);
         // SAFETY: the command's number has the size of `buffer`, and the kernel accesses no more than that.
         match nix::Error::result(unsafe { libc::ioctl(self.directory.as_raw_fd(), COMMAND, buffer.as_mut_ptr()) }) {
-            Ok(_) => Ok(Report::decode_length_delimited(buffer.as_slice())?),
+            Ok(_) => Ok(Report::decode_length_delimited(&mut buffer.into())?),
             Err(nix::Error::ENOTTY | nix::Error::EOPNOTSUPP) => {
                 Err(io::Error::new(io::ErrorKind::Unsupported, "the mount or the cluster must be upgraded first"))
             }

@@ -23,12 +23,12 @@ pub(crate) fn shown_bits(top: InodeId) -> u64 {
 }
 
 /// Keeps the snapshot from being deleted during the present session.
-pub(crate) async fn hold(fs: &FileSystem, top: InodeId) -> Result<(), Error> {
+pub async fn hold(fs: &FileSystem, top: InodeId) -> Result<(), Error> {
     if hidden_tag(top) == 0 { Ok(()) } else { fs.hold_mounted(top).await }
 }
 
 /// Renews the hold for each session, until the result is dropped.
-pub(crate) fn keep_holding(fs: FileSystem, top: InodeId) -> JoinSet<()> {
+pub fn keep_holding(fs: FileSystem, top: InodeId) -> JoinSet<()> {
     let renewal = async move {
         let mut holder = None;
         loop {

@@ -44,7 +44,7 @@ impl Source {
 }
 
 /// The volume managers in the part of a source before its first slash.
-pub(crate) fn volmgrs_of(typed: &str) -> &str {
+pub fn volmgrs_of(typed: &str) -> &str {
     holdfast_control::volmgrs_of(split_prefix(typed).1)
 }
 

@@ -3,14 +3,15 @@
 //! The first start waits for the volume manager, which gives node and disks their ids and the node the cluster's secret.
 //! From then on the node serves without it: its address may have changed, which it says in the background.
 
+use holdfast_security::Keyring;
 use std::future::ready;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use holdfast_common::{DiskId, NodeId};
 use holdfast_node::StartError::Own;
 use holdfast_node::security::{NodeSecurity, Upkeep};
@@ -181,10 +182,12 @@ pub async fn start(config: DatanodeConfig) -> Result<Datanode, StartError> {
 
 /// [`start`], beside other datanodes of this process.
 ///
+/// The calling crate compiles this future, and with it the heartbeats and the supervision of disks (decision 36).
+///
 /// # Errors
 /// [`StartError`]; nothing serves then.
-pub fn start_in(config: DatanodeConfig, process: &Process) -> BoxFuture<'_, Result<Datanode, StartError>> {
-    Box::pin(async move { start_node(config, StoreOptions::default(), process).await })
+pub async fn start_in(config: DatanodeConfig, process: &Process) -> Result<Datanode, StartError> {
+    Box::pin(start_node(config, StoreOptions::default(), process)).await
 }
 
 /// [`start_in`], with other segment sizes or an artificial disk size.
@@ -228,8 +231,8 @@ pub(crate) async fn start_node(
     let (supervisors, mut starts) = supervise(&context, bays, claims, &stop_disks);
     wait_for_disks(&mut starts, SERVING_WAIT).await?;
     context.is_serving.store(true, Ordering::Relaxed);
-    let server = Server::serve(listener, identity, keyring, service.clone(), ServerLimits::default());
-    let server = Arc::new(server.map_err(|source| ListenError { address, source })?);
+    let server =
+        Arc::new(serve(&service, listener, identity, keyring).map_err(|source| ListenError { address, source })?);
     let directory = config.directory.clone();
     let heart = Heart { service: service.clone(), volmgr, superblock, directory, address };
     let serving = server.clone();
@@ -244,6 +247,18 @@ pub(crate) async fn start_node(
     Ok(node)
 }
 
+/// Neither generic nor `async`, so that this crate compiles the request path.
+fn serve(
+    service: &Arc<DataService>,
+    listener: TcpListener,
+    identity: Identity,
+    keyring: Keyring,
+) -> io::Result<Server> {
+    Server::serve(listener, identity, keyring, Arc::clone(service), ServerLimits::default())
+}
+
+/// Inline, so that the crate that starts the node compiles the supervisors.
+#[inline]
 fn supervise(
     context: &Arc<Context>,
     bays: Vec<Arc<Bay>>,

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ChunkId, ClusterId, Incarnation, VolumeId};
+use holdfast_proto::Wire;
 use holdfast_proto::control::nodes_server::{Nodes, NodesServer};
 use holdfast_proto::control::{
     AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatRequest, HeartbeatResponse, RegisterRequest,
@@ -178,12 +179,7 @@ impl Rig {
         (answer.message().unwrap(), answer.body)
     }
 
-    async fn call<Q: prost::Message, A: prost::Message + Default>(
-        &self,
-        node: &Datanode,
-        method: u16,
-        request: Q,
-    ) -> A {
+    async fn call<Q: Wire, A: Wire>(&self, node: &Datanode, method: u16, request: Q) -> A {
         self.client.unary(node.local_addr(), method, &request, TIMEOUT).await.unwrap()
     }
 }

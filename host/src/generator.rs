@@ -10,9 +10,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use holdfast_client_fuse::processes::retry;
 use holdfast_client_fuse::source::split_prefix;
-use holdfast_client_fuse::systemd::{guard, unit_name};
+use holdfast_client_fuse_daemon::processes::retry;
+use holdfast_client_fuse_daemon::systemd::{guard, unit_name};
 use holdfast_common::limits::{FLUSH_DEADLINE_MS, REQUEST_DEADLINE_MS};
 use holdfast_process::systemd::SERVICE;
 use holdfast_process::units::parse_duration;

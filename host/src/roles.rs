@@ -201,7 +201,7 @@ impl RoleConfig {
             RoleKind::Metanode => {
                 let config =
                     MetanodeConfig { directory, listen, volmgr, memory_limit_bytes, leases_max: self.leases_max };
-                match holdfast_metanode::start(config).await {
+                match Box::pin(holdfast_metanode::start(config)).await {
                     Err(error @ StartError::Own(_)) => bail!(Lost(error.to_string())),
                     started => Role::Metanode(started?),
                 }

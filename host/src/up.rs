@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use holdfast_client_fuse::SessionEnd;
-use holdfast_client_fuse::mounting::{MountRequest, Mounted, Opened, Opening};
+use holdfast_client_fuse_daemon::mounting::{MountRequest, Mounted, Opened, Opening};
 use holdfast_process::identity::MountIdentity;
 use holdfast_process::signals::Signals;
 use holdfast_process::{logging, wakefulness};

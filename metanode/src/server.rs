@@ -13,7 +13,6 @@ use crate::neighbours::Neighbours;
 use crate::outbox::RaftOutbox;
 use crate::platform::real::RealPlatform;
 use crate::service::MetaService;
-use futures::future::BoxFuture;
 use holdfast_common::{ClusterId, NodeId};
 use holdfast_consensus::{ExpectedLog, Node, NodeConfig, OpenError, format_log, release_reserve};
 use holdfast_node::security::{NodeSecurity, Upkeep};
@@ -22,11 +21,13 @@ use holdfast_node::{
     Complaint, Lifeline, ListenError, NodeSuperblock, VolumeManager, blocking, claim, format_with, is_final,
 };
 use holdfast_proto::control::Role;
+use holdfast_security::Keyring;
 use holdfast_storage::{DirectoryLock, is_no_space};
 use holdfast_table::Sabotage;
 use holdfast_transport::{Client, ClientLimits, Server, ServerLimits};
 use std::future::ready;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,71 +129,81 @@ impl Drop for Metanode {
 /// Starts the metanode of a formatted directory. Must run inside a tokio runtime. The first start waits until the
 /// volume manager has given an id; later ones serve without it.
 ///
+/// The calling crate compiles this future, and with it the heartbeats and the leaders' background work (decision 36).
+///
 /// # Errors
 /// [`StartError`]; nothing serves then.
-pub fn start(config: MetanodeConfig) -> BoxFuture<'static, Result<Metanode, StartError>> {
-    Box::pin(async move {
-        let directory = config.directory.clone();
-        let (_, lock) = blocking(&directory, |home| claim::<LostLog>(home, KIND)).await??;
-        let security = NodeSecurity::load(&directory)?;
-        let volmgr = VolumeManager::remembered_in(&directory, &config.volmgr, security.keyring())?;
-        let (keyring, _security) = (security.keyring().clone(), security.maintain(&volmgr));
-        let (address, listener) = holdfast_node::listen(config.listen)?;
-        let mut identity = blocking(&directory, raise_generation).await??;
-        let newcomer = !identity.is_registered();
-        if newcomer && identity.log.is_none() {
-            // Formatted by a build that left this to the start. It is not registered, so it hosted nothing.
-            identity = blocking(&directory, move |home| with_log(home, identity)).await??;
-        }
-        if newcomer {
-            identity = first_registration(&volmgr, &directory, identity, address).await?;
-        }
-        // Pieces of snapshots take the second connection, so that no heartbeat of Raft queues behind them.
-        let limits = ClientLimits { connections_per_peer: 2, ..ClientLimits::default() };
-        let cluster = holdfast_transport::Identity { cluster: identity.cluster };
-        let client = Client::with_keyring(cluster, keyring.clone(), limits);
-        let (node, neighbours) = open(&config, &identity, &client, &volmgr).await?;
-        identity = name_log(&directory, identity, node.log_identity()).await?;
-        let (reporter, secret) = (heartbeat::reporter(&identity), identity.secret.clone());
-        let platform = RealPlatform::new(identity, node, neighbours, client, volmgr);
-        let timers = if holdfast_common::switches::SHORT_TIMERS.value().is_some() {
-            Patience::SHORT
-        } else {
-            Patience::default()
+pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
+    let directory = config.directory.clone();
+    let (_, lock) = blocking(&directory, |home| claim::<LostLog>(home, KIND)).await??;
+    let security = NodeSecurity::load(&directory)?;
+    let volmgr = VolumeManager::remembered_in(&directory, &config.volmgr, security.keyring())?;
+    let (keyring, _security) = (security.keyring().clone(), security.maintain(&volmgr));
+    let (address, listener) = holdfast_node::listen(config.listen)?;
+    let mut identity = blocking(&directory, raise_generation).await??;
+    let newcomer = !identity.is_registered();
+    if newcomer && identity.log.is_none() {
+        // Formatted by a build that left this to the start. It is not registered, so it hosted nothing.
+        identity = blocking(&directory, move |home| with_log(home, identity)).await??;
+    }
+    if newcomer {
+        identity = first_registration(&volmgr, &directory, identity, address).await?;
+    }
+    // Pieces of snapshots take the second connection, so that no heartbeat of Raft queues behind them.
+    let limits = ClientLimits { connections_per_peer: 2, ..ClientLimits::default() };
+    let cluster = holdfast_transport::Identity { cluster: identity.cluster };
+    let client = Client::with_keyring(cluster, keyring.clone(), limits);
+    let (node, neighbours) = open(&config, &identity, &client, &volmgr).await?;
+    identity = name_log(&directory, identity, node.log_identity()).await?;
+    let (reporter, secret) = (heartbeat::reporter(&identity), identity.secret.clone());
+    let platform = RealPlatform::new(identity, node, neighbours, client, volmgr);
+    let timers =
+        if holdfast_common::switches::SHORT_TIMERS.value().is_some() { Patience::SHORT } else { Patience::default() };
+    let mut context = Context::new(platform, reporter, secret, timers, Sabotage::None);
+    context.lease_limit = config.leases_max.map_or_else(|| LeaseLimit::for_memory(config.memory_bytes()), LeaseLimit);
+    let context = Arc::new(context);
+    let registered = newcomer || registered_at_once(&context.platform, address).await?;
+    let server = Arc::new(serve(&context, listener, keyring).map_err(|source| ListenError { address, source })?);
+    for group in context.platform.node.groups() {
+        leading::host(&context, group);
+    }
+    let interval = Duration::from_millis(context.platform.identity.heartbeat_interval_ms.max(1).into());
+    let (beating, serving) = (Arc::clone(&context), Arc::clone(&server));
+    let lifeline = Lifeline::spawn(async move {
+        let duties = beating.platform.volmgr.duties();
+        let why = tokio::select! {
+            why = heartbeat::run(Arc::clone(&beating), directory.clone(), address, registered, interval) => why,
+            never = heartbeat::report_disk_faults(&beating, interval) => match never {},
+            () = leading::supervise(Arc::clone(&beating)) => unreachable!("it never ends"),
+            never = holdfast_node::report_log(duties, || beating.platform.node.log_health()) => match never {},
+            never = beating.platform.files.run(&directory, duties, || beating.platform.node.scrub()) => match never {},
         };
-        let mut context = Context::new(platform, reporter, secret, timers, Sabotage::None);
-        context.lease_limit =
-            config.leases_max.map_or_else(|| LeaseLimit::for_memory(config.memory_bytes()), LeaseLimit);
-        let context = Arc::new(context);
-        let registered = newcomer || registered_at_once(&context.platform, address).await?;
-        let service = Arc::new(MetaService::new(Arc::clone(&context)));
-        // A mount has two connections: one is for its watch.
-        let limits = ServerLimits::with_connections(2 * ServerLimits::default().admission.connections_max);
-        let server = Server::serve(listener, cluster, keyring, service, limits);
-        let server = Arc::new(server.map_err(|source| ListenError { address, source })?);
-        for group in context.platform.node.groups() {
-            leading::host(&context, group);
-        }
-        let interval = Duration::from_millis(context.platform.identity.heartbeat_interval_ms.max(1).into());
-        let (beating, serving) = (Arc::clone(&context), Arc::clone(&server));
-        let lifeline = Lifeline::spawn(async move {
-            let duties = beating.platform.volmgr.duties();
-            let why = tokio::select! {
-                why = heartbeat::run(Arc::clone(&beating), directory.clone(), address, registered, interval) => why,
-                never = heartbeat::report_disk_faults(&beating, interval) => match never {},
-                () = leading::supervise(Arc::clone(&beating)) => unreachable!("it never ends"),
-                never = holdfast_node::report_log(duties, || beating.platform.node.log_health()) => match never {},
-                never = beating.platform.files.run(&directory, duties, || beating.platform.node.scrub()) => match never {},
-            };
-            tracing::error!(reason = why, "this metanode is shutting down");
-            // The log first: from then on it neither votes nor answers for a table.
-            stop_log(&beating).await;
-            serving.shutdown().await;
-            why
-        });
-        tracing::info!(node = %reporter.node, %address, "metanode is serving");
-        Ok(Metanode { context, address, server, lifeline, _security, _lock: lock })
-    })
+        tracing::error!(reason = why, "this metanode is shutting down");
+        // The log first: from then on it neither votes nor answers for a table.
+        stop_log(&beating).await;
+        serving.shutdown().await;
+        why
+    });
+    tracing::info!(node = %reporter.node, %address, "metanode is serving");
+    Ok(Metanode { context, address, server, lifeline, _security, _lock: lock })
+}
+
+/// Neither generic nor `async`, so that this crate compiles the request path.
+fn serve(context: &Arc<Context<RealPlatform>>, listener: TcpListener, keyring: Keyring) -> io::Result<Server> {
+    let cluster = holdfast_transport::Identity { cluster: context.reporter.cluster };
+    // A mount has two connections: one is for its watch.
+    let limits = ServerLimits::with_connections(2 * ServerLimits::default().admission.connections_max);
+    Server::serve(listener, cluster, keyring, Arc::new(MetaService::new(Arc::clone(context))), limits)
+}
+
+/// Neither generic nor `async`, so that this crate compiles Raft and the application of entries.
+fn open_log(
+    config: NodeConfig,
+    path: &Path,
+    carrier: Arc<RaftOutbox>,
+    budget: Arc<Budget>,
+) -> Result<Node<TableMachine>, OpenError> {
+    Node::open(config, path, carrier, move |_| empty_machine().within(budget.share()))
 }
 
 /// Serves no table any more and stops the log. Everything answered is durable anyway.
@@ -280,12 +291,11 @@ async fn open(
     let outbox = RaftOutbox::new(identity.node, identity.generation, client.clone(), Arc::clone(&neighbours));
     let outbox = Arc::new(outbox);
     let budget = Budget::new(node_id, config.memory_bytes(), volmgr.duties().clone());
-    let make = move |_| empty_machine().within(budget.share());
     // Whichever log is there is its own in a directory from before identities were written down.
     let log = identity.log.map_or(ExpectedLog::Any, ExpectedLog::Identity);
     let config = NodeConfig { log, ..NodeConfig::new(node_id) };
     let (carrier, path) = (Arc::clone(&outbox), directory.join(CONSENSUS_DIRECTORY));
-    let opened = tokio::task::spawn_blocking(move || Node::open(config, &path, carrier, make)).await?;
+    let opened = tokio::task::spawn_blocking(move || open_log(config, &path, carrier, budget)).await?;
     let node = opened.map_err(|error| match error.is_lost() {
         true => StartError::Own(LostLog { directory, source: error }),
         false => StartError::Open(error),

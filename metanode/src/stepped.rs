@@ -10,13 +10,13 @@ use crate::core::upkeep::{self, Upkeep};
 use crate::core::view::Borrowed;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{Term, VolumeId};
+use holdfast_proto::Wire;
 use holdfast_proto::control::{AllocateGroupsRequest, Group};
 use holdfast_proto::duties::DutyLog;
 use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::record::TableCommand;
 use holdfast_table::Table;
-use prost::Message;
 use std::cell::RefCell;
 
 pub use crate::core::heal::{ROUND_INTERVAL_MS, SlotState, Step};
@@ -65,7 +65,7 @@ impl SteppedLeader {
         self.sequence += 1;
         let sequence = if session == 0 { 0 } else { self.sequence };
         let encoded = encode(&self.parts().0, op, Place { session, sequence, acknowledged_below: sequence });
-        let command = TableCommand::decode(encoded).expect("it was just encoded");
+        let command = TableCommand::decode_shared(&encoded).expect("it was just encoded");
         self.table.apply(&command).expect("the table's invariants hold")
     }
 

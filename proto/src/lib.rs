@@ -43,12 +43,14 @@ pub mod snapshots;
 pub mod timeline;
 mod transact;
 pub mod verdict;
+mod wire;
 
 pub use claims::pattern_covers;
 pub use labels::{DENIED, S3_GATEWAY};
 pub use origin::Origin;
 pub use requests::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest};
 pub use transact::{CREATED_INODE, RECORD_XATTR};
+pub use wire::{DecodeError, Source, Wire};
 
 /// The status details of the refusal with which a restored volume manager asks for a node's roster.
 pub const ROSTER_WANTED: &[u8] = b"roster";

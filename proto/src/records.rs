@@ -1,8 +1,8 @@
 //! What tables and clones need to know about the records of the S3 gateway.
 
-use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
+use crate::Wire as _;
 use crate::object::{Record, Settings};
 use crate::snapshots::CLONE_PREFIX;
 
@@ -13,7 +13,7 @@ impl Record {
     /// An invalid record counts as an empty one.
     #[must_use]
     pub fn read(stored: bytes::Bytes) -> Self {
-        Self::decode(stored).unwrap_or_default()
+        Self::decode_shared(&stored).unwrap_or_default()
     }
 
     /// The stored form.

@@ -1,7 +1,6 @@
 //! The requests of each server as one enum, so that authorization and dispatch must both decide every method.
 
 use bytes::Bytes;
-use prost::{DecodeError, Message};
 
 use crate::control::{
     AllocateGroupsRequest, CancelTaskRequest, ChangeStorageRequest, ChangeVolmgrsRequest, CreateVolumeRequest,
@@ -9,7 +8,7 @@ use crate::control::{
     RemoveNodeRequest, RenewRequest, ReplaceMemberRequest, ReplaceMetanodeRequest, RequireLevelRequest,
     RestoreVolumeRequest, SetHealingRequest, SetReplicasRequest, SetVolumeRequest, ShowVolumeRequest,
 };
-use crate::{data, duty, meta, method, raft, recovery, security};
+use crate::{DecodeError, Wire, data, duty, meta, method, raft, recovery, security};
 
 /// A request to the volume manager, of a node or of a person.
 #[derive(Clone, Debug)]
@@ -88,7 +87,7 @@ macro_rules! framed_requests {
             /// Decodes the header of a frame; `None` for a method of another server.
             pub fn decode(number: u16, header: Bytes) -> Option<Result<Self, DecodeError>> {
                 match number {
-                    $(method::$method => Some(<$message>::decode(header).map(Self::$variant)),)*
+                    $(method::$method => Some(<$message>::decode_shared(&header).map(Self::$variant)),)*
                     _ => None,
                 }
             }

@@ -11,6 +11,8 @@ use std::process::Command;
 
 /// nextest's directory, below the workspace root wherever cargo's target directory is.
 const STORE: &str = "target/nextest";
+/// Lowers the optimization level of test programs.
+const WRAPPER: &str = "xtask/rustc-for-tests.sh";
 /// Words that select end-to-end suites and tests; the harness reads it.
 const FILTER_VARIABLE: &str = "HOLDFAST_TEST_FILTER";
 
@@ -21,7 +23,10 @@ fn programs_list() -> PathBuf {
 /// Builds the tests, the libraries that they preload, and the binaries of packages with integration tests. Only clippy checks examples.
 /// The whole workspace is always selected: a single package would need other features of its dependencies, which would be compiled twice.
 pub(crate) fn build() -> Result<()> {
-    command::build(&["--profile", TESTS_PROFILE, "--workspace", "--lib", "--tests", "--bin", "holdfast-bench"])?;
+    let mut build = cargo();
+    build.args(["build", "--profile", TESTS_PROFILE, "--workspace", "--lib", "--tests", "--bin", "holdfast-bench"]);
+    build.envs(std::env::var_os("RUSTC_WRAPPER").map(|outer| ("HOLDFAST_RUSTC_WRAPPER", outer)));
+    command::require(build.env("RUSTC_WRAPPER", std::path::absolute(WRAPPER)?))?;
     fs::create_dir_all(STORE).with_context(|| format!("cannot create {STORE}"))?;
     let list = File::create(programs_list()).context("cannot create the list of test programs")?;
     let mut command = cargo();

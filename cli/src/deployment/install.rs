@@ -64,7 +64,7 @@ pub(crate) fn run(args: &InstallArgs, mut command: clap::Command) -> Result<()> 
         return holdfast_host::generator::write_drop_ins(directory, write);
     }
     if args.systemd_guard {
-        return crate::block_on(holdfast_client_fuse::systemd::guard::wait_for_programs());
+        return crate::block_on(holdfast_client_fuse_daemon::systemd::guard::wait_for_programs());
     }
     let prefix = args.prefix.strip_prefix("/").unwrap_or(&args.prefix);
     let program = prefix.join("bin/holdfast");

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
-use holdfast_client_fuse::processes::{self, Invocation, Upgrade, Upgraded};
 use holdfast_client_fuse::source::split_prefix;
 use holdfast_client_fuse::{MountOptions, mounted_at};
+use holdfast_client_fuse_daemon::processes::{self, Invocation, Upgrade, Upgraded};
 use holdfast_common::build;
 use nix::mount::MntFlags;
 use serde_json::json;
@@ -245,7 +245,7 @@ pub(crate) fn unmount(args: &UmountArgs) -> Result<()> {
     let mut flags = MntFlags::empty();
     flags.set(MntFlags::MNT_FORCE, args.force);
     flags.set(MntFlags::MNT_DETACH, args.lazy);
-    holdfast_client_fuse::umount::unmount_and_flush(&args.target, flags)
+    holdfast_client_fuse_daemon::umount::unmount_and_flush(&args.target, flags)
 }
 
 pub(crate) async fn upgrade(args: UpgradeMountArgs) -> Result<()> {

@@ -12,6 +12,7 @@ use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ChunkId, VolumeId};
 use holdfast_datanode::{DataRequest, DataResponse, DatanodeOptions, DiskSuperblock, SteppedDatanode, StoreOptions};
+use holdfast_proto::Wire;
 use holdfast_proto::control::ShowClusterRequest;
 use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::data::{
@@ -20,7 +21,6 @@ use holdfast_proto::data::{
 use holdfast_proto::method;
 use holdfast_storage::SimulatedDisk;
 use holdfast_transport::{Answer, Client, ClientLimits, Identity};
-use prost::Message;
 
 use super::{OPEN_FILES, PATIENCE, Role, holdfast, open_files_max};
 
@@ -120,7 +120,7 @@ fn write_sparse(path: &Path, bytes: &[u8]) {
 }
 
 /// Calls until it is executed: on a machine that stands still for a while, a handshake comes too late.
-async fn call(client: &Client, to: SocketAddr, method: u16, request: &impl Message, body: &[Bytes]) -> Answer {
+async fn call(client: &Client, to: SocketAddr, method: u16, request: &impl Wire, body: &[Bytes]) -> Answer {
     let begun = Instant::now();
     loop {
         match client.call(to, method, request, body.to_vec(), PATIENCE).await {

@@ -24,10 +24,10 @@ use nix::mount::MntFlags;
 use tokio::time::Instant;
 
 pub(crate) use self::descriptors::Descriptors;
-use crate::mount::{Connection, Handover, Mount, MountOptions, MountPoint, UnmountError, Watchdog};
-use crate::snapshot;
-use crate::source::volmgrs_of;
 use crate::umount::{Lock, flush};
+use holdfast_client_fuse::snapshot;
+use holdfast_client_fuse::source::volmgrs_of;
+use holdfast_client_fuse::{Connection, Handover, Mount, MountOptions, MountPoint, UnmountError, Watchdog};
 
 /// Budget of one mount unless told otherwise (D12).
 pub const MEMORY_BYTES_DEFAULT: usize = 512 << 20;

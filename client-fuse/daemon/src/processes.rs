@@ -74,7 +74,7 @@ fn in_background(args: &Invocation, target: &Path, writer: File) -> i32 {
         }
     };
     // Outside the automounter's process group, a look at the mount point would wait for this very mount.
-    let detached = if crate::mount::is_automounted(target) { Ok(()) } else { setsid().map(drop) };
+    let detached = if holdfast_client_fuse::is_automounted(target) { Ok(()) } else { setsid().map(drop) };
     let outcome = detached.context("cannot detach from the terminal").and_then(|()| keeper::run(args, on_ready));
     match (&outcome, writer) {
         (Err(error), Some(mut writer)) => drop(writer.write_all(format!("{error:#}").as_bytes())),

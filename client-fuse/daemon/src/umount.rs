@@ -21,7 +21,7 @@ use nix::unistd::geteuid;
 use self::flush::{Client, Reply, SILENCE_MAX};
 pub(crate) use self::lock::{Lock, keeper_socket};
 use self::lock::{lock_of, socket_beside};
-use crate::mount::{Device, MountEntry, mounted_volumes};
+use holdfast_client_fuse::{Device, MountEntry, mounted_volumes};
 
 /// Flush requests to one mount. A worker that is replaced leaves its request unanswered.
 const FLUSHES_MAX: usize = 8;
@@ -50,7 +50,7 @@ impl Superblock {
 
 /// Unmounts a volume, and waits for its flush unless the flags have `MNT_DETACH`.
 pub fn unmount_and_flush(target: &Path, flags: MntFlags) -> Result<()> {
-    let Some(MountEntry { device, .. }) = crate::mount::mounted_at(target)? else {
+    let Some(MountEntry { device, .. }) = holdfast_client_fuse::mounted_at(target)? else {
         bail!("no volume is mounted at {}", target.display())
     };
     // All three are opened first: after the unmount, the device number may belong to another mount.
@@ -58,7 +58,8 @@ pub fn unmount_and_flush(target: &Path, flags: MntFlags) -> Result<()> {
     let lock = File::open(&path).ok();
     let connect = || SocketAddr::from_pathname(socket_beside(&path)).ok().and_then(|address| Client::connect(&address));
     let (client, superblock) = (connect(), Superblock::of(device));
-    crate::mount::unmount(target, flags | MntFlags::UMOUNT_NOFOLLOW).with_context(|| target.display().to_string())?;
+    holdfast_client_fuse::unmount(target, flags | MntFlags::UMOUNT_NOFOLLOW)
+        .with_context(|| target.display().to_string())?;
     if flags.contains(MntFlags::MNT_DETACH) {
         return Ok(());
     }

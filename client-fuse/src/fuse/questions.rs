@@ -7,12 +7,12 @@ use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_fuse::request::Control;
 use holdfast_fuse::{Call, Errno, NodeId, Notification, Result};
+use holdfast_proto::Wire as _;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
 use holdfast_proto::volume::{Query, Question, Removal, Report, Requester, Restore};
 use parking_lot::Mutex;
-use prost::Message as _;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ impl Tickets {
 
 impl Adapter {
     pub(super) async fn answer_question(&self, call: &Call, control: Control) -> Result<Bytes> {
-        let question = Question::decode_length_delimited(control.input).map_err(|_| Errno::EINVAL)?;
+        let question = Question::decode_length_delimited(&mut control.input.clone()).map_err(|_| Errno::EINVAL)?;
         let requester = Some(self.requester(call));
         let report = match question.request {
             Some(Request::Query(query)) if query.subject.is_some_and(Subject::is_tree) => {
@@ -64,7 +64,8 @@ impl Adapter {
             }
             Some(Request::Query(_)) | None => return Err(Errno::EOPNOTSUPP),
         };
-        let answer = report.encode_length_delimited_to_vec();
+        let mut answer = Vec::new();
+        report.encode_length_delimited(&mut answer);
         if answer.len() > control.output_bytes_max as usize { Err(Errno::E2BIG) } else { Ok(answer.into()) }
     }
 

@@ -44,12 +44,13 @@ impl Connection {
     }
 
     /// Each mount namespace has its own mount IDs. `None` if it is no longer at its mount point.
-    pub(crate) fn in_this_namespace(self) -> io::Result<Option<Self>> {
+    pub fn in_this_namespace(self) -> io::Result<Option<Self>> {
         let found = mounted_at(self.point())?.filter(|it| it.device == self.device && it.source == self.source);
         Ok(found.map(|entry| Self { mount_id: entry.id, ..self }))
     }
 
-    pub(crate) fn point(&self) -> &Path {
+    /// The mount point.
+    pub fn point(&self) -> &Path {
         Path::new(&self.point)
     }
 
@@ -106,7 +107,7 @@ pub struct MountState {
 
 impl MountState {
     /// For a successor with a new session, which cannot vouch for the kernel's caches.
-    pub(crate) fn only_requests(self) -> Self {
+    pub fn only_requests(self) -> Self {
         Self { adapter: AdapterState::default(), ..self }
     }
 }
@@ -125,7 +126,8 @@ impl Handover {
         Ok(Self { adapter, intake: session.intake(), settings: session.settings() })
     }
 
-    pub(crate) fn root(&self) -> InodeId {
+    /// The directory that is mounted.
+    pub fn root(&self) -> InodeId {
         self.adapter.root
     }
 

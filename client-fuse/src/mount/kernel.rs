@@ -100,7 +100,7 @@ fn mount_as_user(source: &str, point: &Path, options: &MountOptions) -> Result<O
 }
 
 /// Receives a message with its descriptors. Never waits.
-pub(crate) fn read_packet(socket: &impl AsRawFd) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
+pub fn read_packet(socket: &impl AsRawFd) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
     let (mut bytes, mut control) = (vec![0; PACKET_BYTES_MAX], nix::cmsg_space!([RawFd; DESCRIPTORS_MAX]));
     let (mut parts, mut attached) = ([IoSliceMut::new(&mut bytes)], Vec::new());
     let flags = MsgFlags::MSG_CMSG_CLOEXEC | MsgFlags::MSG_DONTWAIT;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::Wire;
 use holdfast_proto::control::Volume;
 use holdfast_proto::lease::{ListLocks, Lock};
 use holdfast_proto::meta::change_hold::Change;
@@ -26,7 +27,6 @@ use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Quota, Report, Snapshot, Summary};
 use holdfast_security::Keyring;
 use holdfast_transport::{Client, ClientLimits, Identity};
-use prost::Message;
 
 pub use self::replica::ReplicaState;
 use crate::client::Admin;
@@ -133,7 +133,7 @@ impl Table {
     }
 
     /// Asks one replica after another until the leader has answered. `judge` reads code, leader, reason and detail of an answer.
-    async fn call<Q: Message, A: Message + Default>(
+    async fn call<Q: Wire, A: Wire>(
         &mut self,
         method: u16,
         request: &Q,

@@ -148,51 +148,41 @@ fn may_mount(volume: &Volume) -> Result<(), Error> {
 }
 
 impl Mounted {
-    pub(crate) fn new(config: MountConfig, options: &Options) -> BoxFuture<'_, Result<Arc<Self>, Error>> {
-        Box::pin(async move {
-            let volmgrs: Volmgrs =
-                config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
-            let (volume, following) = find_volume(&config, options, &volmgrs).await?;
-            let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
-                Error::Mount(format!("the volume manager at {} returned an invalid cluster id", config.volmgr))
-            })?;
-            let volume_key = Box::pin(crate::volume_key::fetch(&volmgrs, &volume)).await?;
-            let keyring = volmgrs.keyring().clone();
-            let shared = options.connections.clone();
-            let network = RealNetwork {
-                own: if shared.is_some() {
-                    Lanes::single(cluster, &keyring)
-                } else {
-                    Lanes::separate(cluster, &keyring, options.streams.connections)
-                },
-                shared,
-                volmgrs,
-                cluster,
-                // Without the name, which another volume may take.
-                volume: ShowVolumeRequest { name: String::new(), volume: volume.volume },
-            };
-            let no_random = |error| Error::Mount(format!("cannot get random numbers: {error}"));
-            let (seed, key) =
-                (u64::from_le_bytes(random_bytes().map_err(no_random)?), random_bytes::<32>().map_err(no_random)?);
-            let encryption = volume_key.map(|key| Encryption { key, seeded: None });
-            let identification = Identification {
-                grant: grant_of(&keyring),
-                cores_count: holdfast_common::cores_count(),
-                seed,
-                nonce_key: NonceKey::derive(&key),
-                encryption,
-                following,
-            };
-            Self::over(
-                config,
-                options,
-                &volume,
-                Arc::new(network),
-                Arc::new(TokioRuntime::on_boot_clock()),
-                identification,
-            )
+    pub(crate) async fn new(config: MountConfig, options: &Options) -> Result<Arc<Self>, Error> {
+        let volmgrs: Volmgrs = config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
+        let (volume, following) = find_volume(&config, options, &volmgrs).await?;
+        let cluster: ClusterId = volume.cluster.parse().map_err(|_| {
+            Error::Mount(format!("the volume manager at {} returned an invalid cluster id", config.volmgr))
+        })?;
+        let volume_key = Box::pin(crate::volume_key::fetch(&volmgrs, &volume)).await?;
+        let keyring = volmgrs.keyring().clone();
+        let shared = options.connections.clone();
+        let network = RealNetwork {
+            own: if shared.is_some() {
+                Lanes::single(cluster, &keyring)
+            } else {
+                Lanes::separate(cluster, &keyring, options.streams.connections)
+            },
+            shared,
+            volmgrs,
+            cluster,
+            // Without the name, which another volume may take.
+            volume: ShowVolumeRequest { name: String::new(), volume: volume.volume },
+        };
+        let no_random = |error| Error::Mount(format!("cannot get random numbers: {error}"));
+        let (seed, key) =
+            (u64::from_le_bytes(random_bytes().map_err(no_random)?), random_bytes::<32>().map_err(no_random)?);
+        let encryption = volume_key.map(|key| Encryption { key, seeded: None });
+        let identification = Identification {
+            grant: grant_of(&keyring),
+            cores_count: holdfast_common::cores_count(),
+            seed,
+            nonce_key: NonceKey::derive(&key),
+            encryption,
+            following,
+        };
+        Self::over(config, options, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), identification)
             .await
-        })
     }
 
     /// Mounts a volume that is known over a network that stands.

@@ -8,6 +8,7 @@ use holdfast_common::ClusterId;
 use holdfast_control::{EVENT_TARGET, Volmgrs};
 use holdfast_metrics::timeline::{self, Server};
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
+use holdfast_proto::Wire;
 use holdfast_proto::control::{ShowVolumeRequest, Volume, VolumeState};
 use holdfast_proto::data::{
     PutShardRequest, PutShardResponse, ReadShardsRequest, ReadShardsResponse, ReserveSpaceRequest, ReserveSpaceResponse,
@@ -108,8 +109,8 @@ impl RealNetwork {
 
     fn unary<Req, Res>(&self, to: SocketAddr, server: Server, method: u16, request: Req, timeout: Duration) -> Call<Res>
     where
-        Req: prost::Message + 'static,
-        Res: prost::Message + Default + 'static,
+        Req: Wire + 'static,
+        Res: Wire + 'static,
     {
         let transport = self.lanes().calls.clone();
         Box::pin(async move {

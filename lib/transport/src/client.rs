@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_metrics::serial::Mutex;
+use holdfast_proto::Wire;
 use holdfast_security::Keyring;
-use prost::Message;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
@@ -43,8 +43,8 @@ impl Answer {
     ///
     /// # Errors
     /// [`RpcError::Malformed`].
-    pub fn message<M: Message + Default>(&mut self) -> Result<M, RpcError> {
-        M::decode(std::mem::take(&mut self.header))
+    pub fn message<M: Wire>(&mut self) -> Result<M, RpcError> {
+        M::decode_shared(&std::mem::take(&mut self.header))
             .map_err(|_| RpcError::Malformed("cannot decode the response message"))
     }
 }
@@ -97,7 +97,7 @@ impl Client {
         &self,
         to: SocketAddr,
         method: u16,
-        header: &impl Message,
+        header: &impl Wire,
         body: Vec<Bytes>,
         timeout: Duration,
     ) -> Result<Answer, RpcError> {
@@ -127,7 +127,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::call`], and [`RpcError::Malformed`] if the answer does not decode.
-    pub async fn unary<Req: Message, Res: Message + Default>(
+    pub async fn unary<Req: Wire, Res: Wire>(
         &self,
         to: SocketAddr,
         method: u16,

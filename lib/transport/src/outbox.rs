@@ -9,9 +9,9 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
+use holdfast_proto::Wire;
 use parking_lot::Mutex;
-use prost::Message;
 use tokio::sync::Notify;
 
 use crate::error::RpcError;
@@ -27,7 +27,7 @@ const INLINE_HEADER_BYTES: usize = 16 << 10;
 pub(crate) struct Outgoing<T> {
     head: Head,
     /// Space for the fixed header, then the protobuf header unless that is in `header`.
-    front: BytesMut,
+    front: Vec<u8>,
     header: Bytes,
     body: Vec<Bytes>,
     bytes: usize,
@@ -37,13 +37,13 @@ pub(crate) struct Outgoing<T> {
 
 /// An encoded header behind room for the fixed header of its frame: it is sent from where it was encoded.
 #[derive(Clone, Debug)]
-pub(crate) struct Framed(BytesMut);
+pub(crate) struct Framed(Vec<u8>);
 
 impl Framed {
     /// Encodes a message.
-    pub(crate) fn message(message: &impl Message) -> Self {
+    pub(crate) fn message(message: &impl Wire) -> Self {
         let mut framed = Self::room(message.encoded_len());
-        message.encode_raw(&mut framed.0);
+        message.encode(&mut framed.0);
         framed
     }
 
@@ -55,7 +55,7 @@ impl Framed {
     }
 
     fn room(header_bytes: usize) -> Self {
-        let mut room = BytesMut::with_capacity(FIXED_BYTES + header_bytes + CHECKSUM_BYTES);
+        let mut room = Vec::with_capacity(FIXED_BYTES + header_bytes + CHECKSUM_BYTES);
         room.put_bytes(0, FIXED_BYTES);
         Self(room)
     }
@@ -230,7 +230,7 @@ impl<T> Outbox<T> {
         }
         (queue.frames, queue.bytes) = (queue.frames + 1, bytes);
         self.pushed_bytes.fetch_add(frame.bytes as u64, Ordering::Relaxed);
-        queue.pieces.push_back(Piece::Bytes(frame.front.freeze()));
+        queue.pieces.push_back(Piece::Bytes(frame.front.into()));
         let payload = std::iter::once(frame.header).chain(frame.body);
         queue.pieces.extend(payload.filter(|bytes| !bytes.is_empty()).map(Piece::Bytes));
         queue.pieces.push_back(Piece::End(frame.ticket));

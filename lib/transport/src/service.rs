@@ -3,8 +3,8 @@
 use std::future::Future;
 
 use bytes::Bytes;
+use holdfast_proto::Wire;
 use holdfast_security::{Caller, Denied};
-use prost::Message;
 use tokio::time::Instant;
 
 use crate::cancellation::Cancellation;
@@ -37,7 +37,7 @@ impl Call {
     /// [`Refusal::UnknownMethod`] or [`Refusal::Malformed`].
     pub fn request<R>(
         &mut self,
-        decode: fn(u16, Bytes) -> Option<Result<R, prost::DecodeError>>,
+        decode: fn(u16, Bytes) -> Option<Result<R, holdfast_proto::DecodeError>>,
     ) -> Result<R, Refusal> {
         let decoded = decode(self.method, std::mem::take(&mut self.header)).ok_or(Refusal::UnknownMethod)?;
         decoded.map_err(|_| Refusal::Malformed("cannot decode the request message"))
@@ -47,8 +47,9 @@ impl Call {
     ///
     /// # Errors
     /// [`Refusal::Malformed`].
-    pub fn message<M: Message + Default>(&mut self) -> Result<M, Refusal> {
-        M::decode(std::mem::take(&mut self.header)).map_err(|_| Refusal::Malformed("cannot decode the request message"))
+    pub fn message<M: Wire>(&mut self) -> Result<M, Refusal> {
+        M::decode_shared(&std::mem::take(&mut self.header))
+            .map_err(|_| Refusal::Malformed("cannot decode the request message"))
     }
 }
 
@@ -66,13 +67,13 @@ pub struct Reply {
 impl Reply {
     /// A response without a body.
     #[must_use]
-    pub fn message(message: &impl Message) -> Self {
+    pub fn message(message: &impl Wire) -> Self {
         Self::with_body(message, Vec::new())
     }
 
     /// A response with a body in pieces.
     #[must_use]
-    pub fn with_body(message: &impl Message, body: Vec<Bytes>) -> Self {
+    pub fn with_body(message: &impl Wire, body: Vec<Bytes>) -> Self {
         Self { frame: Framed::message(message), body, is_denial: false }
     }
 

@@ -4,10 +4,10 @@ use crate::Result;
 use holdfast_common::{NodeId, RaftGroupId, Random};
 use holdfast_consensus::{Founding, GroupMessage, Node, NodeConfig, Outbox, Role, StateMachine};
 use holdfast_metanode::TableMachine;
+use holdfast_proto::Wire;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_table::Generator;
 use parking_lot::Mutex;
-use prost::Message;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -60,7 +60,7 @@ async fn change_through_snapshot(node: &Node<TableMachine>, workload: &mut Gener
     while written.is_none_or(|written| written.elapsed() < AFTERMATH) {
         let command = workload.command(workload.file(random.below(workload.files_count)).touch());
         let started = Instant::now();
-        assert_eq!(MutateResponse::decode(group.propose(command.encode_to_vec().into()).await?)?.code(), Code::Ok);
+        assert_eq!(MutateResponse::decode(&group.propose(command.encode_to_vec().into()).await?)?.code(), Code::Ok);
         let (latency, snapshot) = (started.elapsed(), snapshot_in(&node.snapshot_directory()));
         if snapshot.is_some() { &mut during } else { &mut before }.push(latency);
         if snapshot.is_some_and(|path| has_header(&path)) {

@@ -4,11 +4,11 @@ use super::view::View;
 use bytes::Bytes;
 use holdfast_common::VolumeId;
 use holdfast_consensus::ProposeError;
+use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{MutateResponse, Mutation};
 use holdfast_proto::record::TableCommand;
 use holdfast_table::COMMAND_VERSION;
-use prost::Message;
 
 /// Number of a client's command among the others of its session (R8); zeros for one of the leader's own.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,7 +42,7 @@ pub(crate) fn own_answer(volume: VolumeId, answer: Result<Bytes, ProposeError>) 
             return None;
         }
     };
-    match MutateResponse::decode(answer) {
+    match MutateResponse::decode_shared(&answer) {
         Ok(response) => Some(response),
         Err(error) => {
             tracing::error!(%volume, %error, "applying an entry returned an invalid response");

@@ -3,12 +3,12 @@
 
 use holdfast_chunk::VolumeKey;
 use holdfast_common::{DiskId, NodeId, VolumeId};
+use holdfast_proto::Wire;
 use holdfast_proto::control::{DiskDoubt, Endpoint, HeartbeatResponse, SlotMove, TableAssignment};
 use holdfast_proto::meta::NodeAddress;
 use holdfast_proto::metanode::Neighbours as Record;
 use holdfast_proto::timeline::SKEW_NS_MAX;
 use holdfast_table::{Health, Member, SlotKey};
-use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Lead over the volume manager's clock up to which a leader's clock is believed, an hour: clocks that are kept at all
@@ -292,7 +292,7 @@ impl Known {
     }
 
     pub(crate) fn assignment(&self, volume: VolumeId) -> Option<TableAssignment> {
-        let table = TableAssignment::decode(&**self.tables.get(&volume)?).expect("this process encoded it");
+        let table = TableAssignment::decode(self.tables.get(&volume)?).expect("this process encoded it");
         Some(TableAssignment { moves: self.moves(volume).to_vec(), ..table })
     }
 

@@ -11,10 +11,10 @@ use super::view::View;
 use bytes::Bytes;
 use holdfast_common::{Incarnation, InodeId, NodeId, SessionId};
 use holdfast_consensus::{ProposeError, ReadError};
+use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, Refuse};
 use holdfast_table::{Table, frees, is_leader_only, refusal};
-use prost::Message;
 
 /// Entry to propose for a client.
 #[derive(Debug)]
@@ -146,7 +146,7 @@ fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Entry, Note), 
 fn end(view: &mut impl View, note: &Note, answer: Result<Bytes, ProposeError>) -> MutateResponse {
     match answer {
         Ok(encoded) => {
-            let response = MutateResponse::decode(encoded).expect("apply answers with an encoded response");
+            let response = MutateResponse::decode_shared(&encoded).expect("apply answers with an encoded response");
             note_after(view, note, &response);
             response
         }

@@ -10,13 +10,13 @@ use super::{reclaiming, replica};
 use holdfast_chunk::open_inline;
 use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
     Code, FileMap, FsStat, Inline, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse, SessionKind, StatFs,
 };
 use holdfast_proto::security::Limits;
 use holdfast_table::{Denial, Table};
-use prost::Message as _;
 
 /// A file's whole map comes with its open if it has at most this many extents: small files need no further request.
 const OPEN_MAP_EXTENTS_MAX: usize = 16;

@@ -4,10 +4,10 @@ use super::view::View;
 use bytes::Bytes;
 use holdfast_common::limits::FREED_CHUNK_DELAY_MS;
 use holdfast_common::{ChunkId, InodeId, SessionId};
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::record::TableCommand;
 use holdfast_table::{Shortage, Table, VOLUME_ACCOUNT, needs_of};
-use prost::Message as _;
 use std::collections::BTreeSet;
 
 /// Most orphans, and most truncated files, that one refusal examines.
@@ -17,7 +17,7 @@ const FREEING_NS: i64 = 3 * FREED_CHUNK_DELAY_MS as i64 * 1_000_000;
 
 /// Starts to free quota for a command that a quota has refused. `None` if the quota is really used.
 pub(super) fn reclaim(view: &mut impl View, command: Bytes) -> Option<()> {
-    let command = TableCommand::decode(command).ok()?;
+    let command = TableCommand::decode_shared(&command).ok()?;
     let (session, op, table) = (SessionId(command.session), command.mutation?.op?, view.table(Table::clone));
     let in_use: BTreeSet<InodeId> = match &op {
         Op::ReserveQuota(op) if op.needed_for == 0 => return None,

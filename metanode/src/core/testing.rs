@@ -4,6 +4,7 @@ use super::attendance::Attendance;
 use super::known::Known;
 use super::view::Borrowed;
 use holdfast_common::{Term, VolumeId};
+use holdfast_proto::Wire;
 use holdfast_proto::control::{Endpoint, HeartbeatResponse, TableAssignment};
 use holdfast_proto::duties::DutyLog;
 use holdfast_proto::meta::mutation::Op;
@@ -13,7 +14,6 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::record::TableCommand;
 use holdfast_table::{FEATURE_LEVEL, Table};
-use prost::Message;
 use std::cell::RefCell;
 
 pub(crate) const VOLUME: VolumeId = VolumeId(7);

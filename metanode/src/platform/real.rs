@@ -13,12 +13,12 @@ use bytes::Bytes;
 use holdfast_common::{NodeId, RaftGroupId, VolumeId};
 use holdfast_consensus::{Advice, Founding, Group, GroupStatus, Node, ProposeError, ReadError};
 use holdfast_node::{FileScrub, LogDisk, NodeSuperblock, VolumeManager};
+use holdfast_proto::Wire;
 use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatResponse};
 use holdfast_proto::data::{ProbeRequest, RebuildShardsRequest, RebuildShardsResponse, Status};
 use holdfast_proto::meta::{ExportResponse, ReadResponse};
 use holdfast_proto::method::{DATA_DELETE, DATA_LIST, DATA_PROBE, DATA_REBUILD, DATA_REPACK, DATA_SET_FLOOR};
 use holdfast_transport::Client;
-use prost::Message;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -80,13 +80,7 @@ impl RealPlatform {
         }
     }
 
-    async fn call<R: Message + Default>(
-        &self,
-        to: NodeId,
-        method: u16,
-        request: &impl Message,
-        timeout: Duration,
-    ) -> Answered<R> {
+    async fn call<R: Wire>(&self, to: NodeId, method: u16, request: &impl Wire, timeout: Duration) -> Answered<R> {
         let address = self.neighbours.address(to).ok_or("the node's address is unknown")?;
         self.client.unary(address, method, request, timeout).await.map_err(|error| error.to_string())
     }

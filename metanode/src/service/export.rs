@@ -9,11 +9,11 @@ use crate::table_jobs::{Job, POLL_WAIT, Polled, Progress};
 use holdfast_common::{Incarnation, VolumeId, random_bytes};
 use holdfast_consensus::StopReason;
 use holdfast_node::pieces::PIECE_BYTES;
+use holdfast_proto::Wire;
 use holdfast_proto::meta::{Code, ExportRequest, ExportResponse};
 use holdfast_proto::record::TableCommand;
 use holdfast_table::Table;
 use holdfast_transport::{Refusal, Reply};
-use prost::Message;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -131,7 +131,7 @@ async fn with_whole_log(platform: &RealPlatform, hosted: &Hosted<RealPlatform>) 
     }
     for command in unapplied.unwrap_or_default().commands {
         let before = table.clone();
-        let apply = || TableCommand::decode(command).is_ok_and(|command| table.apply_encoded(&command).is_ok());
+        let apply = || TableCommand::decode_shared(&command).is_ok_and(|command| table.apply_encoded(&command).is_ok());
         if !catch_unwind(AssertUnwindSafe(apply)).unwrap_or(false) {
             return Some(before);
         }

@@ -3,6 +3,7 @@
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ClusterId, Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_metanode::{Metanode, MetanodeConfig, format, start};
+use holdfast_proto::Wire;
 use holdfast_proto::control::nodes_server::{Nodes, NodesServer};
 use holdfast_proto::control::{
     AllocateGroupsRequest, AllocateGroupsResponse, Endpoint, Group, GroupMember, HeartbeatRequest, HeartbeatResponse,
@@ -350,7 +351,7 @@ impl MetaClient {
         asked.await.is_ok()
     }
 
-    async fn ask<Q: prost::Message, R: prost::Message + Default + std::fmt::Debug>(
+    async fn ask<Q: Wire, R: Wire + std::fmt::Debug>(
         &mut self,
         cluster: &Cluster,
         method: u16,

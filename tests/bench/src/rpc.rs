@@ -31,6 +31,8 @@ struct Header {
     filler: Bytes,
 }
 
+holdfast_proto::wire!(Header);
+
 struct Store {
     content: Bytes,
 }

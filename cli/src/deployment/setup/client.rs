@@ -7,9 +7,9 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use holdfast_client_fuse::mounting::directory_at;
 use holdfast_client_fuse::source::parts_of;
 use holdfast_client_fuse::{mount_points, mounted_at};
+use holdfast_client_fuse_daemon::mounting::directory_at;
 use holdfast_control::Volmgrs;
 use holdfast_process::identity::{self, MountIdentity};
 use holdfast_process::systemd;

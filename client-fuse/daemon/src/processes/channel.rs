@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 
-use crate::mount::read_packet;
 use crate::mounting::Descriptors;
+use holdfast_client_fuse::read_packet;
 
 #[derive(Deserialize, Serialize)]
 struct Packet<T> {

@@ -15,9 +15,9 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use super::channel::{self, Channel};
-use crate::mount::{Device, MountEntry};
 use crate::mounting::Descriptors;
 use crate::umount::{flush::is_trusted, keeper_socket};
+use holdfast_client_fuse::{Device, MountEntry};
 
 /// Time beyond a request's own limit, for the last steps of the upgrade.
 const REPLY_MARGIN: Duration = Duration::from_secs(30);

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::mount::Connection;
 use crate::mounting::Descriptors;
+use holdfast_client_fuse::Connection;
 
 /// From a keeper. If its socket closes without [`Message::Release`], the mount is an orphan.
 #[derive(Deserialize, Serialize)]
@@ -32,7 +32,7 @@ pub(super) struct Deposit {
 
 impl Deposit {
     pub(super) fn is_connected(&self) -> bool {
-        self.descriptors.named(Descriptors::FUSE).any(crate::mount::is_connected)
+        self.descriptors.named(Descriptors::FUSE).any(holdfast_client_fuse::is_connected)
     }
 
     /// Whether the last worker flushed and saved its state, and no other has served since.

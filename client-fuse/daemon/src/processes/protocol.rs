@@ -9,7 +9,7 @@ use holdfast_common::build;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use crate::mount::Connection;
+use holdfast_client_fuse::Connection;
 
 /// From the keeper.
 #[derive(Deserialize, Serialize)]

@@ -11,9 +11,9 @@ use holdfast_process::units::{parse_bandwidth, parse_duration, parse_operations,
 use holdfast_volume::CacheConfig;
 
 use super::retry;
-use crate::mount::MountOptions;
 use crate::mounting::MountRequest;
-use crate::source;
+use holdfast_client_fuse::MountOptions;
+use holdfast_client_fuse::source;
 
 const CLIENT_KEY_BYTES_MAX: usize = 200;
 /// Least budget that holds a few chunks being written.

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::control::{self, Upgrade, Upgraded};
 use super::keeper::{OWN_BINARY, open_binary};
-use crate::mount::{MountEntry, mounted_at};
+use holdfast_client_fuse::{MountEntry, mounted_at};
 
 /// The binary defaults to this one. Also returns the mount point.
 pub async fn upgrade(target: &Path, binary: Option<&Path>, upgrade: Upgrade) -> Result<(PathBuf, Upgraded)> {

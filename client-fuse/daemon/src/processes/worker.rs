@@ -15,8 +15,8 @@ use self::link::Link;
 use super::heartbeat::{self, Check};
 use super::protocol::{Order, Report};
 use super::request::Request;
-use crate::mount::SessionEnd;
 use crate::mounting::{Descriptors, Mounted, Unrecoverable};
+use holdfast_client_fuse::SessionEnd;
 
 /// Longest wait for running requests and the last flush. New calls wait meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

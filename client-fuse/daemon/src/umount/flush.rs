@@ -13,7 +13,7 @@ use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
-use crate::losses::LossReport;
+use holdfast_client_fuse::LossReport;
 
 /// A mount process that sends nothing for this long is taken to hang.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);

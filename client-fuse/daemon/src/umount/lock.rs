@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::{Uid, geteuid};
 
-use crate::mount::Device;
+use holdfast_client_fuse::Device;
 
 const KEEPER_EXTENSION: &str = "keeper";
 /// A process that is frozen while it holds the guard must not block other mounts.

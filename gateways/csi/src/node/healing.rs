@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use holdfast_client_fuse::MountEntry;
-use holdfast_client_fuse::processes::Custody;
+use holdfast_client_fuse_daemon::processes::Custody;
 use holdfast_common::Pauses;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

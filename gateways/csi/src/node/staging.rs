@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_client_fuse::processes::{Custody, Holder};
+use holdfast_client_fuse_daemon::processes::{Custody, Holder};
 use holdfast_control::EVENT_TARGET;
 use holdfast_proto::security::Limits;
 use holdfast_security::Credential;

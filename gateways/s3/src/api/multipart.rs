@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use holdfast_proto::Wire as _;
 use holdfast_proto::object::{Algorithm, Checksum, Record};
 use md5::{Digest as _, Md5};
-use prost::Message as _;
 use s3s::{S3ErrorCode, dto, s3_error};
 
 use super::{Context, list, metadata, read, write};

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use holdfast_client::tree::File;
+use holdfast_proto::Wire as _;
 use holdfast_proto::object::Record;
 use hyper::StatusCode;
-use prost::Message as _;
 
 use super::client::{Request, Response};
 use super::digest::{Digest, stated_checksum};

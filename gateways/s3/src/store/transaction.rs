@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use holdfast_client::{Error, FileSystem};
 use holdfast_common::{InodeId, Owner};
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{
     Attr, Code, CreateNode, Kind, Link, NameGuard, ObjectEvent, Rename, SetRecord, StateGuard, Step, Transact, Unlink,
@@ -13,7 +14,6 @@ use holdfast_proto::object::{self, Record};
 use holdfast_proto::volume::Remover;
 use holdfast_proto::{CREATED_INODE, escaping};
 use hyper::StatusCode;
-use prost::Message as _;
 
 use super::entry::{Entry, Path};
 use crate::error::{Failure, Result, custom, require};

@@ -115,7 +115,7 @@ impl MountBuilder {
     /// # Errors
     /// As that function.
     pub async fn mount(self) -> Result<FileSystem, Error> {
-        let mounted = Mounted::new(self.config, &self.options).await?;
+        let mounted = Box::pin(Mounted::new(self.config, &self.options)).await?;
         crate::zone::discover(&mounted.shell, self.options.zone);
         Ok(FileSystem { mounted }.with_disk_cache(self.options.disk_cache).await)
     }

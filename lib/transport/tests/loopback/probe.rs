@@ -23,6 +23,8 @@ pub(crate) struct Number {
     pub(crate) value: u64,
 }
 
+holdfast_proto::wire!(Number);
+
 /// Echoes, hangs, panics, as the method says.
 #[derive(Default)]
 pub(crate) struct Probe {
@@ -59,7 +61,7 @@ impl Service for Probe {
                 Reply::message(&number)
             }
             ZEROS => Reply::with_body(&number, vec![vec![0; usize::try_from(number.value).unwrap()].into()]),
-            LONG_HEADER => Reply::message(&vec![0_u8; usize::try_from(number.value).unwrap()]),
+            LONG_HEADER => Reply::message(&Bytes::from(vec![0; usize::try_from(number.value).unwrap()])),
             _ => return Err(Refusal::UnknownMethod),
         };
         self.finished.fetch_add(1, Ordering::SeqCst);

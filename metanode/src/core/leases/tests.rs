@@ -253,7 +253,7 @@ fn a_change_that_waits_for_long_gives_its_sequence_number_back() {
     for tried_ms in [KEPT_MS_MAX, 0] {
         let admitted = mutating::admit(&mut rig.view(), &mut request.clone(), Ok(()), Waited { came_ms: 0, tried_ms });
         let (entry, proposed) = admitted.unwrap().unwrap();
-        let reply = prost::Message::encode_to_vec(&rig.apply_encoded(&entry.command));
+        let reply = holdfast_proto::Wire::encode_to_vec(&rig.apply_encoded(&entry.command));
         assert_eq!(mutating::conclude(&mut rig.view(), proposed, Ok(reply.into())).code(), Code::Recalling);
         obey(&mut rig, writer);
     }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::core::testing::{Rig, VOLUME, assignment, create, question, unlink};
 use holdfast_common::limits::SHARDS_MAX;
+use holdfast_proto::Wire;
 use holdfast_proto::control::TableAssignment;
 use holdfast_proto::meta::mutation;
 use holdfast_proto::meta::{
@@ -11,7 +12,6 @@ use holdfast_proto::meta::{
 };
 use holdfast_table::FEATURE_LEVEL;
 use holdfast_transport::HEADER_BYTES_MAX;
-use prost::Message;
 use std::collections::BTreeMap;
 
 fn answer(view: &mut impl View, request: &ReadRequest, barrier: Result<(), ReadError>) -> ReadResponse {

@@ -8,11 +8,11 @@ use holdfast_common::checksum::crc32c;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_erasure::Geometry;
+use holdfast_proto::Wire;
 use holdfast_proto::classes::Target;
 use holdfast_proto::data::{Cut, InlinePart};
 use holdfast_proto::meta::{ChunkRecord, Inline, Move};
 use holdfast_table::{Fill, Remnant, Run, Table, stripe_bytes};
-use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most runs, and most parts of shards, of one batch: a request names each with its sources, and has to fit a frame's header.

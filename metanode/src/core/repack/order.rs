@@ -11,11 +11,11 @@ use holdfast_common::limits::SOURCES_MAX;
 use holdfast_common::proof::{Claim, ClusterSecret, NonceKey};
 use holdfast_common::{ChunkId, DiskId, Incarnation, NodeId, Nonce};
 use holdfast_erasure::{CodeMode, Geometry, Stripe, choose_stripe};
+use holdfast_proto::Wire;
 use holdfast_proto::data::{Cut, LostShard, RepackRequest, RepackedPart, Rewrite, ShardSource, SourceChunk};
 use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot};
 use holdfast_proto::storage::Secret;
 use holdfast_table::{Health, Table};
-use prost::Message;
 use std::collections::BTreeSet;
 
 /// Most bytes of a request without the nodes' addresses. A frame's header holds 1 MiB.

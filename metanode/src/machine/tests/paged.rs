@@ -3,10 +3,10 @@
 use crate::TableMachine;
 use holdfast_common::{NodeId, RaftGroupId, Random, ReplicaId};
 use holdfast_consensus::{Advice, Founding, LogFailed, NodeConfig, OpenError, Plan, SteppedNode, StopReason, Turn};
+use holdfast_proto::Wire;
 use holdfast_storage::simulated::Fault;
 use holdfast_storage::{Directory, SimulatedDisk};
 use holdfast_table::{Generator, Table};
-use prost::Message;
 use std::sync::Arc;
 
 const GROUP: RaftGroupId = RaftGroupId(1);

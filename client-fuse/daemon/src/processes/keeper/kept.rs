@@ -9,13 +9,13 @@ use nix::sys::socket::UnixAddr;
 
 use super::launcher::Launcher;
 use super::process::Worker;
-use crate::mount::Watchdog;
 use crate::mounting::Descriptors;
 use crate::processes::channel::Channel;
 use crate::processes::control::Listener;
 use crate::processes::deposit::{Deposit, Message};
 use crate::processes::protocol::{Order, Report};
 use crate::umount::{Lock, flush::is_trusted};
+use holdfast_client_fuse::Watchdog;
 
 pub(super) const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 

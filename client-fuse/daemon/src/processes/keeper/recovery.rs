@@ -9,10 +9,10 @@ use tokio::time::{sleep, timeout};
 use super::Keeper;
 use super::kept::Kept;
 use super::process::Death;
-use crate::mount::Connection;
 use crate::mounting::{Descriptors, Unrecoverable};
 use crate::processes::deposit::Deposit;
 use crate::processes::protocol::{Report, Task};
+use holdfast_client_fuse::Connection;
 
 /// Callers wait meanwhile, as long as they would for an unreachable cluster.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);

@@ -10,11 +10,11 @@ use super::Keeper;
 use super::kept::{Kept, RECONNECT_PAUSE, connect_to_holder};
 use super::launcher::Launcher;
 use super::upgrade::suspend;
-use crate::mount::Connection;
 use crate::mounting::Descriptors;
 use crate::processes::channel::Channel;
 use crate::processes::deposit::{Deposit, Message};
 use crate::umount::keeper_socket;
+use holdfast_client_fuse::Connection;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A dead worker keeps its descriptors while a notifying thread waits for the successor.

@@ -11,11 +11,11 @@ use tokio::task::JoinSet;
 
 use super::link::Link;
 use super::state;
-use crate::mount::{Connection, MountPoint, MountState, Takeover};
 use crate::mounting::{Descriptors, MountRequest, Mounted, Opened, Opening, bind_after_former, recover};
 use crate::processes::protocol::{Build, Order, Report, Start, Task};
 use crate::processes::request::Request;
 use crate::processes::retry;
+use holdfast_client_fuse::{Connection, MountPoint, MountState, Takeover};
 
 /// The metrics endpoint, if there is one, becomes a task of `endpoint`.
 pub(super) async fn start(
@@ -97,7 +97,8 @@ impl Starting<'_> {
         if retry.is_zero() {
             return Ok(point);
         }
-        let volmgrs = crate::source::volmgrs_of(volmgr).parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
+        let volmgrs =
+            holdfast_client_fuse::source::volmgrs_of(volmgr).parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
         retry::wait_for_volume(&volmgrs, volume, *retry).await?;
         // Something may have been mounted there meanwhile.
         prepare().await

@@ -5,9 +5,9 @@ use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Context as _, Result};
 
-use crate::mount::MountState;
 use crate::mounting::Descriptors;
 use crate::processes::protocol::memory_file;
+use holdfast_client_fuse::MountState;
 
 pub(super) fn write(mount: &MountState, client: &[u8]) -> Result<Descriptors> {
     let (mount, mut state) = (serde_json::to_vec(mount)?, Descriptors::default());

@@ -7,6 +7,7 @@ use crate::core::repack::convert::Obstacle;
 use crate::core::testing::{assignment, group, unlink};
 use holdfast_common::InodeId;
 use holdfast_erasure::Geometry;
+use holdfast_proto::Wire;
 use holdfast_proto::control::TableAssignment;
 use holdfast_proto::data::ShardHeader;
 use holdfast_proto::dedupe::{self, Redirect, Remap};
@@ -15,7 +16,6 @@ use holdfast_proto::snapshots::tagged;
 use holdfast_proto::storage::{Class, Compression, Encoding, Layout, Secret, SetStorage, Storage, Transition};
 use holdfast_proto::volume::Snapshot;
 use holdfast_proto::volume::manage::Change;
-use prost::Message;
 
 /// Layouts besides 4+2, each with a class of the same number.
 const COLD: u32 = 1;

@@ -5,12 +5,12 @@ use super::mixed::{address, volmgrs};
 use holdfast_admin::Admin;
 use holdfast_common::checksum::ShardPlace;
 use holdfast_common::{ChunkId, VolumeId};
+use holdfast_proto::Wire;
 use holdfast_proto::data::{self, Status};
 use holdfast_proto::method;
 use holdfast_security::Keyring;
 use holdfast_tests::wait::seconds;
 use holdfast_transport::{Answer, Client, ClientLimits, Identity};
-use prost::Message;
 use prost::bytes::Bytes;
 use std::ops::Range;
 use tokio::runtime::Runtime;
@@ -43,7 +43,7 @@ impl Ballast {
         Self { client, runtime, volume }
     }
 
-    fn call(&self, node: usize, method: u16, request: &impl Message, body: Vec<Bytes>) -> Answer {
+    fn call(&self, node: usize, method: u16, request: &impl Wire, body: Vec<Bytes>) -> Answer {
         let call = self.client.call(address(node).parse().unwrap(), method, request, body, seconds(60));
         self.runtime.block_on(call).unwrap()
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use holdfast_admin::Admin;
+use holdfast_proto::Wire;
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::read_request::Op as Read;
@@ -9,7 +10,6 @@ use holdfast_proto::meta::{self, Code, MutateResponse, ReadResponse};
 use holdfast_proto::{DENIED, data, method, raft};
 use holdfast_security::{Credential, Keyring};
 use holdfast_transport::{Client, ClientLimits, Identity, RpcError};
-use prost::Message;
 use tokio::runtime::Runtime;
 
 pub(super) const CLAIMS: &[Claim] = &claims![
@@ -54,11 +54,11 @@ impl<'a> Direct<'a> {
         self.cluster.ready().processes.iter().find(|process| process.role == role).unwrap().address.parse().unwrap()
     }
 
-    fn call<T: Message + Default>(&self, role: &str, method: u16, request: &impl Message) -> Result<T, RpcError> {
+    fn call<T: Wire>(&self, role: &str, method: u16, request: &impl Wire) -> Result<T, RpcError> {
         self.runtime.block_on(self.client.unary(self.address(role), method, request, seconds(30)))
     }
 
-    fn is_denied(&self, role: &str, method: u16, request: &impl Message) -> bool {
+    fn is_denied(&self, role: &str, method: u16, request: &impl Wire) -> bool {
         self.call::<()>(role, method, request)
             .inspect_err(|error| assert!(error.denial().is_some(), "{error}"))
             .is_err()

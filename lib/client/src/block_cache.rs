@@ -1,6 +1,6 @@
 //! Verified bytes of shards in memory, by blocks: what [`Blocks`] decides, under a lock of its own, and the waiting for it.
 
-use crate::core::blocks::{BlockKey, Blocks, Looked};
+use crate::core::reading::blocks::{BlockKey, Blocks, Looked};
 use bytes::Bytes;
 use holdfast_metrics::serial::Mutex;
 use tokio::sync::Notify;

@@ -2,7 +2,7 @@
 //! dead, slow or damaged, from any d others by reconstruction ([`rebuild`]). Every byte is verified here against the checksums
 //! that travelled with it.
 //!
-//! **Memory.** What is loaded to be kept has its room in the budget before it is asked for ([`crate::core::blocks`]). Besides, a
+//! **Memory.** What is loaded to be kept has its room in the budget before it is asked for ([`crate::core::reading::blocks`]). Besides, a
 //! read holds what it was asked for until it is answered: widened to pages, or to blocks where a sequential reader finds the
 //! budget taken; and while members fail, up to as much again for each of them, from which their parts are rebuilt. That is
 //! bounded by the reads that a caller has under way, which the kernel bounds.
@@ -15,9 +15,10 @@ mod rebuild;
 mod request;
 
 use crate::block_cache::BlockCache;
-use crate::core::blocks::{BLOCK_BYTES, BlockKey, Looked};
-use crate::core::extent_map::WHOLE_CHUNK;
-use crate::core::readahead::{Advice, Allowance};
+use crate::core::effects::Advice;
+use crate::core::reading::blocks::{BLOCK_BYTES, BlockKey, Looked};
+use crate::core::reading::extent_map::WHOLE_CHUNK;
+use crate::core::reading::readahead::Allowance;
 use crate::shell::Shell;
 use crate::{Error, FileHandle};
 use bytes::Bytes;

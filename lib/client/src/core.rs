@@ -1,111 +1,80 @@
-//! The client's state and all its decisions, as a value that is stepped: an input and a time go in, effects come out.
+//! The client's state and all its decisions, as a value that is stepped: an input and a time go in, and effects come out.
 //!
-//! It owns every deadline, retry and timer; sequence numbers and the acknowledged floor; open counts; the session's life;
-//! admission of writes; dirty ranges, generations, jobs and the order of commits; chunk ids, choice of members, burning;
-//! where the bytes of a read are; the extent maps; and the errors to be told, by handle. Bytes are opaque to it. It names no
-//! runtime, file, clock, randomness or `HashMap` (`cargo xtask test --only lint` looks for them).
+//! | Module | Owner | State |
+//! |---|---|---|
+//! | [`operations`] | [`Operations`] | calls in progress, and their deadlines |
+//! | [`requests`] | [`Requests`] | requests to the table: sequence numbers, retries and the leader's address |
+//! | [`session`] | [`Session`] | its lease, its keep-alives, and the inodes that it has open |
+//! | [`cluster`] | [`Cluster`] | block groups, addresses and storage classes |
+//! | [`namespace`] | [`Cache`] | leases, with the names and attributes that they cover |
+//! | [`recalls`] | [`Recalls`] | the watch at the leader, and recalls in progress |
+//! | [`asyncdirs`] | [`AsyncDirs`] | deferred changes of names and attributes |
+//! | [`files`] | [`Files`] | handles and open inodes, with their unflushed data and lost writes |
+//! | [`reading`] | [`Readers`] | readahead |
+//! | [`writing`] | [`Admission`], [`WriteBack`] | memory, space and quota for writes; flush jobs, chunks and commits |
+//! | [`locks`] | [`Locks`] | advisory locks |
+//! | [`rules`] | [`VolumeRules`] | the volume's mode, and flushes that the leader orders |
+//! | [`handover`] | [`Handover`] | upgrades and crash recovery |
 //!
-//! [`Core::step`] runs under one short lock, held by whoever brings the input; effects are performed after it was let go
-//! ([`effects`]). An operation ends by an outcome among the effects, by its deadline at the latest; abandoning one takes back
-//! what it holds at once. A mutation that was sent belongs to the core until it is answered, whoever waits (R8).
+//! An owner's fields are private to its module. A step that involves several owners is a method of [`Core`], in the module that it
+//! belongs to. Nothing here uses a runtime, a file, a clock or a `HashMap`, and data is opaque.
+//!
+//! [`Core::step`] runs under one short lock, and its caller performs the [`effects`] after releasing that.
 
-mod admission;
-mod asking;
-pub(crate) mod blocks;
+mod asyncdirs;
 pub(crate) mod budget;
-mod buffering;
-mod cache;
-mod cached;
-mod changing;
-mod commit_points;
-mod deferring;
-mod deltas;
-mod demand;
-pub(crate) mod depth;
-mod dirty;
+pub(crate) mod cluster;
 pub(crate) mod effects;
-pub(crate) mod extent_map;
 mod files;
-mod flush;
+pub(crate) mod formats;
 mod handover;
-mod inlining;
-mod inode;
-mod journal;
-mod lanes;
-pub(crate) mod latency;
-mod locking;
-mod loss;
-mod map_cache;
-pub(crate) mod members;
-mod merging;
-pub(crate) mod naming;
-mod opening;
+mod locks;
+pub(crate) mod namespace;
 mod operations;
-pub(crate) mod pacing;
-mod packer;
-mod pending;
-mod plan;
-mod prediction;
-mod putting;
-mod questions;
-mod quota_admission;
-mod quota_reservations;
 mod ranges;
-pub(crate) mod readahead;
-mod reading;
-mod recording;
-pub(crate) mod records;
+pub(crate) mod rate_limits;
+pub(crate) mod reading;
+mod recalls;
+mod replies;
 mod requests;
-mod reserving;
-mod rhythm;
 mod rules;
 pub(crate) mod sabotage;
-pub(crate) mod saved;
-mod session;
-pub(crate) mod session_keys;
-mod shipping;
-mod subtrees;
-mod targets;
-pub(crate) mod throttle;
+pub(crate) mod session;
 pub(crate) mod time;
-mod upkeep;
-mod watching;
-mod writeback;
-mod writes;
-mod writing;
+pub(crate) mod writing;
 
-use crate::{Error, FileHandle};
-use admission::{Cover, Memory};
-use asking::{Asked, Asker};
-use cache::Cache;
-pub(crate) use cache::Names;
-use deferring::Deferring;
-use effects::{Answer, Call, Effects, Input, Note, OpId, RequestId};
+use crate::{Error, FileHandle, OpenMode, Whence};
+use asyncdirs::AsyncDirs;
+use bytes::Bytes;
+use cluster::Cluster;
+use cluster::depth::DepthSettings;
+use cluster::members::Members;
+use effects::{Advice, Answer, Call, Effects, Input, JobId, Note, OpId, RequestId, Response};
 use files::Files;
+use files::changes::Change;
+use files::names::Name;
+use formats::records::Key;
 use handover::Handover;
-use holdfast_common::{Ascending, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
+use holdfast_common::{FileOffset, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::meta::Code;
-use holdfast_proto::storage::Storage;
-use inlining::Inlining;
-use journal::Journal;
-use latency::Percentile99;
-use locking::Locks;
-use members::Members;
-use naming::{LookedUp, Name};
-use operations::Operation;
-use quota_reservations::QuotaReservations;
+use holdfast_proto::meta::{Code, MutateResponse, ReadResponse, mutation};
+use locks::Locks;
+use namespace::Cache;
+use operations::Operations;
+use rate_limits::RateLimiter;
+use reading::readahead::Readers;
+use recalls::Recalls;
+use replies::Asked;
 use requests::Requests;
+use rules::VolumeRules;
 use sabotage::Sabotage;
 use session::Session;
-use shipping::LostChanges;
-use std::collections::{BTreeSet, VecDeque};
+use session::open_inodes::OpeningId;
 use std::time::Duration;
-use throttle::Throttle;
-use time::Moment;
-use watching::Watching;
-use writeback::WriteBack;
-use writes::ChunkWrites;
+use time::{Moment, WallClock};
+use writing::admission::Admission;
+use writing::admission::pending::PendingWrite;
+use writing::writeback::WriteBack;
 
 /// Settings of a mount. Only the budgets change.
 #[derive(Clone, Debug)]
@@ -113,7 +82,7 @@ pub(crate) struct Settings {
     pub(crate) volume: VolumeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) replicas: Vec<NodeId>,
-    /// The code of the volume's first layout.
+    /// The erasure code of the volume's first layout.
     pub(crate) code: CodeMode,
     /// The shell has the volume's key. All data is then encrypted, whatever the table says.
     pub(crate) encrypts: bool,
@@ -129,12 +98,12 @@ pub(crate) struct Settings {
     pub(crate) dirty_first_bytes: usize,
     /// Bytes that may be read ahead for all readers together.
     pub(crate) readahead_bytes: u64,
-    pub(crate) depth: depth::DepthSettings,
+    pub(crate) depth: DepthSettings,
     /// Budget of cached extent maps in bytes.
     pub(crate) map_bytes: usize,
     /// Budget of cached names and attributes in bytes.
     pub(crate) lease_bytes: usize,
-    /// Most data of a commit that goes inline.
+    /// Most bytes of a commit that are sent inline.
     pub(crate) inline_bytes_max: usize,
     /// Inline writes were asked for, so they are used on encrypted volumes and with one metadata replica too.
     pub(crate) wants_inline: bool,
@@ -142,10 +111,10 @@ pub(crate) struct Settings {
     pub(crate) async_directories: bool,
     /// It opens no session, and only learns the groups until it takes over from another process.
     pub(crate) is_standby: bool,
-    /// Keys of later sessions are drawn from it.
+    /// Seeds the keys of replacement sessions, and the nonces of chunks.
     pub(crate) seed: u64,
     pub(crate) nonce_key: holdfast_common::proof::NonceKey,
-    /// The rule that is broken; real mounts break none.
+    /// The injected bug. Real mounts have none.
     pub(crate) sabotage: Sabotage,
 }
 
@@ -153,219 +122,286 @@ pub(crate) struct Settings {
 #[derive(Debug)]
 pub(crate) struct Core {
     now: Moment,
-    /// When something falls due by time alone, or sooner.
+    /// No timer expires before this.
     due: Option<Moment>,
+    /// The effects of the current step.
     out: Effects,
     settings: Settings,
     /// Its numbers differ from those of other mounts. They are not secret.
     random: Random,
-    pub(crate) members: Members,
-    pub(crate) storage: Storage,
+    /// The peak of [`Self::held_bytes`] at the end of a step.
+    pub(crate) most_held_bytes: u64,
+    operations: Operations,
     requests: Requests<Asked>,
-    session: Session,
-    files: Files,
-    cache: Cache,
-    watching: Watching,
-    deferring: Deferring,
-    journal: Journal,
-    lost_changes: LostChanges,
-    locks: Locks,
-    handover: Handover,
-    looked_up: LookedUp,
-    /// Boxed, as requests are.
-    operations: Ascending<OpId, Box<Operation>>,
-    /// Data of some file became durable then.
-    flushed_at: Moment,
-    /// Writes that wait to be admitted, in their order.
-    writers: VecDeque<OpId>,
-    memory: Memory,
-    throttle: Throttle,
-    pub(crate) pacing: pacing::Pacing,
-    pub(crate) depth: depth::Depth,
-    lanes: lanes::Lanes,
-    readers: readahead::Readers,
-    /// The most that was held at the end of a step.
-    most_held_bytes: u64,
-    quotas: QuotaReservations,
-    heeding: rules::Heeding,
-    cover: Cover,
-    reserving: reserving::Reserving,
-    /// Inodes with dirty data, the oldest first.
-    dirty: BTreeSet<(Moment, InodeId)>,
+    recalls: Recalls,
+    readers: Readers,
+    admission: Admission,
     writeback: WriteBack,
-    inlining: Inlining,
-    writes: ChunkWrites,
-    put_latency: Percentile99,
-    /// A session was open once.
-    mounted: bool,
-    /// The metanodes refuse the credential, or a loss has stopped the mount. Operations fail with this until a session is opened again.
-    pub(crate) denied: Option<Error>,
-    /// See [`crate::FileSystem::stop_on_loss`].
-    pub(crate) stops_on_loss: bool,
-    /// See [`crate::FileSystem::has_expired_cleanly`].
-    pub(crate) has_expired_cleanly: bool,
-    /// Sessions that were lost.
-    losses: u64,
-    /// When another session is opened, after one was lost.
-    reopen_at: Option<Moment>,
-    keep_alive: Option<RequestId>,
-    keep_alive_at: Moment,
-    groups_asked: bool,
-    volmgr_asked: bool,
-    volmgr_after: Moment,
+    pub(crate) session: Session,
+    pub(crate) cluster: Cluster,
+    pub(crate) cache: Cache,
+    pub(crate) asyncdirs: AsyncDirs,
+    pub(crate) files: Files,
+    pub(crate) locks: Locks,
+    pub(crate) rules: VolumeRules,
+    pub(crate) handover: Handover,
+    pub(crate) rate_limiter: RateLimiter,
+    pub(crate) clock: WallClock,
+}
+
+pub(crate) type ReadResult = Result<ReadResponse, Error>;
+pub(crate) type MutateResult = Result<MutateResponse, Error>;
+
+/// The purpose of a request, which decides where its reply goes.
+#[derive(Debug)]
+pub(crate) enum Asker {
+    /// The reply is an operation's outcome.
+    Op(OpId),
+    /// The same for a change of an inode, for which others may be waiting.
+    Barrier(Change),
+    Create(OpId, OpeningId),
+    Open(OpId, OpeningId),
+    /// A part of an inode's map for all its readers, with the count of lost sessions at the request.
+    Map(InodeId, FileOffset, u64),
+    /// A part of an inode's map, for one operation.
+    MapFor(OpId),
+    Quota {
+        op: OpId,
+        payer: Bytes,
+        flushed_before: u64,
+    },
+    /// The quota account of a file, under the rules of this barrier.
+    Payer(OpId, InodeId, u64),
+    QuotaReturn,
+    /// The bytes that are being freed, for a write that finds the disks full.
+    Freeing(OpId),
+    OpenSession {
+        sent: Moment,
+    },
+    KeepAlive {
+        sent: Moment,
+        attach: bool,
+    },
+    Chunks {
+        asked: Moment,
+    },
+    /// A page of groups.
+    Groups,
+    /// A page of addresses, with the version of the first page.
+    Nodes(Option<u64>),
+    Commit(JobId),
+    /// The attributes of an inode whose commit was refused.
+    Refused(JobId),
+    Watch {
+        sent: Moment,
+    },
+    Settle(InodeId, u64),
+    Lock,
+    /// Leases for deferring an operation's change, with the change and its own purpose.
+    Acquire(OpId, Box<(mutation::Op, Asker)>),
+    Inodes,
+    /// With the job whose commit it carries.
+    Batch(Option<JobId>),
+    Probe(OpId),
+    Fence(OpId, SessionId),
+    /// With the count of lost sessions, as for a map.
+    Refresh(OpId, InodeId, u64),
+}
+
+/// Event that an operation waits for.
+#[derive(Debug)]
+pub(crate) enum State {
+    /// The first session and the first groups.
+    Starting,
+    /// The reply to a request. A lookup keeps its name.
+    Asked(Option<RequestId>, Option<Name>),
+    /// The reply to an open or a create.
+    Opening(OpenMode, Option<Name>),
+    /// Admission.
+    Writing(Box<PendingWrite>),
+    /// The flushes of `left` files.
+    Flushing {
+        left: usize,
+        then: Then,
+    },
+    /// Other mounts' invalidation of their pages.
+    Settling(InodeId, Then),
+    /// The table's confirmation of deferred changes.
+    Draining(Then),
+    /// Its turn among the lock requests, and the reply.
+    Locking,
+    /// Its turn to change an inode, or the answer.
+    Changing(InodeId, Option<Box<mutation::Op>>),
+    /// A part of a map.
+    Planning {
+        handle: FileHandle,
+        offset: FileOffset,
+        length_bytes: u64,
+        advice: Advice,
+        /// The size of its next request for the map.
+        extents_count: u32,
+    },
+    Seeking(Seek),
+}
+
+/// An lseek(2) from `offset` that has searched up to `at`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Seek {
+    handle: FileHandle,
+    offset: FileOffset,
+    whence: Whence,
+    at: FileOffset,
+}
+
+/// What an operation does after a wait.
+#[derive(Debug)]
+pub(crate) enum Then {
+    Nothing,
+    /// Reports a lost write. A close leaves it to be reported again.
+    Report {
+        handle: FileHandle,
+        closing: bool,
+    },
+    Secured(InodeId),
+    /// Makes deferred changes durable too.
+    Drain,
+    /// Reports lost changes, in particular those of this inode, or else gives this answer.
+    Drained(Option<InodeId>, Answer),
+    /// Reports both lost writes and lost changes.
+    Synced(FileHandle),
+    Change(InodeId, Box<mutation::Op>),
+    /// Ends a write-through. It fails if the inode's count of losses has risen.
+    Written {
+        inode: InodeId,
+        losses_count: u64,
+        sync: bool,
+    },
+    /// Fetches the map of this range, and continues in this state. Without a lease, only a map counts that is newer than the read.
+    Plan(InodeId, FileOffset, u64, Box<State>),
+    Answer(Result<Answer, Error>),
+    Seek(Seek),
 }
 
 impl Core {
     /// Nothing is sent before [`Call::Start`], so that no answer can precede the caller that waits for it.
     pub(crate) fn new(settings: Settings, members: Members, now: Moment) -> Self {
         let sabotage = settings.sabotage;
-        let plain = Storage::plain(settings.code.k().into(), settings.code.m().into());
         Self {
             now,
             due: None,
             out: Effects::default(),
             random: Random::new(settings.seed),
-            requests: Requests::new(settings.volume, settings.incarnation, settings.replicas.clone(), sabotage),
-            session: Session::default(),
-            files: Files::new(sabotage),
-            cache: Cache::new(sabotage),
-            watching: Watching::default(),
-            deferring: Deferring::default(),
-            journal: Journal::default(),
-            lost_changes: LostChanges::default(),
-            locks: Locks::default(),
-            handover: Handover::default(),
-            looked_up: LookedUp::default(),
-            operations: Ascending::default(),
-            flushed_at: Moment::default(),
-            writers: VecDeque::new(),
-            memory: Memory::new(settings.dirty_bytes),
-            lanes: lanes::Lanes::default(),
-            throttle: Throttle::new(settings.dirty_first_bytes, settings.dirty_bytes),
-            readers: readahead::Readers::default(),
-            pacing: pacing::Pacing::default(),
-            depth: depth::Depth::new(settings.depth),
             most_held_bytes: 0,
-            quotas: QuotaReservations::new(settings.limited, now),
-            heeding: rules::Heeding::default(),
-            cover: Cover::default(),
-            reserving: reserving::Reserving::default(),
-            storage: Storage { is_encrypted: settings.encrypts, ..plain },
-            dirty: BTreeSet::new(),
-            writeback: WriteBack::default(),
-            inlining: Inlining::default(),
-            writes: ChunkWrites::default(),
-            put_latency: Percentile99::starting_at(putting::SHARD_DEADLINE_MAX / 8),
-            mounted: false,
-            denied: None,
-            stops_on_loss: false,
-            has_expired_cleanly: false,
-            losses: 0,
-            reopen_at: None,
-            keep_alive: None,
-            keep_alive_at: now,
-            groups_asked: false,
-            volmgr_asked: false,
-            volmgr_after: now,
-            members,
+            operations: Operations::default(),
+            requests: Requests::new(settings.volume, settings.incarnation, settings.replicas.clone(), sabotage),
+            recalls: Recalls::default(),
+            readers: Readers::default(),
+            admission: Admission::new(&settings, now),
+            writeback: WriteBack::new(),
+            session: Session::default(),
+            cluster: Cluster::new(&settings, members, now),
+            cache: Cache::new(sabotage),
+            asyncdirs: AsyncDirs::default(),
+            files: Files::new(sabotage),
+            locks: Locks::default(),
+            rules: VolumeRules::default(),
+            handover: Handover::default(),
+            rate_limiter: RateLimiter::default(),
+            clock: WallClock::default(),
             settings,
         }
     }
 
-    /// Takes one input in. Time never goes back.
+    /// Applies one input. Time never goes back.
     pub(crate) fn step(&mut self, now: Moment, input: Input) -> Effects {
         self.now = self.now.max(now);
-        if let Some(held) = self.handover.suspended.as_mut().filter(|_| !matches!(input, Input::Activate)) {
-            held.push(input);
-            return Effects::default();
-        }
-        let stirs = self.handle(input);
+        let Some(input) = self.handover.admit(input) else { return Effects::default() };
+        let needs_tick = self.handle(input);
         self.watch();
         self.send_lock_request();
-        if stirs || self.is_stranded() || self.due.is_none_or(|due| due <= self.now) {
+        if needs_tick || self.is_stranded() || self.due.is_none_or(|due| due <= self.now) {
             self.tick();
             self.due = self.next_due();
         } else {
-            self.ship();
+            self.send_batch();
             self.skip_tick();
         }
         self.advance_handover();
-        self.take_effects()
+        self.out.ask_volmgr = self.out.ask_volmgr && self.cluster.begin_volmgr_request(self.now);
+        self.out.wake = self.due;
+        self.record_touched();
+        self.handover.release(&mut self.out)
     }
 
-    /// Answers whether the input *stirs*: writers, jobs or commits may go on after it, so that a tick has to look at them. A question
-    /// or a change of names, and its answer, touch only their operation and request: for them a tick would find nothing.
+    /// Returns whether the input needs a tick, because writes, jobs or commits may continue after it. A lookup or a change of names,
+    /// and its reply, affect only their own operation and request.
     fn handle(&mut self, input: Input) -> bool {
-        let mut stirs = true;
+        let mut needs_tick = true;
         match input {
             Input::Tick => {}
             Input::Resize(budget) => self.resize(budget),
             Input::Begin { op, call } => {
-                stirs = !matches!(call, Call::Ask(_) | Call::Mutate(_) | Call::Lock(_));
+                needs_tick = !matches!(call, Call::Ask(_) | Call::Mutate(_) | Call::Lock(_));
                 self.begin(op, call);
                 self.out.own_sends = self.out.sends.len();
             }
             Input::Undelivered { outcome } => self.undelivered(outcome),
             Input::Abandon { op } => self.abandon(op),
             Input::Answered { attempt, answer } => {
-                stirs = self.take_answer(attempt, answer);
+                needs_tick = self.take_answer(attempt, answer);
                 self.out.own_sends = self.out.sends.len();
             }
             Input::Invalidated(key) => self.invalidated(key),
             Input::Packed { write, packed } => self.packed(write, packed),
             Input::Put { write, chunk, shard, elapsed, answer } => {
-                stirs = self.put_answered(write, chunk, shard, elapsed, &answer);
+                needs_tick = self.put_answered(write, chunk, shard, elapsed, &answer);
             }
             Input::Endpoints(endpoints) => {
-                self.volmgr_asked = false;
-                self.members.learn_endpoints(&endpoints);
+                self.cluster.end_volmgr_request(&endpoints);
                 self.requests.learn_replicas(endpoints.iter().map(|endpoint| NodeId(endpoint.node)).collect());
             }
-            Input::VolumeDeleted => (self.volmgr_asked, self.requests.is_deleted) = (false, true),
+            Input::VolumeDeleted => {
+                self.cluster.end_volmgr_request(&[]);
+                self.requests.note_deletion();
+            }
             Input::Granted(grants) => self.granted(&grants),
-            Input::Unanswered { disk } => self.members.failed(disk, self.now),
-            Input::AnswersAgain { disk } => self.members.works(disk),
-            Input::Outrun { disk } => self.members.outrun(disk, self.now),
+            Input::Unanswered { disk } => self.cluster.members.failed(disk, self.now),
+            Input::AnswersAgain { disk } => self.cluster.members.works(disk),
+            Input::Outrun { disk } => self.cluster.members.outrun(disk, self.now),
             Input::DoubtGroups => self.ask_groups(),
             Input::Activate => self.activate(),
             Input::Label(handle, label) => {
-                stirs = false;
+                needs_tick = false;
                 self.files.label(handle, label);
             }
         }
-        stirs
+        needs_tick
     }
 
-    /// In place of a tick, after an input that does not stir. Only the deadline or the next try of its operation may fall due sooner
-    /// than what was known. In tests the tick is made all the same, and must do nothing.
+    /// Replaces a tick that is not needed. Only a new deadline or retry can make the timer earlier. Debug builds check that the tick
+    /// would do nothing.
     fn skip_tick(&mut self) {
-        let sooner = [self.due, self.requests.wake(), self.next_deadline(), self.journal.wake()];
+        let sooner = [self.due, self.requests.wake(), self.operations.next_deadline(), self.asyncdirs.journal.wake()];
         self.due = sooner.into_iter().flatten().min();
         if cfg!(any(test, debug_assertions)) {
-            let counts = |out: &Effects| {
-                [
-                    out.sends.len(),
-                    out.packs.len(),
-                    out.puts.len(),
-                    out.outcomes.len(),
-                    usize::from(out.reserve.is_some()),
-                ]
+            let counts = |it: &Effects| {
+                ([it.sends.len(), it.packs.len(), it.puts.len(), it.outcomes.len()], it.reserve.is_some())
             };
             let before = counts(&self.out);
             self.tick();
-            assert_eq!(before, counts(&self.out), "a step that stirs");
+            assert_eq!(before, counts(&self.out), "the step needed a tick");
             assert!(self.due <= self.next_due() || self.next_due().is_none(), "something is due sooner");
         }
     }
 
-    /// Everything that falls due by time alone, and whatever a step that stirs may have made ready.
+    /// Runs expired timers, and all work that the input may have made ready.
     fn tick(&mut self) {
-        self.requests.tick(self.now, &self.members, &mut self.out);
+        self.requests.tick(self.now, &self.cluster.members, &mut self.out);
         self.end_overdue();
         self.reopen();
-        self.renew();
+        self.keep_alive();
         self.return_quota();
-        self.freeze_old();
+        self.writeback.freeze_old(&mut self.files, self.now);
         self.resume_writes();
         self.rewrite_rested();
         self.admit_writers();
@@ -373,116 +409,47 @@ impl Core {
         self.start_jobs();
         self.commit_ready();
         self.return_recalled();
-        self.ship();
+        self.send_batch();
         self.files.bound_maps(self.settings.map_bytes);
         self.most_held_bytes = self.most_held_bytes.max(self.held_bytes());
-    }
-
-    fn take_effects(&mut self) -> Effects {
-        if self.out.ask_volmgr {
-            // By one at a time, and seldom.
-            let due = !self.volmgr_asked && self.now >= self.volmgr_after;
-            self.out.ask_volmgr = due;
-            if due {
-                (self.volmgr_asked, self.volmgr_after) = (true, self.now + upkeep::VOLMGR_INTERVAL);
-            }
-        }
-        self.out.wake = self.due;
-        self.record_touched();
-        let mut effects = std::mem::take(&mut self.out);
-        if self.handover.withholds_invalidations {
-            self.out.invalidations = std::mem::take(&mut effects.invalidations);
-        }
-        effects
     }
 
     fn next_due(&self) -> Option<Moment> {
         let moments = [
             self.requests.wake(),
-            self.next_deadline(),
-            self.keeps_alive().then_some(self.keep_alive_at),
-            self.reopen_at,
-            self.session.unsure_at(),
-            self.quotas.wake(),
-            self.writer_resumes_at(),
-            // Who waits asks for space again.
-            self.cover.stale_at(self.now).filter(|_| !self.writers.is_empty()),
-            self.dirty.first().map(|(since, _)| *since + flush::DIRTY_AGE_MAX),
-            self.writes.paused.first().map(|(at, _)| *at),
+            self.operations.next_deadline(),
+            self.session.wake(),
+            self.admission.wake(&self.operations, self.now),
             self.writeback.wake(),
-            self.journal.wake(),
+            self.asyncdirs.journal.wake(),
         ];
         moments.into_iter().flatten().min()
     }
 
-    /// The session, and the time for which this mount counts on the table to keep it (R20). Nothing while that is not sure.
+    /// The session, and the time for which the table is certain to keep it (R20).
     pub(crate) fn lease(&self, now: Moment) -> Option<(SessionId, Duration)> {
         self.requests.session().zip(self.session.lease_left(now))
     }
 
-    /// The inode of a handle that allows writing.
-    ///
-    /// # Errors
-    /// [`Error::BadHandle`].
-    pub(crate) fn open_for_writing(&mut self, handle: FileHandle) -> Result<InodeId, Error> {
-        let (file, _) = self.files.opened(handle)?;
-        if file.mode.write { Ok(file.inode) } else { Err(Error::BadHandle) }
-    }
-
-    /// The session's number now; 0 while one is being opened.
+    /// The id of the session; 0 while there is none.
     pub(crate) fn session_id(&self) -> SessionId {
         self.requests.session().unwrap_or_default()
     }
 
-    /// The name by which an inode was opened.
-    pub(crate) fn name_of(&mut self, inode: InodeId) -> Option<Name> {
-        self.files.inode(inode).and_then(|inode| inode.name.clone())
-    }
-
-    /// The open handles of an inode.
-    pub(crate) fn handles_of(&self, inode: InodeId) -> Vec<u64> {
-        self.files.get(inode).map(|inode| inode.handles.iter().copied().collect()).unwrap_or_default()
-    }
-
-    /// Inodes with a lost write that nobody was told of.
-    pub(crate) fn untold(&mut self) -> Vec<InodeId> {
-        self.files.untold()
-    }
-
-    /// Syncs of the mount no longer report the inode's lost write. The next step records that.
-    pub(crate) fn dismiss_loss(&mut self, inode: InodeId) {
-        self.files.hear(inode);
-    }
-
-    /// Inodes with data that is not committed.
-    pub(crate) fn unflushed(&mut self) -> Vec<InodeId> {
-        self.files.inodes().filter(|inode| !inode.is_clean()).map(|inode| inode.id).collect()
-    }
-
-    /// Bytes of written data and of extent maps that are held. After a step never above the two budgets, but for a single write
-    /// that is larger than the one for written data. A buffer of which later writes left a part is counted as that part, and is
-    /// at most twice as large. The data of writers that wait is their callers'.
+    /// Bytes of unflushed data and cached maps. After a step they are within the two budgets, unless a single write is larger.
+    /// A partly overwritten buffer counts with its remaining part, which is at least half. Writes that wait for admission do not count.
     pub(crate) fn held_bytes(&self) -> u64 {
-        (self.memory.used_bytes() + self.files.map_bytes()) as u64
-    }
-
-    /// The most of them at the end of any step.
-    pub(crate) fn most_held_bytes(&self) -> u64 {
-        self.most_held_bytes
-    }
-
-    fn note(&mut self, note: Note) {
-        self.out.notes.push(note);
+        (self.admission.unflushed_bytes() + self.files.map_bytes()) as u64
     }
 }
 
-/// The code of an answer, or of its part for one file. The generated accessor takes a number that this version does not know for
-/// OK: it must not be used on an answer, nor the one of any other enum whose first variant grants something.
+/// Decodes the code of a reply. Do not use the generated accessor of this enum, or of any whose first variant grants something: it
+/// turns an unknown number into that variant.
 fn code_of(number: i32) -> Result<Code, Error> {
     Code::try_from(number).map_err(|_| Error::Unknown { what: "code", number })
 }
 
-/// An answer that lacks what its request is for: a table of another version, or a bug.
+/// The error for a reply that lacks the requested field.
 pub(crate) fn missing() -> Error {
     Error::Refused { code: Code::Unavailable, detail: "incomplete response".to_owned() }
 }

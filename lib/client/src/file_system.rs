@@ -109,7 +109,9 @@ impl FileSystem {
         let Mounted { shell, reader, async_directories, .. } = &*self.mounted;
         let runtime = &*shell.runtime;
         let flushed = within(runtime, flush_max, shell.run(Call::Sync)).await;
-        let mut unflushed = shell.with(|core, _| [core.unflushed(), core.unshipped(), core.untold()].concat());
+        let mut unflushed = shell.with(|core, _| {
+            [core.files.unflushed(), core.cache.inodes_ahead().collect(), core.files.untold()].concat()
+        });
         unflushed.sort_unstable();
         unflushed.dedup();
         let mut files: Vec<_> = unflushed.iter().map(|inode| UnflushedFile { inode: *inode, path: None }).collect();
@@ -159,7 +161,7 @@ impl FileSystem {
     /// Whether an inode is in a snapshot, or the volume's mode forbids all changes as far as this mount has heard.
     #[must_use]
     pub fn is_frozen(&self, inode: InodeId) -> bool {
-        holdfast_proto::snapshots::tag_of(inode) != 0 || self.mounted.shell.with(|core, _| core.is_frozen())
+        holdfast_proto::snapshots::tag_of(inode) != 0 || self.mounted.shell.with(|core, _| core.rules.is_frozen())
     }
 
     /// Whether the credential denies root's privileges. The cluster then refuses new inodes of user or group 0.
@@ -203,7 +205,7 @@ impl FileSystem {
     /// Sum of the most that each cache held after any step of this mount, in bytes: tests compare it with the budget.
     #[must_use]
     pub fn most_held_bytes(&self) -> u64 {
-        self.mounted.shell.with(|core, _| core.most_held_bytes()) + self.mounted.reader.cache.most_held_bytes() as u64
+        self.mounted.shell.with(|core, _| core.most_held_bytes) + self.mounted.reader.cache.most_held_bytes() as u64
     }
 
     /// The session, and the time for which this mount counts on the table to keep it: what is left of its lease. Nothing
@@ -216,13 +218,13 @@ impl FileSystem {
     /// From now on, losing the session or a buffered write is permanent: pending and later operations fail, and no new session is opened.
     /// By default a loss is reported once, and a pending `fallocate` or truncation continues in the next session.
     pub fn stop_on_loss(&self) {
-        self.mounted.shell.with(|core, _| core.stops_on_loss = true);
+        self.mounted.shell.with(|core, _| core.session.stop_on_loss());
     }
 
     /// The error with which operations fail after a [loss](Self::stop_on_loss), or while the credential is refused.
     #[must_use]
     pub fn failure(&self) -> Option<Error> {
-        self.mounted.shell.with(|core, _| core.denied.clone())
+        self.mounted.shell.with(|core, _| core.session.failure())
     }
 
     /// Names the caches above this mount, once, before anything is lent to them.
@@ -240,19 +242,19 @@ impl FileSystem {
     /// Whether the cache has a directory's names up to a cookie, and would keep the page behind it. Asks nobody.
     #[must_use]
     pub fn lacks_page(&self, directory: InodeId, after_cookie: u64) -> bool {
-        self.mounted.shell.with(|core, _| core.lacks_page(directory, after_cookie))
+        self.mounted.shell.with(|core, _| core.cache.lacks_page(directory, after_cookie))
     }
 
     /// Whether the kernel may still believe something that it was lent of an inode.
     #[must_use]
     pub fn is_lent(&self, inode: InodeId) -> bool {
-        self.mounted.shell.with(|core, now| core.is_lent(inode, now))
+        self.mounted.shell.with(|core, now| core.cache.loans.is_lent(inode, now))
     }
 
     /// For each inode, whether the kernel was lent it so lately that lending it again would gain little.
     #[must_use]
     pub fn are_newly_lent(&self, inodes: impl Iterator<Item = InodeId>) -> Vec<bool> {
-        self.mounted.shell.with(|core, now| inodes.map(|inode| core.is_newly_lent(inode, now)).collect())
+        self.mounted.shell.with(|core, now| inodes.map(|inode| core.cache.loans.is_newly_lent(inode, now)).collect())
     }
 
     /// Time for which the kernel may believe that a name leads to this inode, or to none. Asks nobody.
@@ -277,7 +279,7 @@ impl FileSystem {
     /// Inodes with a lost write that no call has told of yet.
     #[must_use]
     pub fn untold_losses(&self) -> Vec<InodeId> {
-        self.mounted.shell.with(|core, _| core.untold())
+        self.mounted.shell.with(|core, _| core.files.untold())
     }
 
     fn run(&self, call: Call) -> Running<'_> {
@@ -285,7 +287,7 @@ impl FileSystem {
             && matches!(call, Call::Mutate(_) | Call::Barrier { .. } | Call::Create { .. })
         {
             let wall_ns = self.mounted.shell.runtime.wall_ns();
-            self.mounted.shell.with(|core, _| core.set_wall_clock(wall_ns));
+            self.mounted.shell.with(|core, _| core.clock.set_host(wall_ns));
         }
         self.mounted.shell.run(call)
     }

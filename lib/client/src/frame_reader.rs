@@ -5,9 +5,9 @@
 
 use crate::Error;
 use crate::chunk_reader::{ChunkRange, ChunkReader, Effort};
-use crate::core::blocks::{BlockKey, Looked};
-use crate::core::extent_map::WHOLE_CHUNK;
-use crate::core::readahead::Advice;
+use crate::core::effects::Advice;
+use crate::core::reading::blocks::{BlockKey, Looked};
+use crate::core::reading::extent_map::WHOLE_CHUNK;
 use crate::runtime::compute;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;

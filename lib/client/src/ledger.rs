@@ -7,7 +7,7 @@ mod mapping;
 mod tests;
 
 use crate::Error;
-use crate::core::records::{Flags, Key, Record, Records};
+use crate::core::formats::records::{Flags, Key, Record, Records};
 use holdfast_common::{InodeId, SessionId, VolumeId};
 use mapping::Mapping;
 use std::collections::HashMap;

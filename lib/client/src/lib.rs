@@ -41,8 +41,8 @@ pub mod handover {
     pub use crate::vital::on_fatal_panic;
 }
 
-pub use crate::core::depth::StreamSettings;
-pub use crate::core::pacing::RateLimits;
+pub use crate::core::cluster::depth::StreamSettings;
+pub use crate::core::rate_limits::RateLimits;
 pub use crate::core::sabotage::public::Sabotage;
 #[doc(hidden)]
 pub use connections::Connections;

@@ -287,7 +287,7 @@ impl Shell {
                 let elapsed = shell.now().since(started);
                 let answer = answer.map(|(response, base_latency)| {
                     pass.answered(elapsed, base_latency);
-                    shell.with(|core, now| core.depth.puts.answered(bytes, base_latency, now));
+                    shell.with(|core, now| core.cluster.depth.puts.answered(bytes, base_latency, now));
                     response
                 });
                 shell.put_in(Input::Put { write, chunk, shard, elapsed, answer });

@@ -1,6 +1,6 @@
 //! Finds the availability zone of a new mount.
 
-use crate::core::members::Home;
+use crate::core::cluster::members::Home;
 use crate::shell::Shell;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -13,9 +13,9 @@ pub(crate) fn discover(shell: &Shell, given: Option<String>) {
     match given.or_else(|| std::env::var(VARIABLE).ok()).filter(|zone| !zone.is_empty()) {
         Some(zone) => set(shell, &zone),
         None => {
-            let nodes = shell.with(|core, _| core.members.addresses());
+            let nodes = shell.with(|core, _| core.cluster.members.addresses());
             let home = Home::Host(nodes.into_iter().filter_map(source_address).collect());
-            shell.with(|core, _| core.members.set_home(home));
+            shell.with(|core, _| core.cluster.members.set_home(home));
         }
     }
 }
@@ -24,8 +24,8 @@ pub(crate) fn set(shell: &Shell, zone: &str) {
     if zone == NONE {
         return;
     }
-    shell.with(|core, _| core.members.set_home(Home::Zone(zone.to_owned())));
-    if !shell.with(|core, _| core.members.has_zone()) {
+    shell.with(|core, _| core.cluster.members.set_home(Home::Zone(zone.to_owned())));
+    if !shell.with(|core, _| core.cluster.members.has_zone()) {
         tracing::warn!(zone, "no node is in this client's zone, so reads prefer none; see 'holdfast node list'");
     }
 }

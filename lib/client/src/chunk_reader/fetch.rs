@@ -5,8 +5,8 @@ use super::rebuild::{Fetched, pages_key};
 use super::request::{Came, Request, gather, requests};
 use super::{ChunkReader, Effort, ShardPart};
 use crate::Error;
+use crate::core::cluster::members::Member;
 use crate::core::effects::Input;
-use crate::core::members::Member;
 use crate::runtime::within;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -18,7 +18,7 @@ impl ChunkReader {
     /// Fetches parts; what fails is rebuilt, as is what this client's zone can supply only in that way.
     pub(super) async fn fetch(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
         let places: Vec<(usize, Member)> = self.shell.with(|core, now| {
-            let members = &core.members;
+            let members = &core.cluster.members;
             let place = |part: &ShardPart| members.locate(&part.chunk, part.shard.into());
             let healthy = |part| {
                 place(part).filter(|member| !members.is_doubtful(member, now) && !is_rebuilt_locally(core, part, now))
@@ -81,7 +81,7 @@ impl ChunkReader {
     async fn ask_avoided(&self, parts: &[&ShardPart], effort: Effort) -> Option<Vec<Verified>> {
         let parts: Vec<ShardPart> = parts.iter().copied().cloned().collect();
         let members: Vec<Member> = self.shell.with(|core, _| {
-            let place = |part: &ShardPart| core.members.locate(&part.chunk, part.shard.into());
+            let place = |part: &ShardPart| core.cluster.members.locate(&part.chunk, part.shard.into());
             parts.iter().map(|part| place(part).filter(|member| member.alive)).collect::<Option<_>>()
         })?;
         let cost_bytes = parts.iter().map(|part| part.length_bytes).fold(0, u32::saturating_add);

@@ -1,6 +1,6 @@
 //! Read deadlines and hedging: when to read other shards besides a slow one, within which budget, and which disks to avoid. Pure.
 
-use crate::core::latency::Percentile99;
+use crate::core::cluster::latency::Percentile99;
 use holdfast_common::DiskId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,15 +2,15 @@
 
 use super::{ChunkReader, ShardPart};
 use crate::core::Core;
-use crate::core::blocks::{BLOCK_BYTES, BlockKey};
+use crate::core::reading::blocks::{BLOCK_BYTES, BlockKey};
 use crate::core::time::Moment;
 use holdfast_common::GroupId;
 use std::collections::BTreeMap;
 
 /// Whether a part in another zone is reconstructed from this one instead. That reads d shards, so a layout without zones does it only for copies.
 pub(super) fn is_rebuilt_locally(core: &Core, part: &ShardPart, now: Moment) -> bool {
-    let (members, chunk) = (&core.members, &*part.chunk);
-    let layout = || core.storage.layout(members.group(GroupId(chunk.group))?.layout);
+    let (members, chunk) = (&core.cluster.members, &*part.chunk);
+    let layout = || core.cluster.storage().layout(members.group(GroupId(chunk.group))?.layout);
     members.has_zone()
         && members.locate(chunk, part.shard.into()).is_some_and(|member| member.is_remote)
         && (chunk.data_shards == 1 || layout().is_some_and(|layout| layout.zones_count > 0))

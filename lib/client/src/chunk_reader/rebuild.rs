@@ -6,7 +6,7 @@
 use super::request::{gather, requests};
 use super::{ChunkReader, Effort, ShardPart, inconsistent};
 use crate::Error;
-use crate::core::members::{Member, Members};
+use crate::core::cluster::members::{Member, Members};
 use crate::core::time::Moment;
 use futures::future::join_all;
 use holdfast_chunk::{Fault, OwnShard, Recovery, TooFewShards, Verified};
@@ -47,7 +47,7 @@ impl ChunkReader {
         effort: Effort,
     ) -> Result<Vec<Verified>, Error> {
         let mut recoveries: Vec<Recovery<Member>> = self.shell.with(|core, now| {
-            parts.iter().map(|part| recovery(part, &core.members, now)).collect::<Result<_, Error>>()
+            parts.iter().map(|part| recovery(part, &core.cluster.members, now)).collect::<Result<_, Error>>()
         })?;
         loop {
             let (mut replacements, mut wanted, mut whose) = (Vec::new(), Vec::new(), Vec::new());

@@ -1,9 +1,9 @@
 //! Requests for parts of shards: grouped by node, sent within the window, and verified.
 
 use super::{ChunkReader, Effort, ShardPart};
-use crate::core::depth::Pipe;
+use crate::core::cluster::depth::Pipe;
+use crate::core::cluster::members::Member;
 use crate::core::effects::Input;
-use crate::core::members::Member;
 use bytes::Bytes;
 use holdfast_chunk::{Fault, Verified};
 use holdfast_common::DiskId;
@@ -88,8 +88,8 @@ impl ChunkReader {
                 if Pipe::samples(request.length_bytes.into()) {
                     let window_bytes = self.shell.fetches.limit_bytes();
                     self.shell.with(|core, now| {
-                        core.depth.fetch_window_bytes = window_bytes;
-                        core.depth.fetches.answered(request.length_bytes.into(), base_latency, now);
+                        core.cluster.depth.fetch_window_bytes = window_bytes;
+                        core.cluster.depth.fetches.answered(request.length_bytes.into(), base_latency, now);
                     });
                 }
                 let again = self.hedging.lock().answered(took, request.length_bytes, request.disks());

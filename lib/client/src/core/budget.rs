@@ -1,10 +1,11 @@
 //! Divides the memory of a mount. Pure.
 
 use super::Core;
-use super::readahead::READAHEAD_SHARE;
 
 /// Dirty data's share; the rest is for readahead, cached blocks and maps.
 const DIRTY_SHARE: usize = 2;
+/// Share of the block cache that may be read ahead. Blocks that were used stay twice as long as those that wait for their reader.
+pub(crate) const READAHEAD_SHARE: usize = 4;
 /// The extent maps' share; names and attributes get as much.
 const MAP_SHARE: usize = 12;
 
@@ -31,11 +32,10 @@ impl Core {
         let settings = &mut self.settings;
         (settings.dirty_bytes, settings.readahead_bytes) = (dirty_bytes, readahead_bytes);
         (settings.map_bytes, settings.lease_bytes) = (map_bytes, map_bytes);
-        self.memory.resize(dirty_bytes);
-        self.throttle.resize(dirty_bytes);
+
         self.shrink_cache();
-        if self.memory.is_pressed() {
-            self.freeze_for_memory();
+        if self.admission.resize(dirty_bytes) {
+            self.writeback.freeze_for_memory(&mut self.files);
         }
     }
 }

@@ -4,11 +4,11 @@
 //! performed in either order. None relies on an earlier one having been performed: where order matters, the core waits for
 //! the answer.
 
-use super::dirty::FrozenRanges;
-use super::members::Member;
-use super::readahead::Advice;
-use super::records::{Key, Record};
-use super::time::Moment;
+use super::budget::Budget;
+use super::cluster::members::Member;
+use super::formats::records::Record;
+use super::ranges::dirty::FrozenRanges;
+use super::{Key, Moment};
 use crate::kernel::Invalidation;
 use crate::{CallFailed, Error, FileHandle, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
@@ -46,6 +46,10 @@ pub(crate) struct AttemptId {
 /// A chunk being written, over all its attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WriteId(pub(crate) u64);
+
+/// A flush job, over all its attempts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct JobId(pub(super) u64);
 
 /// Purpose of a look-up of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,6 +139,19 @@ pub(crate) enum Answer {
     Told(FileHandle, Error),
 }
 
+/// Advice for one read. The default is to fetch only its pages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Advice {
+    /// Fetch whole blocks: neighbours will be wanted.
+    pub(crate) sequential: bool,
+    /// The rest of those blocks belongs to other files, so they are subject to an allowance.
+    pub(crate) is_small_file: bool,
+    /// It belongs to a stream through a file that the cache could not hold anyway.
+    pub(crate) is_scan: bool,
+    /// Load this range ahead.
+    pub(crate) ahead: Option<(FileOffset, FileOffset)>,
+}
+
 /// A part of a range that is to be read. Parts follow each other without gaps.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum PlanPiece {
@@ -156,7 +173,7 @@ pub(crate) enum Response {
 #[derive(Debug)]
 pub(crate) enum Input {
     /// The memory budget changes.
-    Resize(super::budget::Budget),
+    Resize(Budget),
     /// [`Effects::wake`] has come.
     Tick,
     /// A caller begins.

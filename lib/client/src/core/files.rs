@@ -1,20 +1,26 @@
-//! Open files: handles to inodes, and the inodes that somebody has open or that hold unflushed data; and which questions
-//! are under way, so that no answer goes back behind what was known here. Pure.
+//! Handles, and the inodes that are open or have unflushed data. A late reply never replaces newer attributes.
 
-mod guards;
+pub(crate) mod changes;
+pub(crate) mod charges;
+mod handles;
 mod handover;
+pub(crate) mod inode;
+mod loss;
+pub(crate) mod names;
+pub(crate) mod questions;
+mod rhythm;
 
-use super::effects::OpId;
-use super::inode::Inode;
-use super::loss::{Guard, Loss};
-use super::map_cache::MapBudget;
-use super::questions::{Question, Questions};
-use super::readahead::Readahead;
-use super::records::Key;
-use super::sabotage::Sabotage;
+use super::reading::map_cache::MapBudget;
+use super::reading::readahead::Readahead;
+use super::{Key, Sabotage};
 use crate::{Error, FileHandle, OpenMode};
+use changes::Changes;
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::meta::{Attr, MutateResponse, ReadResponse};
+use inode::{Frozen, Inode};
+use loss::Guard;
+use names::LookedUp;
+use questions::Questions;
 use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug, Default)]
@@ -22,30 +28,31 @@ pub(crate) struct OpenFile {
     pub(crate) inode: InodeId,
     pub(crate) mode: OpenMode,
     pub(crate) readahead: Readahead,
-    /// A lost write that its fsync has not told of yet (R22).
+    /// A lost write that its fsync has not reported yet (R22).
     error: Option<Error>,
-    /// The write was lost before the handle was opened: only fsync tells of it. If close did, every reader of the file would fail.
+    /// The write was lost before the handle was opened, so only fsync reports it. If close did, every reader of the file would fail.
     is_inherited: bool,
     /// Applies while it has an error that is not inherited.
     guard: Guard,
     /// The error of every further read, write and lock.
-    pub(crate) revoked: Option<Error>,
-    /// An fsync has told of a lost write.
+    revoked: Option<Error>,
+    /// An fsync has reported a lost write.
     has_reported: bool,
     /// See [`crate::FileSystem::label_handle`].
     label: u64,
 }
 
-/// Files that nobody has open and that are remembered for a lost write which no fsync has told of. Some 500 bytes each.
+/// Most closed files that are kept for an unreported lost write, at about 500 bytes each.
 const LOSSES_REMEMBERED_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     handles: BTreeMap<u64, OpenFile>,
-    pub(crate) next_handle: u64,
+    next_handle: u64,
+    pub(crate) looked_up: LookedUp,
     inodes: BTreeMap<InodeId, Inode>,
     maps: MapBudget,
-    questions: Questions,
+    pub(crate) questions: Questions,
     /// Inodes that stay only for a lost write, in the order of their last use: at most [`LOSSES_REMEMBERED_MAX`].
     remembered: VecDeque<InodeId>,
     /// Those that came from the ledger raise that limit, so that a crash hides none of its losses.
@@ -54,16 +61,9 @@ pub(crate) struct Files {
     has_lost: bool,
     /// Keys of the ledger whose records this step may have changed.
     pub(crate) touched: Vec<Key>,
-    /// Of inodes that are open or not: a change that is sent again must not pass what was written since.
+    /// Also for inodes that are not open: a change that is retried must not overtake later writes.
     changes: BTreeMap<InodeId, Changes>,
     sabotage: Sabotage,
-}
-
-/// Changes of an inode that no commit may overtake, nor be overtaken by (R8, R9).
-#[derive(Debug, Default)]
-pub(crate) struct Changes {
-    pub(crate) under_way: Option<OpId>,
-    pub(crate) waiting: VecDeque<OpId>,
 }
 
 impl Files {
@@ -71,16 +71,7 @@ impl Files {
         Self { sabotage, ..Self::default() }
     }
 
-    pub(crate) fn begin_question(&mut self) -> Question {
-        self.questions.begin()
-    }
-
-    /// The answer was taken in, or will never be.
-    pub(crate) fn end_question(&mut self, question: Question) {
-        self.questions.end(question);
-    }
-
-    /// Opens an inode whose present attributes are these. A lost write that no fsync has told of is this handle's to tell of, too.
+    /// Opens the inode with these attributes. The handle inherits a lost write that no fsync has reported.
     pub(crate) fn open(&mut self, attributes: Attr, mode: OpenMode) -> (FileHandle, &mut Inode) {
         let attributes = self.questions.not_older(attributes);
         self.next_handle += 1;
@@ -150,7 +141,7 @@ impl Files {
         self.inodes.values_mut()
     }
 
-    /// Does something that may change the inode's map. Nothing else may, so that the running total is right.
+    /// Runs a function that may change the inode's map, and updates the total size of maps.
     pub(crate) fn change_map<T>(&mut self, id: InodeId, change: impl FnOnce(&mut Inode) -> T) -> Option<T> {
         let inode = self.inodes.get_mut(&id)?;
         let before = inode.map_bytes();
@@ -169,7 +160,7 @@ impl Files {
         while self.maps.used_bytes() > budget_bytes {
             let Some(inode) = self.maps.eviction_order().next().and_then(|id| self.inodes.get_mut(&id)) else { return };
             let before = inode.map_bytes();
-            inode.evict_map_range();
+            inode.map.evict();
             self.maps.note_eviction(inode.id, before, inode.map_bytes());
         }
     }
@@ -187,8 +178,7 @@ impl Files {
         Ok(file.inode)
     }
 
-    /// Drops the inode's state if nobody has it open and nothing of it is under way. One with a lost write to tell of is
-    /// remembered, in place of the one that is remembered longest.
+    /// Drops the state of an inode that is closed and clean. One with an unreported loss is kept, and may displace the oldest such inode.
     pub(crate) fn forget_unused(&mut self, id: InodeId) {
         let Some(inode) = self.inodes.get(&id).filter(|inode| inode.is_unused()) else { return };
         if inode.loss.is_none() {
@@ -214,95 +204,7 @@ impl Files {
         }
     }
 
-    /// A write was lost: every handle that is open now tells of it, and each that is opened until one has (R22). The first reason
-    /// stays.
-    pub(crate) fn lost(&mut self, id: InodeId, error: &Error) {
-        let Some(inode) = self.inodes.get_mut(&id) else { return };
-        inode.loss = Some(Loss::new(inode.loss.as_ref().map_or(error, |first| &first.error)));
-        self.has_lost = true;
-        inode.losses_count += 1;
-        self.touched.extend(inode.handles.iter().copied().map(Key::Handle).chain([Key::Inode(id)]));
-        for handle in &inode.handles {
-            if let Some(file) = self.handles.get_mut(handle) {
-                file.error.get_or_insert_with(|| error.clone());
-                (file.is_inherited, file.guard) = (false, Guard::All);
-            }
-        }
-    }
-
-    /// The lost write that a close reports. This changes nothing: the kernel discards the result at every exit and exec.
-    pub(crate) fn told_by_close(&self, handle: FileHandle) -> Option<Error> {
-        self.handles.get(&handle.0).filter(|file| !file.is_inherited)?.error.clone()
-    }
-
-    /// A lost write that no call has told of. It counts as heard from now on, and stays to be told by fsync.
-    pub(crate) fn hear(&mut self, id: InodeId) -> Option<Error> {
-        let loss = self.inodes.get_mut(&id)?.loss.as_mut()?;
-        self.touched.push(Key::Inode(id));
-        (!std::mem::replace(&mut loss.was_heard, true)).then(|| loss.error.clone())
-    }
-
-    pub(crate) fn may_have_losses(&self) -> bool {
-        self.has_lost
-    }
-
-    /// The lost write that fsync tells of: this handle has told it then, and handles that are opened from now on need not.
-    pub(crate) fn tell(&mut self, handle: FileHandle) -> Option<Error> {
-        let file = self.handles.get_mut(&handle.0)?;
-        let error = file.error.take()?;
-        file.has_reported = true;
-        self.touched.extend([Key::Handle(handle.0), Key::Inode(file.inode)]);
-        if let Some(inode) = self.inodes.get_mut(&file.inode) {
-            inode.loss = None;
-        }
-        Some(error)
-    }
-
-    /// The changes of an inode. To be followed by [`Files::forget_unchanged`] once one has ended.
-    pub(crate) fn changes(&mut self, id: InodeId) -> &mut Changes {
-        self.changes.entry(id).or_default()
-    }
-
-    pub(crate) fn is_changing(&self, id: InodeId) -> bool {
-        self.changes.get(&id).is_some_and(|changes| changes.under_way.is_some())
-    }
-
-    /// Whether a change of the inode is under way or waits for its turn.
-    pub(crate) fn has_changes(&self, id: InodeId) -> bool {
-        self.changes.get(&id).is_some_and(|changes| changes.under_way.is_some() || !changes.waiting.is_empty())
-    }
-
-    /// Drops the record of changes if there are none.
-    pub(crate) fn forget_unchanged(&mut self, id: InodeId) {
-        if !self.has_changes(id) {
-            self.changes.remove(&id);
-        }
-    }
-
-    /// A lost write was to be told by a handle, and was not: it is to be told as before.
-    pub(crate) fn tell_again(&mut self, handle: FileHandle, error: Error) {
-        let Some(file) = self.handles.get_mut(&handle.0) else { return };
-        if let Some(inode) = self.inodes.get_mut(&file.inode) {
-            inode.loss.get_or_insert_with(|| Loss::new(&error));
-        }
-        file.error.get_or_insert(error);
-        self.touched.extend([Key::Handle(handle.0), Key::Inode(file.inode)]);
-    }
-
-    /// Inodes with a lost write that nobody was told of.
-    pub(crate) fn untold(&self) -> Vec<InodeId> {
-        let is_unheard = |inode: &&Inode| inode.loss.as_ref().is_some_and(|loss| !loss.was_heard);
-        let kept = self.inodes.values().filter(is_unheard).map(|inode| inode.id);
-        // A handle whose file is lost fails every call anyway.
-        let is_due = |file: &&OpenFile| file.error.is_some() && file.revoked != Some(Error::SessionLost);
-        let mut untold: Vec<InodeId> =
-            kept.chain(self.handles.values().filter(is_due).map(|file| file.inode)).collect();
-        untold.sort_unstable();
-        untold.dedup();
-        untold
-    }
-
-    /// Takes attributes from the table as this mount must show them.
+    /// Merges attributes from the table with what is known here, and returns what the mount must show.
     pub(crate) fn see(&mut self, attributes: Attr) -> Attr {
         self.note_links(&attributes);
         match self.inodes.get_mut(&InodeId(attributes.inode)) {
@@ -311,22 +213,7 @@ impl Files {
         }
     }
 
-    /// Takes in every attribute of an answer, and makes them what this mount must show.
-    pub(crate) fn see_read(&mut self, response: &mut ReadResponse) {
-        let entries = response.entries.iter_mut().filter_map(|entry| entry.attr.as_mut());
-        for attributes in response.attr.iter_mut().chain(entries) {
-            *attributes = self.see(*attributes);
-        }
-    }
-
-    /// As [`Files::see_read`]. What was changed is acknowledged now: an answer to a question from before must not go behind it.
-    pub(crate) fn see_mutated(&mut self, response: &mut MutateResponse) {
-        for attributes in response.attr.iter_mut().chain(&mut response.other_attr) {
-            *attributes = self.see_changed(*attributes);
-        }
-    }
-
-    /// The same for one inode.
+    /// As [`Self::see`], for the result of a change. Replies to earlier requests must not undo it.
     pub(crate) fn see_changed(&mut self, attributes: Attr) -> Attr {
         let shown = self.see(attributes);
         if !self.inodes.contains_key(&InodeId(shown.inode)) {
@@ -354,6 +241,55 @@ impl Files {
             file.revoked = Some(error);
         }
         self.touched.push(Key::Handle(handle));
+    }
+
+    /// Inodes with data that is not committed.
+    pub(crate) fn unflushed(&self) -> Vec<InodeId> {
+        self.inodes.values().filter(|inode| !inode.is_clean()).map(|inode| inode.id).collect()
+    }
+
+    /// Whether the table lacks data that was written to a file, because it is still buffered or was lost.
+    pub(crate) fn is_insecure(&self, inode: InodeId) -> bool {
+        self.get(inode).is_some_and(|state| !state.is_clean() || state.loss.is_some())
+    }
+
+    pub(crate) fn open_inodes(&self) -> Vec<InodeId> {
+        self.ids().filter(|id| !self.needs(*id).is_empty()).collect()
+    }
+
+    /// After a reply with an unknown code, the table may or may not have changed the inode. Its size and map are fetched again.
+    pub(super) fn doubt_after(&mut self, id: InodeId, error: &Error) {
+        if let (Error::Unknown { .. }, Some(inode)) = (error, self.inode(id)) {
+            inode.doubt();
+        }
+    }
+
+    /// Whether all generations of a file below `through` have ended.
+    pub(crate) fn has_ended(&self, id: InodeId, through: u64) -> bool {
+        self.get(id).is_none_or(|inode| inode.has_ended(through))
+    }
+
+    pub(crate) fn frozen(&self, id: InodeId, generation: u64) -> Option<&Frozen> {
+        self.get(id)?.frozen(generation)
+    }
+
+    pub(crate) fn set_committing(&mut self, id: InodeId, is_committing: bool) {
+        self.inodes.entry(id).and_modify(|inode| inode.committing = is_committing);
+    }
+
+    /// Applies [`Self::see`] to all attributes of a reply.
+    pub(crate) fn see_read(&mut self, response: &mut ReadResponse) {
+        let entries = response.entries.iter_mut().filter_map(|entry| entry.attr.as_mut());
+        for attributes in response.attr.iter_mut().chain(entries) {
+            *attributes = self.see(*attributes);
+        }
+    }
+
+    /// Applies [`Self::see_changed`] to all attributes of a reply.
+    pub(crate) fn see_mutated(&mut self, response: &mut MutateResponse) {
+        for attributes in response.attr.iter_mut().chain(&mut response.other_attr) {
+            *attributes = self.see_changed(*attributes);
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! A set of numbers as ranges: what is known of a map, what was charged. Pure.
 
+pub(crate) mod dirty;
+
 use std::collections::BTreeMap;
 
 /// Ranges by their first number, with one past their last: not empty, not overlapping, not adjoining.

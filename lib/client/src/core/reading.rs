@@ -1,34 +1,30 @@
-//! Finds the bytes of a range: maps asked for as far as they are not known. Ranges beyond the budget are evicted
-//! at the end of the step that has made use of them.
+//! The read path: finds where the bytes of a range are, and fetches the parts of the extent map that are not cached.
+//!
+//! The shell fetches the data. Maps beyond their budget are evicted at the end of the step that has used them.
 
-use super::effects::{Answer, OpId, Reading};
-use super::inode::{Found, Inode};
-use super::operations::{Seek, State, Then};
-use super::readahead::Advice;
-use super::sabotage::Sabotage;
-use super::{Asker, Core, missing};
-use crate::{Error, FileHandle, Whence, WriteAt};
+pub(crate) mod blocks;
+pub(crate) mod extent_map;
+pub(crate) mod map_cache;
+pub(crate) mod plan;
+pub(crate) mod readahead;
+
+use super::effects::Reading;
+use super::{Advice, Answer, Asker, Core, OpId, ReadResult, Sabotage, Seek, State, Then, missing};
+use crate::{Error, FileHandle, Whence};
 use holdfast_common::limits::{FILE_BYTES_MAX, PAGE_BYTES};
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{ReadMap, ReadResponse, read_request};
 use holdfast_proto::snapshots::tag_of;
-use std::ops::Range;
+use plan::Found;
 
 /// Extents asked for at once.
 const MAP_EXTENTS: u32 = 1024;
 /// Extents that a random read asks for besides one for each page. With their chunk records they take a third of a page.
-pub(super) const NEARBY_EXTENTS: u32 = 16;
+pub(crate) const NEARBY_EXTENTS: u32 = 16;
 /// Bytes of map asked for at once.
 const MAP_BYTES: u64 = 1 << 30;
 
 impl Core {
-    /// A bad handle is left for the reads to report.
-    pub(crate) fn announce_reads(&mut self, handle: FileHandle, range: Range<u64>) {
-        if let Ok(file) = self.files.file(handle) {
-            file.readahead.announce(FileOffset(range.start)..FileOffset(range.end.min(FILE_BYTES_MAX)));
-        }
-    }
-
     pub(super) fn begin_plan(
         &mut self,
         op: OpId,
@@ -44,17 +40,17 @@ impl Core {
         let advice = match reading {
             Reading::Wanted if offset.0 <= FILE_BYTES_MAX => {
                 let budget_bytes = self.settings.readahead_bytes;
-                self.readers.path_bytes = self.depth.readahead_bytes();
-                self.readers.window_bytes_max = self.depth.settings.streams.prefetch_bytes;
+                self.readers.path_bytes = self.cluster.depth.readahead_bytes();
+                self.readers.window_bytes_max = self.cluster.depth.settings.streams.prefetch_bytes;
                 file.readahead.read(&mut self.readers, (offset, length_bytes), inode.size_bytes(), budget_bytes)
             }
             Reading::Wanted | Reading::Again | Reading::Ahead | Reading::Layout => Advice::default(),
         };
         let id = inode.id;
         if reading == Reading::Again {
-            self.files.change_map(id, Inode::forget_map);
+            self.files.change_map(id, |inode| inode.forget_map());
         }
-        self.note_use(id);
+        self.cache.note_use(id);
         let is_random = matches!(reading, Reading::Wanted | Reading::Again) && !advice.sequential;
         let extents_count = if is_random { self.extents_for_random_read(id, length_bytes) } else { MAP_EXTENTS };
         let state = State::Planning { handle, offset, length_bytes, advice, extents_count };
@@ -62,11 +58,11 @@ impl Core {
             || self.knows_content(id)
             || self.settings.sabotage == Sabotage::UnleasedMapsBelieved
         {
-            self.set(op, state);
+            self.operations.set(op, state);
             self.plan(op);
         } else {
             // Own data that is under way may be older than what another mount has written over it.
-            self.flush(op, id, Then::Plan(id, Box::new(state)));
+            self.flush(op, id, Then::Plan(id, offset, length_bytes, Box::new(state)));
         }
         Ok(())
     }
@@ -80,18 +76,9 @@ impl Core {
         pages_count.saturating_add(NEARBY_EXTENTS).min(MAP_EXTENTS)
     }
 
-    /// Without a lease, only a map counts that is asked for after the read began.
-    pub(super) fn plan_anew(&mut self, op: OpId, inode: InodeId, state: State) {
-        if let State::Planning { offset, length_bytes, .. } = state {
-            self.set(op, state);
-            self.ask_map_for(op, inode, offset, length_bytes);
-        }
-    }
-
     /// Looks the range up; asks for what is not known of its map.
     pub(super) fn plan(&mut self, op: OpId) {
-        let Some(&State::Planning { handle, offset, length_bytes, advice, extents_count }) =
-            self.operations.get(&op).map(|operation| &operation.state)
+        let Some(&State::Planning { handle, offset, length_bytes, advice, extents_count }) = self.operations.state(op)
         else {
             return;
         };
@@ -105,8 +92,7 @@ impl Core {
                 inode.map_fetch.wait(op);
                 let id = inode.id;
                 if self.ask_map(id, offset, extents_count)
-                    && let Some(State::Planning { extents_count, .. }) =
-                        self.operations.get_mut(&op).map(|operation| &mut operation.state)
+                    && let Some(State::Planning { extents_count, .. }) = self.operations.state_mut(op)
                 {
                     // One reply must eventually cover the read, because earlier parts may be evicted or outdated.
                     *extents_count = (*extents_count * 2).min(MAP_EXTENTS);
@@ -123,31 +109,16 @@ impl Core {
             return false;
         }
         let op = ReadMap { inode: id.0, offset: offset.0, length_bytes: MAP_BYTES, max_extents };
-        let losses = self.losses;
-        self.ask(read_request::Op::ReadMap(op), Asker::Map(id, offset, losses));
+        self.ask(read_request::Op::ReadMap(op), Asker::Map(id, offset, self.session.losses_count()));
         true
     }
 
-    /// The inode of an append whose end the table has to tell again first.
-    pub(super) fn end_unknown(&mut self, handle: FileHandle, at: WriteAt) -> Option<InodeId> {
-        let WriteAt::End { .. } = at else { return None };
-        let (_, inode) = self.files.opened(handle).ok()?;
-        inode.is_doubtful().then_some(inode.id)
-    }
-
-    pub(super) fn map_answered(
-        &mut self,
-        id: InodeId,
-        offset: FileOffset,
-        losses: u64,
-        answer: Result<ReadResponse, Error>,
-    ) {
-        let outdated = losses < self.losses;
+    pub(super) fn map_answered(&mut self, id: InodeId, offset: FileOffset, losses: u64, answer: ReadResult) {
         let Some(inode) = self.files.inode(id) else { return };
         let waiting = inode.map_fetch.end(offset.0);
         match answer {
             // It may be from before what the lost session changed.
-            Ok(_) if outdated => waiting.into_iter().for_each(|op| self.plan(op)),
+            Ok(_) if losses < self.session.losses_count() => waiting.into_iter().for_each(|op| self.plan(op)),
             Ok(ReadResponse { attr: Some(attributes), map: Some(map), .. }) => {
                 self.files.change_map(id, |inode| inode.learn_fetched_map(attributes, &map));
                 waiting.into_iter().for_each(|op| self.plan(op));
@@ -165,7 +136,7 @@ impl Core {
     pub(super) fn seek_from(&mut self, op: OpId, seek @ Seek { handle, offset, at, .. }: Seek) {
         match self.files.file(handle).map(|file| file.inode) {
             Ok(inode) => {
-                self.set(op, State::Seeking(seek));
+                self.operations.set(op, State::Seeking(seek));
                 // Most searches end nearby. The others ask for all the rest, because a hole costs the table nothing.
                 let length_bytes = if at == offset { MAP_BYTES } else { FILE_BYTES_MAX.saturating_sub(at.0) };
                 self.ask_map_for(op, inode, at, length_bytes);
@@ -179,12 +150,12 @@ impl Core {
         self.ask(read_request::Op::ReadMap(map), Asker::MapFor(op));
     }
 
-    pub(super) fn map_for_answered(&mut self, op: OpId, answer: Result<ReadResponse, Error>) {
+    pub(super) fn map_for_answered(&mut self, op: OpId, answer: ReadResult) {
         let response = match answer {
             Ok(response) => response,
             Err(error) => return self.fail(op, error),
         };
-        match self.operations.get(&op).map(|operation| &operation.state) {
+        match self.operations.state(op) {
             Some(&State::Seeking(seek)) => match sought(&response, seek) {
                 Sought::Found(found) => self.finish(op, Ok(Answer::Offset(found))),
                 Sought::Nothing => self.finish(op, Err(Error::NoSuchOffset)),
@@ -239,3 +210,6 @@ fn sought(response: &ReadResponse, Seek { offset, whence, mut at, .. }: Seek) ->
         Whence::Hole | Whence::Data => Sought::On(at),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,13 +4,11 @@
 //! executes it exactly once (R8). A number counts as acknowledged only when its answer was taken in. Questions may be
 //! dropped at any time.
 
-mod postponing;
+pub(crate) mod postponing;
 mod verdict;
 
-use super::effects::{AttemptId, Effects, Note, RequestId, Response, Send, Wire};
-use super::members::Members;
-use super::sabotage::Sabotage;
-use super::time::Moment;
+use super::effects::{AttemptId, Send, Wire};
+use super::{Effects, Members, Moment, Note, RequestId, Response, Sabotage};
 use crate::{CallFailed, Error};
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
 use holdfast_common::{Ascending, Incarnation, NodeId, Pauses, SessionId, VolumeId};
@@ -73,21 +71,17 @@ pub(crate) enum Outcome<A> {
     Pending,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Target {
-    index: usize,
-    named: Option<SocketAddr>,
-}
-
 /// Requests under way of one mount. `A` says what an answer is for.
 #[derive(Debug)]
 pub(crate) struct Requests<A> {
     volume: VolumeId,
     incarnation: Incarnation,
     replicas: Vec<NodeId>,
-    target: Target,
+    /// The replica to ask, unless one has named the leader.
+    replica_index: usize,
+    leader: Option<SocketAddr>,
     session: Option<SessionId>,
-    pub(crate) next_sequence: u64,
+    next_sequence: u64,
     outstanding: Ascending<u64>,
     next_id: u64,
     /// Boxed, to be moved cheaply.
@@ -96,9 +90,9 @@ pub(crate) struct Requests<A> {
     /// Without a number or a session yet, in their order.
     waiting: VecDeque<RequestId>,
     /// The mount takes leases.
-    pub(crate) caches: bool,
+    caches: bool,
     /// The volume manager's last word. Alone it proves nothing: after a restore, it may not know a volume that is served.
-    pub(crate) is_deleted: bool,
+    is_deleted: bool,
     /// Metanodes that have refused the credential, or lack a deleted volume, since the last other response of any.
     deniers: BTreeSet<SocketAddr>,
     sabotage: Sabotage,
@@ -127,7 +121,8 @@ impl<A> Requests<A> {
             volume,
             incarnation,
             replicas,
-            target: Target { index: 0, named: None },
+            replica_index: 0,
+            leader: None,
             session: None,
             next_sequence: 1,
             outstanding: Ascending::default(),
@@ -146,12 +141,6 @@ impl<A> Requests<A> {
         self.session
     }
 
-    /// Requests that are not answered yet.
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.requests.len()
-    }
-
     /// Goes on under a new session; numbers start anew. What waited for it is sent.
     pub(crate) fn set_session(&mut self, session: SessionId, now: Moment, members: &Members, out: &mut Effects) {
         self.session = Some(session);
@@ -167,20 +156,6 @@ impl<A> Requests<A> {
         let mutations = self.requests.iter().filter(|(_, request)| matches!(request.body, Body::Mutation(_)));
         let ended: Vec<RequestId> = mutations.map(|(id, _)| *id).collect();
         ended.into_iter().filter_map(|id| self.remove(id)).map(|request| request.asker).collect()
-    }
-
-    /// Sends a request as soon as it may be sent.
-    pub(crate) fn start(
-        &mut self,
-        body: Body,
-        asker: A,
-        now: Moment,
-        members: &Members,
-        out: &mut Effects,
-    ) -> RequestId {
-        let id = self.hold(body, asker);
-        self.release(id, now, members, out);
-        id
     }
 
     /// Makes a request that is not sent before it is [released](Self::release).
@@ -288,10 +263,7 @@ impl<A> Requests<A> {
     }
 
     fn address(&self, members: &Members) -> Option<SocketAddr> {
-        self.target.named.or_else(|| {
-            let node = self.replicas.get(self.target.index % self.replicas.len().max(1))?;
-            members.address(*node)
-        })
+        self.leader.or_else(|| members.address(*self.replicas.get(self.replica_index % self.replicas.len().max(1))?))
     }
 
     fn send(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) {
@@ -411,7 +383,7 @@ impl<A> Requests<A> {
                 return Outcome::Answered(request.asker, answer);
             }
             Verdict::Follow(leader) if leader != asked => {
-                self.target.named = Some(leader);
+                self.leader = Some(leader);
                 self.retry_at(id, now + FOLLOW_PAUSE);
             }
             Verdict::Again => self.pause(id, now),
@@ -483,8 +455,25 @@ impl<A> Requests<A> {
     /// Turns to the next replica, unless somebody else already turned away from `failed`.
     fn turn_from(&mut self, failed: SocketAddr, members: &Members) {
         if self.address(members) == Some(failed) {
-            self.target = Target { index: (self.target.index + 1) % self.replicas.len().max(1), named: None };
+            (self.replica_index, self.leader) = ((self.replica_index + 1) % self.replicas.len().max(1), None);
         }
+    }
+
+    pub(crate) fn ask_for_leases(&mut self, caches: bool) {
+        self.caches = caches;
+    }
+
+    pub(crate) fn note_deletion(&mut self) {
+        self.is_deleted = true;
+    }
+
+    pub(crate) fn next_sequence(&self) -> u64 {
+        self.next_sequence
+    }
+
+    /// Continues the numbering of the previous process.
+    pub(crate) fn resume_at(&mut self, sequence: u64) {
+        self.next_sequence = sequence;
     }
 }
 

@@ -1,8 +1,7 @@
 //! The volume's mode, and barriers: flushes that the leader asks of all mounts (decision 26).
 
-use super::Core;
-use super::pending::PendingWrite;
-use crate::Error;
+use super::{Core, Files};
+use crate::{Error, FileHandle, WriteAt};
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::lease::Barriers;
 use holdfast_proto::meta::Code;
@@ -19,24 +18,24 @@ struct Flush {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Heeding {
-    pub(super) rules: Rules,
+pub(crate) struct VolumeRules {
+    current: Rules,
     flushed: u64,
     /// It is finished before a later barrier is begun, so that frequent barriers cannot starve each other.
     flush: Option<Flush>,
     is_host_stopping: bool,
     /// The host is shutting down, and its programs may still write.
-    pub(super) is_leaving: bool,
+    is_leaving: bool,
 }
 
-impl Heeding {
+impl VolumeRules {
     pub(super) fn barriers(&self) -> Barriers {
-        Barriers { heard: self.rules.barrier, flushed: self.flushed }
+        Barriers { heard: self.current.barrier, flushed: self.flushed }
     }
 
-    /// The next session may be of a restored table, which counts barriers anew. The mode stays until it is told.
-    pub(super) fn forget_barriers(&mut self) {
-        *self = Self { rules: Rules { barrier: 0, ..self.rules }, ..Self::default() };
+    /// The next session may be with a restored table, whose barriers start again. The mode stays until the leader sends it.
+    pub(super) fn end_session(&mut self) {
+        *self = Self { current: Rules { barrier: 0, ..self.current }, ..Self::default() };
     }
 
     /// Whether the table is certain to accept this change later.
@@ -47,79 +46,81 @@ impl Heeding {
             Op::Rename(op) => (false, op.parent != op.new_parent),
             _ => (false, false),
         };
-        self.rules.mode() <= if adds { Mode::AppendOnly } else { Mode::ReadWrite }
-            && !(may_charge && self.rules.has_quotas)
-            && !self.rules.expects_outage
-    }
-}
-
-impl Core {
-    pub(super) fn heed_rules(&mut self, rules: Rules) {
-        self.quotas.heed_limit(self.heeding.rules.quota_bytes, rules.quota_bytes, self.now);
-        self.pacing.heed(&rules, self.now);
-        self.heeding.rules = rules;
+        self.current.mode() <= if adds { Mode::AppendOnly } else { Mode::ReadWrite }
+            && !(may_charge && self.current.has_quotas)
+            && !self.current.expects_outage
     }
 
-    /// Works toward the last barrier that was heard. True if one was reached.
-    pub(super) fn advance_barrier(&mut self) -> bool {
-        let before = self.heeding.flushed;
-        while self.heeding.flushed < self.heeding.rules.barrier {
-            let mut flush = self.heeding.flush.take().unwrap_or_else(|| self.begin_barrier_flush());
-            while flush
-                .files
-                .pop_if(|(id, through)| self.files.get(*id).is_none_or(|file| file.has_ended(*through)))
-                .is_some()
-            {}
-            if !flush.files.is_empty() || !self.journal.has_applied(flush.journal_position) {
-                self.heeding.flush = Some(flush);
-                break;
-            }
-            self.heeding.flushed = flush.barrier;
-        }
-        self.heeding.flushed > before
+    pub(super) fn current(&self) -> Rules {
+        self.current
     }
 
-    fn begin_barrier_flush(&mut self) -> Flush {
-        self.freeze_everything();
-        self.journal.hurry(self.journal.end());
-        let files =
-            self.files.inodes().filter(|file| !file.is_clean()).map(|file| (file.id, file.frozen_through())).collect();
-        Flush { barrier: self.heeding.rules.barrier, journal_position: self.journal.end(), files }
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_leaving
     }
 
     pub(crate) fn expects_outage(&self) -> bool {
-        self.heeding.rules.expects_outage
+        self.current.expects_outage
     }
 
     pub(crate) fn note_host_shutdown(&mut self, has_writers: bool) {
-        (self.heeding.is_host_stopping, self.heeding.is_leaving) = (true, has_writers);
-    }
-
-    /// The cluster has stopped as announced, and this host is shutting down too. Waiting would only delay that.
-    pub(super) fn is_stranded(&self) -> bool {
-        self.heeding.is_host_stopping && self.expects_outage() && self.session.lease_left(self.now).is_none()
+        (self.is_host_stopping, self.is_leaving) = (true, has_writers);
     }
 
     pub(crate) fn refuses_overwrites(&self) -> bool {
-        self.heeding.rules.mode() != Mode::ReadWrite
+        self.current.mode() != Mode::ReadWrite
     }
 
     pub(crate) fn is_frozen(&self) -> bool {
-        self.heeding.rules.mode() >= Mode::ReadOnly
+        self.current.mode() >= Mode::ReadOnly
     }
 
-    pub(super) fn check_mode(&mut self, write: &PendingWrite) -> Result<(), Error> {
-        match self.heeding.rules.mode() {
+    pub(super) fn check_mode(&self, handle: FileHandle, at: WriteAt, files: &mut Files) -> Result<(), Error> {
+        match self.current.mode() {
             Mode::ReadWrite => Ok(()),
             Mode::ReadOnly | Mode::Replica => Err(Error::ReadOnly),
             Mode::AppendOnly => {
-                let (_, file) = self.files.opened(write.handle)?;
+                let (_, file) = files.opened(handle)?;
                 let attr = file.attributes();
-                if file.offset_of(write.at).0 >= attr.size_bytes || attr.flags & InodeFlags::LINKABLE.bits() != 0 {
+                if file.offset_of(at).0 >= attr.size_bytes || attr.flags & InodeFlags::LINKABLE.bits() != 0 {
                     return Ok(());
                 }
                 Err(Error::Refused { code: Code::NotPermitted, detail: "the volume is append-only".to_owned() })
             }
         }
+    }
+}
+
+impl Core {
+    pub(super) fn apply_rules(&mut self, rules: Rules) {
+        self.admission.quotas.heed_limit(self.rules.current.quota_bytes, rules.quota_bytes, self.now);
+        self.rate_limiter.heed(&rules, self.now);
+        self.rules.current = rules;
+    }
+
+    /// Flushes for the newest barrier. Returns whether a barrier was completed.
+    pub(super) fn advance_barrier(&mut self) -> bool {
+        let before = self.rules.flushed;
+        while self.rules.flushed < self.rules.current.barrier {
+            let mut flush = self.rules.flush.take().unwrap_or_else(|| {
+                self.writeback.freeze_everything(&mut self.files);
+                self.asyncdirs.journal.hurry_all();
+                let files =
+                    self.files.inodes().filter(|it| !it.is_clean()).map(|it| (it.id, it.frozen_through())).collect();
+                Flush { barrier: self.rules.current.barrier, journal_position: self.asyncdirs.journal.end(), files }
+            });
+            while flush.files.pop_if(|(id, through)| self.files.has_ended(*id, *through)).is_some() {}
+            if !flush.files.is_empty() || !self.asyncdirs.journal.has_applied(flush.journal_position) {
+                self.rules.flush = Some(flush);
+                break;
+            }
+            self.rules.flushed = flush.barrier;
+        }
+        self.rules.flushed > before
+    }
+
+    /// The cluster has stopped as announced, and this host is shutting down too. Waiting would only delay that.
+    pub(super) fn is_stranded(&self) -> bool {
+        self.rules.is_host_stopping && self.rules.expects_outage() && self.session.lease_left(self.now).is_none()
     }
 }

@@ -1,5 +1,6 @@
-//! Time as the core is told it: a monotonic clock that it never reads itself.
+//! Time. The core reads no clock: each step brings the monotonic time, and callers and the leader bring the wall clock.
 
+use holdfast_proto::timeline::CORRECTION_NS_MIN;
 use std::ops::Add;
 use std::time::Duration;
 
@@ -19,5 +20,46 @@ impl Add<Duration> for Moment {
 
     fn add(self, later: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(later.as_nanos()).unwrap_or(u64::MAX)))
+    }
+}
+
+/// Furthest that this host's clock is followed ahead of the leader's.
+const AHEAD_NS_MAX: i64 = 500_000_000;
+
+/// The wall clocks that date writes and deferred changes.
+#[derive(Debug, Default)]
+pub(crate) struct WallClock {
+    /// The last reading of the leader's clock, and when it arrived.
+    leader: (i64, Moment),
+    /// The last reading of this host's.
+    wall_ns: i64,
+}
+
+impl WallClock {
+    pub(super) fn set_leader(&mut self, leader_ns: i64, now: Moment) {
+        self.leader = (leader_ns, now);
+    }
+
+    /// Gives the time of the change that begins next.
+    pub(crate) fn set_host(&mut self, wall_ns: i64) {
+        self.wall_ns = wall_ns;
+    }
+
+    pub(crate) fn leader_ns(&self, now: Moment) -> i64 {
+        let elapsed_ns = i64::try_from(now.since(self.leader.1).as_nanos()).unwrap_or(i64::MAX);
+        self.leader.0.saturating_add(elapsed_ns)
+    }
+
+    /// The time of a write: this host's, or the leader's if they are far apart.
+    pub(crate) fn write_time_ns(&self, wall_ns: i64, now: Moment) -> i64 {
+        let leader_ns = self.leader_ns(now);
+        let is_wrong = self.leader.0 != 0 && wall_ns.abs_diff(leader_ns) > CORRECTION_NS_MIN.unsigned_abs();
+        if is_wrong { leader_ns } else { wall_ns }
+    }
+
+    /// This host's time, which also dates its writes, as far as it agrees with the leader's.
+    pub(crate) fn change_time_ns(&self, now: Moment) -> i64 {
+        let leader_ns = self.leader_ns(now);
+        self.wall_ns.clamp(leader_ns, leader_ns.saturating_add(AHEAD_NS_MAX))
     }
 }

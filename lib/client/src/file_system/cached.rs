@@ -1,8 +1,9 @@
 //! A directory that the cache has whole, read in place: copying its names takes longer than the kernel needs for them.
 
 use super::{FileSystem, attributes_of, kind_of};
+use crate::core::Core;
+use crate::core::namespace::Names;
 use crate::core::time::Moment;
-use crate::core::{Core, Names};
 use crate::{Attributes, NodeKind};
 use holdfast_common::InodeId;
 
@@ -46,7 +47,7 @@ impl CachedDirectory<'_> {
     /// See [`FileSystem::are_newly_lent`].
     #[must_use]
     pub fn is_newly_lent(&self, inode: InodeId) -> bool {
-        self.core.is_newly_lent(inode, self.now)
+        self.core.cache.loans.is_newly_lent(inode, self.now)
     }
 }
 
@@ -54,7 +55,7 @@ impl FileSystem {
     /// Notes a listing, and says whether to lend its entries to the kernel. False while mounts compete for names. Asks nobody.
     #[must_use]
     pub fn lends_entries(&self, directory: InodeId) -> bool {
-        self.mounted.shell.with(|core, now| core.lends_entries(directory, now))
+        self.mounted.shell.with(|core, now| core.cache.loans.contention.admit_listing(directory, now))
     }
 
     /// Looks at a directory, if a lease vouches for all its names. Asks nobody.
@@ -62,7 +63,7 @@ impl FileSystem {
     /// `look` runs under the mount's lock. It must be short, and must not call this file system.
     pub fn with_directory<T>(&self, inode: InodeId, look: impl FnOnce(CachedDirectory<'_>) -> Option<T>) -> Option<T> {
         self.mounted.shell.with(|core, now| {
-            let (attr, names) = core.whole_directory(inode, now)?;
+            let (attr, names) = core.cache.whole_directory(inode, now)?;
             let last_cookie = names.behind(0).next_back().map_or(0, |(cookie, _)| *cookie);
             let attributes = attributes_of(attr).ok()?;
             look(CachedDirectory { attributes, parent: names.parent, last_cookie, names, core, now })

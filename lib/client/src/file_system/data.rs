@@ -3,8 +3,7 @@
 use super::names::create_request;
 use super::{FileHandle, FileSystem, attributes_of, missing};
 use crate::chunk_reader::{ChunkRange, Effort};
-use crate::core::effects::{Answer, Call, Input, PlanPiece, Reading};
-use crate::core::readahead::Advice;
+use crate::core::effects::{Advice, Answer, Call, Input, PlanPiece, Reading};
 use crate::frame_reader::{self, stored};
 use crate::kernel::Invalidation;
 use crate::{Attributes, Error, FallocateMode, NewMode, NewNode, OpenMode, Whence, WriteAt};
@@ -88,7 +87,7 @@ impl FileSystem {
 
     /// The mode of an open file, and its attributes as this mount knows them. Asks nobody.
     pub fn open_file(&self, handle: FileHandle) -> Result<(OpenMode, Attributes), Error> {
-        let (mode, attr) = self.mounted.shell.with(|core, _| core.open_file(handle))?;
+        let (mode, attr) = self.mounted.shell.with(|core, _| core.files.open_file(handle))?;
         Ok((mode, attributes_of(&attr)?))
     }
 
@@ -249,7 +248,7 @@ impl FileSystem {
         mode: FallocateMode,
         kill_suid_sgid: bool,
     ) -> Result<(), Error> {
-        let inode = self.mounted.shell.with(|core, _| core.open_for_writing(handle))?;
+        let inode = self.mounted.shell.with(|core, _| core.files.open_for_writing(handle))?;
         if offset.checked_add(length_bytes).is_none_or(|end| end > FILE_BYTES_MAX) {
             return Err(Error::FileTooLarge);
         }
@@ -259,7 +258,7 @@ impl FileSystem {
             FallocateMode::ZeroRange { keep_size } => (ProtoMode::ZeroRange, keep_size),
         };
         if !keep_size && offset + length_bytes > self.open_file(handle)?.1.size_bytes {
-            self.mounted.shell.with(|core, _| core.check_loss(handle, offset + length_bytes))?;
+            self.mounted.shell.with(|core, _| core.files.check_loss(handle, offset + length_bytes))?;
         }
         // The table bounds the work of one entry, and says how far it came; nothing said means all.
         let (mut at, end) = (offset, offset + length_bytes);
@@ -296,8 +295,8 @@ impl FileSystem {
         length_bytes: u64,
         kill_suid_sgid: bool,
     ) -> Result<u64, Error> {
-        let inode = self.mounted.shell.with(|core, _| core.open_for_writing(to.0))?;
-        self.mounted.shell.with(|core, _| core.check_loss(to.0, to.1))?;
+        let inode = self.mounted.shell.with(|core, _| core.files.open_for_writing(to.0))?;
+        self.mounted.shell.with(|core, _| core.files.check_loss(to.0, to.1))?;
         let from_inode = self.open_file(from.0)?.1.inode.0;
         self.run(Call::Commit(InodeId(from_inode))).await?;
         self.flush(from.0).await?;

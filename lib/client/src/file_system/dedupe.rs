@@ -2,9 +2,8 @@
 
 use super::{FileHandle, FileSystem};
 use crate::chunk_reader::{ChunkRange, Effort};
-use crate::core::effects::Input;
-use crate::core::extent_map::WHOLE_CHUNK;
-use crate::core::readahead::Advice;
+use crate::core::effects::{Advice, Input};
+use crate::core::reading::extent_map::WHOLE_CHUNK;
 use crate::{Error, frame_reader};
 use bytes::Bytes;
 use holdfast_common::ChunkId;
@@ -31,7 +30,8 @@ impl FileSystem {
             let found = self.ask(read_request::Op::ListChunks(list)).await?.chunks.pop();
             let Some(chunk) = found.filter(|it| it.chunk == id.0).map(Arc::new) else { return Ok(None) };
             let is_degraded = self.mounted.shell.with(|core, _| {
-                (0..chunk.slots.len()).any(|shard| core.members.locate(&chunk, shard).is_some_and(|it| !it.alive))
+                (0..chunk.slots.len())
+                    .any(|shard| core.cluster.members.locate(&chunk, shard).is_some_and(|it| !it.alive))
             });
             if is_degraded {
                 return Err(Error::Unreadable(format!("chunk {id} has a shard on an offline disk")));

@@ -29,7 +29,7 @@ impl FileSystem {
     /// lease was evicted or fenced instead.
     #[must_use]
     pub fn has_expired_cleanly(&self) -> bool {
-        self.mounted.shell.with(|core, _| core.has_expired_cleanly)
+        self.mounted.shell.with(|core, _| core.session.has_expired_cleanly())
     }
 
     /// Replaces [`crate::MountConfig::memory_bytes`]. Dirty data beyond it stays until it is flushed.
@@ -41,7 +41,7 @@ impl FileSystem {
 
     /// A hint for readahead: the handle will read this range in order.
     pub fn announce_reads(&self, handle: FileHandle, range: Range<u64>) {
-        self.mounted.shell.with(|core, _| core.announce_reads(handle, range));
+        self.mounted.shell.with(|core, _| core.files.announce_reads(handle, range));
     }
 
     /// The total length of all reads and writes that have begun.
@@ -53,7 +53,7 @@ impl FileSystem {
     /// The nodes that it may connect to.
     #[must_use]
     pub fn nodes_count(&self) -> usize {
-        self.mounted.shell.with(|core, _| core.members.addresses().len())
+        self.mounted.shell.with(|core, _| core.cluster.members.addresses().len())
     }
 
     /// Files that it links must have been synced.

@@ -2,9 +2,9 @@
 
 use super::FileSystem;
 use crate::core::effects::{Call, HandoverStep, Input};
-use crate::core::records::Key;
-use crate::core::saved::Saved;
-use crate::core::session_keys::former_sessions;
+use crate::core::formats::records::Key;
+use crate::core::formats::saved::Saved;
+use crate::core::session::keys::former_sessions;
 use crate::ledger::{FORMAT, Ledger};
 use crate::{Error, FileHandle};
 use futures::future::join_all;
@@ -61,7 +61,7 @@ impl FileSystem {
     /// All open handles with their labels.
     #[must_use]
     pub fn handles(&self) -> Vec<(FileHandle, u64)> {
-        self.mounted.shell.with(|core, _| core.labels())
+        self.mounted.shell.with(|core, _| core.files.labels())
     }
 
     /// Must follow the sync of a handle or a directory that is repeated after a crash. It fails if the first attempt may have
@@ -137,10 +137,10 @@ impl Standby {
         shell.with(|core, now| core.recover(now, &records));
         // Until the new session has attached, only the old one protects unlinked files and the kernel's caches (R32).
         file_system.hand_over(HandoverStep::Attach).await?;
-        for session in shell.with(|core, _| core.unfenced()) {
+        for session in shell.with(|core, _| core.handover.unfenced()) {
             file_system.hand_over(HandoverStep::Fence(session)).await?;
         }
-        for inodes in shell.with(|core, _| core.open_inodes()).chunks(REFRESHES_MAX) {
+        for inodes in shell.with(|core, _| core.files.open_inodes()).chunks(REFRESHES_MAX) {
             let refreshes = inodes.iter().map(|inode| file_system.hand_over(HandoverStep::Refresh(*inode)));
             join_all(refreshes).await.into_iter().collect::<Result<(), _>>()?;
         }

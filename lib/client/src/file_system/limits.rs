@@ -30,7 +30,7 @@ impl FileSystem {
     #[must_use]
     pub fn rate_limits(&self) -> RateLimits {
         let [read_bytes_per_s, write_bytes_per_s, operations_per_s] =
-            self.mounted.shell.with(|core, _| core.pacing.limits());
+            self.mounted.shell.with(|core, _| core.rate_limiter.limits());
         RateLimits { read_bytes_per_s, write_bytes_per_s, operations_per_s }
     }
 
@@ -52,7 +52,7 @@ impl FileSystem {
             let changes_nothing = matches!(call, Call::Ask(_) | Call::Open { .. });
             let running = self.run(call);
             if changes_nothing && running.has_ended_at_once() {
-                shell.with(|core, _| core.pacing.refund_operation());
+                shell.with(|core, _| core.rate_limiter.refund_operation());
             }
             running.await
         }))

@@ -70,7 +70,7 @@ impl FileSystem {
     }
 
     async fn tell(&self, action: LockAction, lock: Lock, is_meant: impl Fn(&Lock) -> bool) -> Result<(), Error> {
-        if self.mounted.shell.with(|core, _| core.has_lock(lock.inode, is_meant)) {
+        if self.mounted.shell.with(|core, _| core.locks.has(lock.inode, is_meant)) {
             self.ask_lock(request(action, lock)).await?;
         }
         Ok(())

@@ -48,9 +48,9 @@ impl FileSystem {
         let mut operations: Option<Vec<_>> =
             match synced.and_then(|()| if is_repeated { self.check_repeated_sync(None) } else { Ok(()) }) {
                 Ok(()) => None,
-                Err(Error::SessionLost) => {
-                    Some(shell.with(|core, _| core.with_lost_changes().take(INODES_AT_ONCE).map(unexamined).collect()))
-                }
+                Err(Error::SessionLost) => Some(
+                    shell.with(|core, _| core.asyncdirs.lost.inodes().take(INODES_AT_ONCE).map(unexamined).collect()),
+                ),
                 Err(error) => return Err(error),
             };
         let mut data: Vec<_> = self.untold_losses().into_iter().map(unexamined).collect();
@@ -66,7 +66,8 @@ impl FileSystem {
         if let Some(files) = &mut operations {
             files.retain(|file| !file.is_gone);
         }
-        shell.with(|core, _| data.iter().filter(|file| file.is_gone).for_each(|file| core.dismiss_loss(file.inode)));
+        shell
+            .with(|core, _| data.iter().filter(|file| file.is_gone).for_each(|file| drop(core.files.hear(file.inode))));
         shell.put_in(Input::Tick);
         Ok(Losses { data, operations })
     }

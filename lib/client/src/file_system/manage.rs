@@ -25,18 +25,18 @@ impl FileSystem {
     /// Whether servers that the volume needs have announced their stop.
     #[must_use]
     pub fn expects_outage(&self) -> bool {
-        self.mounted.shell.with(|core, _| core.expects_outage())
+        self.mounted.shell.with(|core, _| core.rules.expects_outage())
     }
 
     /// Whether the volume's mode protects existing data.
     #[must_use]
     pub fn refuses_overwrites(&self) -> bool {
-        self.mounted.shell.with(|core, _| core.refuses_overwrites())
+        self.mounted.shell.with(|core, _| core.rules.refuses_overwrites())
     }
 
     /// This host is shutting down. Stopping servers wait while it `has_writers`; once they are gone, calls no longer wait for them.
     pub fn note_host_shutdown(&self, has_writers: bool) {
-        self.mounted.shell.with(|core, _| core.note_host_shutdown(has_writers));
+        self.mounted.shell.with(|core, _| core.rules.note_host_shutdown(has_writers));
     }
 
     /// Raises a barrier and passes it.

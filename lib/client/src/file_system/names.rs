@@ -206,7 +206,7 @@ impl FileSystem {
             Err(Error::Refused { .. }) => Ok(None),
             found => found.map(|found| Some(found.inode)),
         };
-        let moved = find(from).await?.filter(|inode| self.mounted.shell.with(|core, _| core.is_insecure(*inode)));
+        let moved = find(from).await?.filter(|inode| self.mounted.shell.with(|core, _| core.files.is_insecure(*inode)));
         match moved {
             Some(inode) if find(to).await?.is_some() => self.run(Call::Secure(inode)).await.map(drop),
             _ => Ok(()),

@@ -36,7 +36,7 @@ pub(super) async fn search(fs: &FileSystem, top: InodeId, paths: &mut BTreeMap<I
 
 fn path_of(fs: &FileSystem, inode: InodeId) -> BoxFuture<'_, Option<Bytes>> {
     Box::pin(async move {
-        let opened = fs.mounted.shell.with(|core, _| core.name_of(inode))?;
+        let opened = fs.mounted.shell.with(|core, _| core.files.name_of(inode))?;
         // It may have been renamed or removed since.
         if fs.lookup(opened.parent, &opened.name).await.ok()?.inode != inode {
             return None;

@@ -13,7 +13,7 @@ impl FileSystem {
     /// The volume's settings, from memory. A change arrives with the next keep-alive.
     #[must_use]
     pub fn storage(&self) -> Storage {
-        self.mounted.shell.with(|core, _| core.storage.clone())
+        self.mounted.shell.with(|core, _| core.cluster.storage().clone())
     }
 
     /// As [`Self::storage`], but asks the table first.
@@ -21,7 +21,7 @@ impl FileSystem {
         let no_groups = GetGroups { since: Some(u64::MAX), after_group: 0 };
         let current = self.ask(read_request::Op::GetGroups(no_groups)).await?.storage;
         if let Some(newer) = current.filter(|current| current.version > self.storage().version) {
-            self.mounted.shell.with(|core, _| core.learn_storage(*newer));
+            self.mounted.shell.with(|core, _| core.cluster.learn_storage(*newer));
             self.mounted.shell.put_in(Input::DoubtGroups);
         }
         Ok(self.storage())

@@ -11,7 +11,7 @@ use holdfast_proto::volume::manage::Change;
 impl FileSystem {
     /// Commits the writes that have returned. Unlike a sync, it leaves the report of every loss to the writer.
     pub async fn commit_writes(&self) {
-        let files = self.mounted.shell.with(|core, _| core.uncommitted_files());
+        let files = self.mounted.shell.with(|core, _| core.files.unflushed());
         join_all(files.into_iter().map(|inode| self.run(Call::Commit(inode)))).await;
     }
 
@@ -25,7 +25,7 @@ impl FileSystem {
             *errnos.get_mut(refusal.index as usize).ok_or_else(missing)? = error.errno();
         }
         let removed: Vec<_> = names.into_iter().zip(&errnos).filter(|it| *it.1 == 0).map(|it| it.0).collect();
-        let outdated = shell.with(|core, now| core.outdated_loans(&removed, now));
+        let outdated = shell.with(|core, now| core.cache.loans.outdated_by(&removed, now));
         join_all(outdated.into_iter().map(|what| shell.invalidate(what))).await;
         Ok(errnos)
     }

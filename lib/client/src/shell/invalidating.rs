@@ -43,7 +43,9 @@ impl Shell {
     pub(super) fn spawn_invalidation(self: &Arc<Self>, key: (InodeId, u64), what: Invalidation) {
         if let Invalidation::Pages(inode) = what {
             // The kernel cannot drop a page while a read of it is under way.
-            self.with(|core, _| core.handles_of(inode)).into_iter().for_each(|handle| self.fetches.expedite(handle));
+            self.with(|core, _| core.files.handles_of(inode))
+                .into_iter()
+                .for_each(|handle| self.fetches.expedite(handle));
         }
         let shell = Arc::clone(self);
         self.spawn(Box::pin(async move {

@@ -4,7 +4,7 @@
 //! So all calls pass while an invalidation is blocked, and later ones pay for them.
 
 use super::{Inner, Running, Shell};
-use crate::core::pacing::{Cost, Ticket};
+use crate::core::rate_limits::{Cost, Ticket};
 use crate::kernel::Invalidation;
 use crate::runtime::within;
 use holdfast_metrics::{Layer, Stopwatch};
@@ -46,14 +46,14 @@ impl Running<'_> {
 
 impl Shell {
     pub(super) fn publish_limits(&self, inner: &mut Inner) {
-        let limits = inner.core.pacing.limits();
+        let limits = inner.core.rate_limiter.limits();
         inner.rate_gauges.set(limits);
         self.limiter.is_limited.store(limits != [0; 3], Ordering::Relaxed);
     }
 
     pub(crate) fn set_own_limits(&self, limits: [u64; 3]) {
         self.inner.with(|inner| {
-            inner.core.pacing.set_own(limits.into(), self.now());
+            inner.core.rate_limiter.set_own(limits.into(), self.now());
             self.publish_limits(inner);
         });
     }
@@ -70,7 +70,7 @@ impl Shell {
 
     /// Charges a call, and waits for its turn.
     pub(crate) async fn pace(&self, operation: &'static str, cost: Cost) {
-        let ticket = self.with(|core, now| core.pacing.charge(cost, now));
+        let ticket = self.with(|core, now| core.rate_limiter.charge(cost, now));
         let (mut measuring, mut looks_count, is_read) = (None, 0, operation == "read");
         while looks_count < NOTIFYING_LOOKS_MAX {
             let exempted = self.limiter.exempted.notified();
@@ -83,7 +83,7 @@ impl Shell {
     }
 
     fn delay_of(&self, ticket: &Ticket) -> Option<Duration> {
-        let delay = self.with(|core, now| core.pacing.delay(ticket, now));
+        let delay = self.with(|core, now| core.rate_limiter.delay(ticket, now));
         (!delay.is_zero() && self.limiter.exemptions_count.load(Ordering::SeqCst) == 0).then_some(delay)
     }
 

@@ -1,12 +1,12 @@
 //! Converts handles and lost writes to records of the ledger, and back. Pure.
 
+use super::inode::Inode;
+use super::loss::{Guard, Loss};
 use super::{Files, OpenFile};
-use crate::core::inode::Inode;
-use crate::core::loss::Loss;
-use crate::core::readahead::Readahead;
-use crate::core::records::{Flags, Key, Record, lost_with_process};
-use crate::core::sabotage::Sabotage;
-use crate::core::saved::SavedFile;
+use crate::core::formats::records::{Flags, Record, lost_with_process};
+use crate::core::formats::saved::SavedFile;
+use crate::core::reading::readahead::Readahead;
+use crate::core::{Key, Sabotage};
 use crate::{Error, FileHandle, OpenMode};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Attr, Kind};
@@ -103,7 +103,7 @@ impl Files {
         })
     }
 
-    pub(in crate::core) fn save(&self) -> Vec<SavedFile> {
+    pub(crate) fn save(&self) -> Vec<SavedFile> {
         let save = |inode: &Inode| SavedFile {
             attr: inode.attributes(),
             is_doubtful: inode.is_doubtful(),
@@ -113,7 +113,7 @@ impl Files {
     }
 
     /// Precedes the records.
-    pub(in crate::core) fn restore(&mut self, saved: &[SavedFile]) {
+    pub(crate) fn restore(&mut self, saved: &[SavedFile]) {
         for file in saved {
             let mut inode = Inode::new(file.attr, self.sabotage);
             inode.was_truncated = file.was_truncated;
@@ -121,6 +121,29 @@ impl Files {
                 inode.doubt();
             }
             self.inodes.insert(inode.id, inode);
+        }
+    }
+
+    /// The highest handle so far.
+    pub(crate) fn last_handle(&self) -> u64 {
+        self.next_handle
+    }
+
+    pub(crate) fn restore_last_handle(&mut self, handle: u64) {
+        self.next_handle = handle;
+    }
+}
+
+impl Flags {
+    fn of_guard(guard: Guard) -> Self {
+        Self::WRITE_REFUSED.when(guard == Guard::Gaps) | Self::TRUNCATED.when(guard == Guard::Off)
+    }
+
+    fn guard(self) -> Guard {
+        match self {
+            _ if self.contains(Self::TRUNCATED) => Guard::Off,
+            _ if self.contains(Self::WRITE_REFUSED) => Guard::Gaps,
+            _ => Guard::All,
         }
     }
 }

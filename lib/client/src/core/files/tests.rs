@@ -1,4 +1,5 @@
 use super::*;
+use crate::core::OpId;
 use holdfast_common::Random;
 use holdfast_proto::meta::{ChunkRecord, Extent, FileMap};
 
@@ -167,14 +168,14 @@ fn only_so_many_files_that_nobody_has_open_are_remembered_for_a_loss_and_the_old
 #[test]
 fn an_answer_from_before_a_close_is_not_believed_and_does_not_open_the_file_anew() {
     let mut files = Files::default();
-    let question = files.begin_question();
+    let question = files.questions.begin();
     let (handle, _) = files.open(attributes(1, 5), BOTH);
     files.close(handle).unwrap();
     files.forget_unused(InodeId(1));
     assert_eq!(files.see(attributes(1, 3)).size_bytes, 50);
     let (handle, inode) = files.open(attributes(1, 3), BOTH);
     assert_eq!(inode.size_bytes(), 50, "not by an open either");
-    files.end_question(question);
+    files.questions.end(question);
     files.close(handle).unwrap();
     files.forget_unused(InodeId(1));
     assert_eq!(files.see(attributes(1, 3)).size_bytes, 30);
@@ -222,12 +223,12 @@ fn an_answer_from_before_a_change_of_times_or_mode_does_not_go_back_behind_it() 
         if is_open {
             files.open(before, BOTH);
         }
-        let question = files.begin_question();
+        let question = files.questions.begin();
         let mut mutated = MutateResponse { attr: Some(after), ..MutateResponse::default() };
         files.see_mutated(&mut mutated);
         assert_eq!(files.see(before), after, "open: {is_open}");
         let later = Attr { mtime_ns: 4, ctime_ns: 12, ..after };
         assert_eq!(files.see(later), later);
-        files.end_question(question);
+        files.questions.end(question);
     }
 }

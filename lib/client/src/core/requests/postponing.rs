@@ -1,10 +1,22 @@
 //! Repeats a mutation that a quota has refused, while the leader reclaims quota for it (decision 26).
 
 use super::{Body, Outcome, Requests};
-use crate::core::demand::next_attempt;
-use crate::core::effects::{RequestId, Response};
-use crate::core::time::Moment;
+use crate::core::{Moment, RequestId, Response};
+use holdfast_common::limits::{REQUEST_DEADLINE_MS, SESSION_LEASE_MS};
 use holdfast_proto::meta::mutation::Op;
+use std::time::Duration;
+
+/// It outlasts the session of a client that is gone, also across a change of leader.
+const RECLAIM_TIMEOUT_MS: u32 = 3 * SESSION_LEASE_MS;
+const _: () = assert!(RECLAIM_TIMEOUT_MS < REQUEST_DEADLINE_MS);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// When a call that has waited since `begun` asks again. `None` if it is to fail.
+pub(crate) fn next_attempt(begun: Moment, now: Moment) -> Option<Moment> {
+    let waited = now.since(begun);
+    (waited < Duration::from_millis(RECLAIM_TIMEOUT_MS.into())).then(|| now + (waited / 4).clamp(PAUSE_MIN, PAUSE_MAX))
+}
 
 impl<A> Requests<A> {
     /// `None` if the response is final.

@@ -32,7 +32,9 @@ impl Bench {
     }
 
     fn start(&mut self, body: Body, asker: u32) -> RequestId {
-        self.requests.start(body, asker, self.now, &self.members, &mut self.out)
+        let id = self.requests.hold(body, asker);
+        self.requests.release(id, self.now, &self.members, &mut self.out);
+        id
     }
 
     fn mutation(&mut self, asker: u32) -> RequestId {
@@ -97,7 +99,7 @@ fn a_mutation_keeps_its_number_over_retries_and_turns_to_another_replica() {
     // Whatever comes of the first attempt now is nobody's.
     assert!(matches!(bench.answer(first.attempt, says(Code::Ok)), Outcome::Pending));
     assert!(matches!(bench.answer(second.attempt, says(Code::Exists)), Outcome::Answered(1, Err(_))));
-    assert_eq!(bench.requests.len(), 0);
+    assert_eq!(bench.requests.requests.len(), 0);
 }
 
 /// Interleaving: a list of what is open is made, a file is opened, its leader dies, and the next one gets the list.
@@ -254,5 +256,5 @@ fn an_answer_of_an_unknown_code_ends_its_request_and_is_no_success() {
         assert_eq!((&error, error.errno()), (&Error::Unknown { what: "code", number: NO_CODE }, libc::EIO));
     }
     bench.later();
-    assert!(bench.sent().is_empty() && bench.requests.len() == 0, "it is not sent again");
+    assert!(bench.sent().is_empty() && bench.requests.requests.is_empty(), "it is not sent again");
 }

@@ -1,8 +1,7 @@
 //! Interprets the code of an answer. Pure.
 
 use crate::Error;
-use crate::core::code_of;
-use crate::core::effects::Response;
+use crate::core::{Response, code_of};
 use holdfast_proto::meta::Code;
 
 impl Response {

@@ -1,64 +1,66 @@
 //! A core on the bench: what it wants is kept until a test answers it, but what every mount does by itself is answered at once.
 //! Time moves only when a test says so, and then from one wake to the next: a wake that is forgotten is never made up for.
 
-use super::super::effects::{AttemptId, Call, PackChunk, PutChunk, Reserve, Response, Send, Wire, WriteId};
-use super::super::records::{Key, Record, Records};
-use super::super::*;
+use crate::core::effects::{AttemptId, PackChunk, PutChunk, Reserve, Send, Wire, WriteId};
+use crate::core::formats::records::{Record, Records};
+use crate::core::{Answer, Call, Core, Effects, Input, Key, Members, Moment, Note, OpId, Response, Sabotage, Settings};
 use crate::kernel::Invalidation;
-use crate::{CallFailed, OpenMode, WriteAt};
+use crate::{CallFailed, Error, FileHandle, OpenMode, WriteAt};
 use bytes::Bytes;
-use holdfast_common::ChunkId;
 use holdfast_common::limits::SESSION_LEASE_MS;
+use holdfast_common::{ChunkId, Incarnation, InodeId, NodeId, VolumeId};
+use holdfast_erasure::CodeMode;
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::data::{DiskGrant, PutShardResponse, Status};
 use holdfast_proto::meta::{
     Attr, BlockGroup, Code, Commit, CommitResult, GroupSlot, Kind, MutateResponse, NodeAddress, ReadResponse, mutation,
     read_request,
 };
+use holdfast_proto::storage::Storage;
 use holdfast_transport::RpcError;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub(super) const BOTH: OpenMode = OpenMode { read: true, write: true, append: false, sync: false };
-pub(super) const APPEND: OpenMode = OpenMode { append: true, ..BOTH };
+pub(crate) const BOTH: OpenMode = OpenMode { read: true, write: true, append: false, sync: false };
+pub(crate) const APPEND: OpenMode = OpenMode { append: true, ..BOTH };
 /// 2+1 over the five disks of one group.
-pub(super) const DISKS: u64 = 5;
-pub(super) const DEADLINE: Duration = Duration::from_secs(60);
-pub(super) const LEASE: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
+pub(crate) const DISKS: u64 = 5;
+pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const LEASE: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
 
-pub(super) type Told = Result<Answer, Error>;
+pub(crate) type Told = Result<Answer, Error>;
 
-pub(super) struct Bench {
-    pub(super) core: Core,
-    pub(super) now: Moment,
+pub(crate) struct Bench {
+    pub(crate) core: Core,
+    pub(crate) now: Moment,
     wake: Option<Moment>,
-    pub(super) sends: Vec<Send>,
-    pub(super) packs: Vec<PackChunk>,
-    pub(super) puts: Vec<PutChunk>,
-    pub(super) reserves: Vec<Reserve>,
-    pub(super) told: BTreeMap<OpId, Told>,
-    pub(super) notes: Vec<Note>,
-    pub(super) invalidations: Vec<((InodeId, u64), Invalidation)>,
-    pub(super) ledger: Records,
+    pub(crate) sends: Vec<Send>,
+    pub(crate) packs: Vec<PackChunk>,
+    pub(crate) puts: Vec<PutChunk>,
+    pub(crate) reserves: Vec<Reserve>,
+    pub(crate) told: BTreeMap<OpId, Told>,
+    pub(crate) notes: Vec<Note>,
+    pub(crate) invalidations: Vec<((InodeId, u64), Invalidation)>,
+    pub(crate) ledger: Records,
     /// All writes to the ledger, in order.
-    pub(super) records: Vec<(Key, Option<Record>)>,
-    pub(super) volmgr_asked: u32,
+    pub(crate) records: Vec<(Key, Option<Record>)>,
+    pub(crate) volmgr_asked: u32,
     /// Names of requests that wait for the test although every mount sends them by itself.
-    pub(super) held: Vec<&'static str>,
+    pub(crate) held: Vec<&'static str>,
     /// Bytes that each disk promises; `None`: reservations wait for the test.
-    pub(super) free_bytes: Option<u64>,
-    pub(super) groups: Vec<BlockGroup>,
-    pub(super) groups_changes: u64,
-    pub(super) storage: Option<Box<Storage>>,
+    pub(crate) free_bytes: Option<u64>,
+    pub(crate) groups: Vec<BlockGroup>,
+    pub(crate) groups_changes: u64,
+    pub(crate) storage: Option<Box<Storage>>,
     /// Attributes of files in the table.
-    pub(super) files: BTreeMap<u64, Attr>,
-    pub(super) session: u64,
-    pub(super) next_chunk: u64,
+    pub(crate) files: BTreeMap<u64, Attr>,
+    pub(crate) session: u64,
+    pub(crate) next_chunk: u64,
     next_op: u64,
 }
 
-pub(super) fn settings() -> Settings {
+pub(crate) fn settings() -> Settings {
     Settings {
         lease_bytes: 1 << 20,
         nonce_key: holdfast_common::proof::NonceKey::derive(b"test"),
@@ -86,12 +88,12 @@ pub(super) fn settings() -> Settings {
     }
 }
 
-pub(super) fn metanode(node: u64) -> SocketAddr {
+pub(crate) fn metanode(node: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], u16::try_from(100 + node).unwrap()))
 }
 
 /// The name of a request's operation.
-pub(super) fn name(wire: &Wire) -> &'static str {
+pub(crate) fn name(wire: &Wire) -> &'static str {
     use mutation::Op as Change;
     use read_request::Op as Question;
     match wire {
@@ -120,41 +122,41 @@ pub(super) fn name(wire: &Wire) -> &'static str {
     }
 }
 
-pub(super) fn change_of(send: &Send) -> &mutation::Op {
+pub(crate) fn change_of(send: &Send) -> &mutation::Op {
     let Wire::Mutate(request) = &send.request else { panic!("a change: {send:?}") };
     request.mutation.as_ref().unwrap().op.as_ref().unwrap()
 }
 
-pub(super) fn question_of(send: &Send) -> &read_request::Op {
+pub(crate) fn question_of(send: &Send) -> &read_request::Op {
     let Wire::Read(request) = &send.request else { panic!("a question: {send:?}") };
     request.op.as_ref().unwrap()
 }
 
-pub(super) fn commit_of(send: &Send) -> &Commit {
+pub(crate) fn commit_of(send: &Send) -> &Commit {
     let mutation::Op::Commit(commit) = change_of(send) else { panic!("a commit: {send:?}") };
     commit
 }
 
 /// Session and sequence.
-pub(super) fn number_of(send: &Send) -> (u64, u64) {
+pub(crate) fn number_of(send: &Send) -> (u64, u64) {
     let Wire::Mutate(request) = &send.request else { panic!("a change: {send:?}") };
     (request.session, request.sequence)
 }
 
-pub(super) fn mutate_says(code: Code) -> MutateResponse {
+pub(crate) fn mutate_says(code: Code) -> MutateResponse {
     MutateResponse { code: code.into(), ..MutateResponse::default() }
 }
 
-pub(super) fn read_says(code: Code) -> ReadResponse {
+pub(crate) fn read_says(code: Code) -> ReadResponse {
     ReadResponse { code: code.into(), ..ReadResponse::default() }
 }
 
 impl Bench {
-    pub(super) fn mounted() -> Self {
+    pub(crate) fn mounted() -> Self {
         Self::with(settings())
     }
 
-    pub(super) fn with(settings: Settings) -> Self {
+    pub(crate) fn with(settings: Settings) -> Self {
         let mut bench = Self::unmounted(settings);
         let op = bench.begin(Call::Start);
         assert_eq!(bench.done(op), Some(Ok(())));
@@ -162,7 +164,7 @@ impl Bench {
     }
 
     /// Nothing is answered before the first step.
-    pub(super) fn unmounted(settings: Settings) -> Self {
+    pub(crate) fn unmounted(settings: Settings) -> Self {
         let mut members = Members::default();
         let endpoint =
             |node| Endpoint { node, address: metanode(node).to_string(), alive: true, ..Endpoint::default() };
@@ -213,7 +215,7 @@ impl Bench {
     }
 
     /// Takes an input in, and does what every mount's surroundings do.
-    pub(super) fn step(&mut self, input: Input) {
+    pub(crate) fn step(&mut self, input: Input) {
         let effects = self.core.step(self.now, input);
         self.keep(effects);
         self.keep_house();
@@ -241,7 +243,7 @@ impl Bench {
     }
 
     /// The table's answer to a request that every mount makes by itself.
-    pub(super) fn house_answer(&mut self, send: &Send) -> Response {
+    pub(crate) fn house_answer(&mut self, send: &Send) -> Response {
         match name(&send.request) {
             "OpenSession" => {
                 self.session += 1;
@@ -275,20 +277,20 @@ impl Bench {
         }
     }
 
-    pub(super) fn begin(&mut self, call: Call) -> OpId {
+    pub(crate) fn begin(&mut self, call: Call) -> OpId {
         let op = OpId(self.next_op);
         self.next_op += 1;
         self.step(Input::Begin { op, call });
         op
     }
 
-    pub(super) fn abandon(&mut self, op: OpId) {
+    pub(crate) fn abandon(&mut self, op: OpId) {
         self.step(Input::Abandon { op });
         assert!(!self.told.contains_key(&op), "nobody waits for it");
     }
 
     /// Lets time pass, with a tick whenever the core wants one.
-    pub(super) fn later(&mut self, duration: Duration) {
+    pub(crate) fn later(&mut self, duration: Duration) {
         let end = self.now + duration;
         let mut ticks = 0;
         while let Some(wake) = self.wake.filter(|wake| *wake <= end) {
@@ -301,7 +303,7 @@ impl Bench {
     }
 
     /// Takes an operation's outcome, which comes once: a lost write that was told is an error.
-    pub(super) fn done(&mut self, op: OpId) -> Option<Result<(), Error>> {
+    pub(crate) fn done(&mut self, op: OpId) -> Option<Result<(), Error>> {
         self.told.remove(&op).map(|outcome| match outcome {
             Ok(Answer::Told(_, error)) => Err(error),
             Ok(Answer::Undercharged) => Err(Error::Quota),
@@ -311,36 +313,36 @@ impl Bench {
 
     // Requests to the table.
 
-    pub(super) fn count(&self, wanted: &str) -> usize {
+    pub(crate) fn count(&self, wanted: &str) -> usize {
         self.sends.iter().filter(|send| name(&send.request) == wanted).count()
     }
 
     /// The only request of that name that is under way.
-    pub(super) fn take(&mut self, wanted: &str) -> Send {
+    pub(crate) fn take(&mut self, wanted: &str) -> Send {
         let names: Vec<_> = self.sends.iter().map(|send| name(&send.request)).collect();
         assert_eq!(self.count(wanted), 1, "{wanted} among {names:?}");
         let at = names.iter().position(|name| *name == wanted).unwrap();
         self.sends.remove(at)
     }
 
-    pub(super) fn answer(&mut self, attempt: AttemptId, answer: Result<Response, CallFailed>) {
+    pub(crate) fn answer(&mut self, attempt: AttemptId, answer: Result<Response, CallFailed>) {
         self.step(Input::Answered { attempt, answer });
     }
 
-    pub(super) fn mutated(&mut self, send: &Send, response: MutateResponse) {
+    pub(crate) fn mutated(&mut self, send: &Send, response: MutateResponse) {
         self.answer(send.attempt, Ok(Response::Mutate(Box::new(response))));
     }
 
-    pub(super) fn read(&mut self, send: &Send, response: ReadResponse) {
+    pub(crate) fn read(&mut self, send: &Send, response: ReadResponse) {
         self.answer(send.attempt, Ok(Response::Read(Box::new(response))));
     }
 
-    pub(super) fn unanswered(&mut self, send: &Send) {
+    pub(crate) fn unanswered(&mut self, send: &Send) {
         self.answer(send.attempt, Err(RpcError::Deadline.into()));
     }
 
     /// The table ends the session.
-    pub(super) fn expire(&mut self) {
+    pub(crate) fn expire(&mut self) {
         let op = self.begin(Call::Ask(read_request::Op::StatFs(holdfast_proto::meta::StatFs::default())));
         let send = self.take("another question");
         self.read(&send, read_says(Code::SessionExpired));
@@ -350,7 +352,7 @@ impl Bench {
 
     // Files.
 
-    pub(super) fn attributes(&mut self, inode: u64) -> &mut Attr {
+    pub(crate) fn attributes(&mut self, inode: u64) -> &mut Attr {
         self.files.entry(inode).or_insert_with(|| Attr {
             inode,
             kind: Kind::File.into(),
@@ -360,7 +362,7 @@ impl Bench {
         })
     }
 
-    pub(super) fn open(&mut self, inode: u64, mode: OpenMode) -> FileHandle {
+    pub(crate) fn open(&mut self, inode: u64, mode: OpenMode) -> FileHandle {
         let op = self.begin(Call::Open { inode: InodeId(inode), mode });
         let send = self.take("Open");
         let attr = Some(*self.attributes(inode));
@@ -371,43 +373,43 @@ impl Bench {
         }
     }
 
-    pub(super) fn write(&mut self, handle: FileHandle, offset: u64, length: usize) -> OpId {
+    pub(crate) fn write(&mut self, handle: FileHandle, offset: u64, length: usize) -> OpId {
         self.write_at(handle, WriteAt::Offset(offset), length)
     }
 
-    pub(super) fn write_at(&mut self, handle: FileHandle, at: WriteAt, length: usize) -> OpId {
+    pub(crate) fn write_at(&mut self, handle: FileHandle, at: WriteAt, length: usize) -> OpId {
         let data = Bytes::from(vec![1; length]);
         self.begin(Call::Write { handle, at, data, mtime_ns: 5, kill_suid_sgid: false })
     }
 
     /// Writes what is taken in at once.
-    pub(super) fn written(&mut self, handle: FileHandle, offset: u64, length: usize) {
+    pub(crate) fn written(&mut self, handle: FileHandle, offset: u64, length: usize) {
         let op = self.write(handle, offset, length);
         assert_eq!(self.done(op), Some(Ok(())));
     }
 
-    pub(super) fn fsync(&mut self, handle: FileHandle) -> OpId {
+    pub(crate) fn fsync(&mut self, handle: FileHandle) -> OpId {
         self.begin(Call::Flush { handle, closing: false })
     }
 
-    pub(super) fn release(&mut self, handle: FileHandle) -> OpId {
+    pub(crate) fn release(&mut self, handle: FileHandle) -> OpId {
         self.begin(Call::Release { handle })
     }
 
     // Chunks and commits.
 
     /// The only chunk that is on its way.
-    pub(super) fn take_put(&mut self) -> PutChunk {
+    pub(crate) fn take_put(&mut self) -> PutChunk {
         assert_eq!(self.puts.len(), 1, "one chunk is on its way");
         self.puts.remove(0)
     }
 
-    pub(super) fn put_says(&mut self, put: &PutChunk, shard: u8, status: Status) {
+    pub(crate) fn put_says(&mut self, put: &PutChunk, shard: u8, status: Status) {
         let answer = Ok(PutShardResponse { status: status.into(), ..PutShardResponse::default() });
         self.put_ends(put.write, ChunkId(put.record.chunk), shard, answer);
     }
 
-    pub(super) fn put_ends(
+    pub(crate) fn put_ends(
         &mut self,
         write: WriteId,
         chunk: ChunkId,
@@ -418,21 +420,21 @@ impl Bench {
     }
 
     /// Every shard is durable.
-    pub(super) fn store(&mut self, put: &PutChunk) {
+    pub(crate) fn store(&mut self, put: &PutChunk) {
         for shard in (0u8..).take(put.members.len()) {
             self.put_says(put, shard, Status::Ok);
         }
     }
 
     /// All shards but the first are durable; of that one its member says this.
-    pub(super) fn store_but_first(&mut self, put: &PutChunk, status: Status) {
+    pub(crate) fn store_but_first(&mut self, put: &PutChunk, status: Status) {
         for shard in (1u8..).take(put.members.len() - 1) {
             self.put_says(put, shard, Status::Ok);
         }
         self.put_says(put, 0, status);
     }
 
-    pub(super) fn store_all(&mut self) {
+    pub(crate) fn store_all(&mut self) {
         while !self.puts.is_empty() {
             let put = self.puts.remove(0);
             self.store(&put);
@@ -440,7 +442,7 @@ impl Bench {
     }
 
     /// The table takes a file's part of a commit.
-    pub(super) fn apply(&mut self, file: &holdfast_proto::meta::FileCommit) -> CommitResult {
+    pub(crate) fn apply(&mut self, file: &holdfast_proto::meta::FileCommit) -> CommitResult {
         let attr = self.attributes(file.inode);
         attr.size_bytes = attr.size_bytes.max(file.size_at_least);
         attr.data_version += 1;
@@ -448,13 +450,13 @@ impl Bench {
     }
 
     /// The table takes a commit.
-    pub(super) fn committed(&mut self, send: &Send) {
+    pub(crate) fn committed(&mut self, send: &Send) {
         let commits = commit_of(send).files.iter().map(|file| self.apply(file)).collect();
         self.mutated(send, MutateResponse { commits, ..MutateResponse::default() });
     }
 
     /// The table answers for the files of a commit one by one; those that are not refused are taken.
-    pub(super) fn commit_says(&mut self, send: &Send, codes: &[Code]) {
+    pub(crate) fn commit_says(&mut self, send: &Send, codes: &[Code]) {
         let files = commit_of(send).files.clone();
         let result = |(file, code): (&holdfast_proto::meta::FileCommit, &Code)| match code {
             Code::Ok => self.apply(file),
@@ -465,7 +467,7 @@ impl Bench {
     }
 
     /// Everything that is frozen reaches the disks and the table.
-    pub(super) fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         while !self.puts.is_empty() || self.count("Commit") > 0 {
             self.store_all();
             while let Some(at) = self.sends.iter().position(|send| name(&send.request) == "Commit") {
@@ -474,21 +476,10 @@ impl Bench {
             }
         }
     }
-
-    /// Nothing is held and nothing waits.
-    #[track_caller]
-    pub(super) fn assert_empty(&mut self) {
-        assert_eq!(self.core.memory.used_bytes(), 0, "memory");
-        assert_eq!(self.core.quotas.volume().charged_bytes(), 0, "quota");
-        assert!(self.core.unflushed().is_empty(), "{:?}", self.core.unflushed());
-        assert!(self.core.operations.is_empty(), "{:?}", self.core.operations);
-        assert_eq!(self.core.lanes.moving_bytes(), 0);
-        assert!(self.core.writers.is_empty() && self.core.dirty.is_empty());
-    }
 }
 
 /// Every disk that is asked promises at most so much.
-pub(super) fn grants(reserve: &Reserve, free_bytes: u64) -> Vec<(std::net::IpAddr, DiskGrant)> {
+pub(crate) fn grants(reserve: &Reserve, free_bytes: u64) -> Vec<(std::net::IpAddr, DiskGrant)> {
     let disks = reserve.disks.iter().flat_map(|(address, disks)| disks.iter().map(|disk| (address.ip(), *disk)));
     disks
         .map(|(host, disk)| {

@@ -3,14 +3,13 @@
 //! that rise, other mounts that truncate. After every step the budget holds; in the end every operation has been told once, and
 //! in time, all that was held has come back, and a file has what was written to it last.
 
-use super::super::effects::{Call, Input, PutChunk, Response, Send, Wire};
-use super::super::operations::State;
-use super::super::*;
-use super::bench::{BOTH, Bench, DEADLINE, commit_of, mutate_says, question_of, read_says, settings};
-use crate::WriteAt;
+use super::bench::{BOTH, Bench, DEADLINE, change_of, commit_of, mutate_says, name, question_of, read_says, settings};
+use crate::core::effects::{PutChunk, Send, Wire};
+use crate::core::{Answer, Call, Input, Moment, OpId, Response, Settings, State};
+use crate::{FileHandle, WriteAt};
 use bytes::Bytes;
-use holdfast_common::ChunkId;
 use holdfast_common::limits::{PAGE_BYTES, SESSION_IN_FLIGHT_MAX};
+use holdfast_common::{ChunkId, InodeId, Random};
 use holdfast_proto::data::{PutShardResponse, Status};
 use holdfast_proto::meta::{
     Code, CommitResult, Extent, FileCommit, FileMap, MutateResponse, ReadResponse, SetAttr, mutation, read_request,
@@ -103,7 +102,7 @@ impl Run {
         let limited = random.chance(50);
         let mut bench = Bench::with(Settings { dirty_bytes: BUDGET, limited, seed, ..settings() });
         // Commits merge on larger hosts.
-        bench.core.depth.settings.cores_count = if seed.is_multiple_of(2) { 2 } else { 16 };
+        bench.core.cluster.depth.settings.cores_count = if seed.is_multiple_of(2) { 2 } else { 16 };
         let handles = (0..FILES).map(|inode| bench.open(10 + inode, BOTH)).collect();
         bench.held = vec!["KeepAlive", "GetGroups", "GetNodes", "ReserveChunks"];
         let mut table = Table::default();
@@ -165,7 +164,7 @@ impl Run {
     fn log_writes(&mut self) {
         for (op, (_, doing)) in &mut self.doing {
             let Doing::Write { inode, offset, length, stamp } = *doing else { continue };
-            let state = self.bench.core.operations.get(op).map(|operation| &operation.state);
+            let state = self.bench.core.operations.state(*op);
             if matches!(state, Some(State::Flushing { .. })) || self.bench.told.get(op).is_some_and(Result::is_ok) {
                 self.table.files.get_mut(&inode).unwrap().log.push(Event::Written { offset, length, stamp });
                 *doing = Doing::Logged;
@@ -295,7 +294,7 @@ impl Run {
         if let Some(known) = known {
             return known.clone();
         }
-        let answer = match super::bench::change_of(send) {
+        let answer = match change_of(send) {
             mutation::Op::Commit(_) => self.commit(send, session),
             mutation::Op::SetAttr(op) => self.cut(*op),
             mutation::Op::ReserveQuota(op) => {
@@ -348,7 +347,7 @@ impl Run {
             let pages = extent.file_offset / PAGE..(extent.file_offset + extent.length_bytes).div_ceil(PAGE);
             newly_mapped += pages.filter(|page| self.table.mapped.insert((file.inode, *page))).count() as u64;
         }
-        if self.bench.core.quotas.volume().is_limited() {
+        if self.bench.core.admission.quotas.volume().is_limited() {
             let quota = file.quota_bytes;
             assert!(newly_mapped * PAGE <= quota, "seed {}: {newly_mapped} pages for {quota} bytes", self.seed);
             let reserved = self.table.reserved;
@@ -434,7 +433,7 @@ impl Run {
         }
         self.gather_puts();
         self.observe();
-        let held = self.bench.core.memory.used_bytes();
+        let held = self.bench.core.admission.unflushed_bytes();
         assert!(held <= BUDGET, "seed {}: {held} bytes are held", self.seed);
     }
 
@@ -444,8 +443,9 @@ impl Run {
         }
         for _ in 0..20_000 {
             self.step(false, false);
-            let waits = |send: &Send| super::bench::name(&send.request) != "KeepAlive";
-            let settled = self.doing.is_empty() && self.bench.core.unflushed().is_empty() && self.shards.is_empty();
+            let waits = |send: &Send| name(&send.request) != "KeepAlive";
+            let settled =
+                self.doing.is_empty() && self.bench.core.files.unflushed().is_empty() && self.shards.is_empty();
             if settled && !self.bench.sends.iter().any(waits) {
                 break;
             }

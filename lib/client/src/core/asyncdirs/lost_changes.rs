@@ -1,0 +1,92 @@
+//! Deferred changes that were lost with a session or a process, until an fsync has reported them (R21). Pure.
+
+use crate::Error;
+use crate::core::formats::records::Flags;
+use crate::core::{Key, OpId};
+use holdfast_common::InodeId;
+use std::collections::BTreeMap;
+
+/// Inodes that are remembered for lost changes: as many as two full journals can have.
+const LOST_MAX: usize = 1 << 14;
+
+/// Lost changes that no fsync has reported. The mount's next one does, and the next one of each changed inode.
+#[derive(Debug, Default)]
+pub(crate) struct LostChanges {
+    is_unreported: bool,
+    /// Each with whether a change of it, or the fsync of any of them, has failed for the loss.
+    inodes: BTreeMap<InodeId, bool>,
+    /// The newest operation that was under way at the last loss. It and all before it may depend on what was lost.
+    last_op: Option<OpId>,
+    /// Keys of the ledger whose records this step may have changed.
+    pub(crate) touched: Vec<Key>,
+}
+
+impl LostChanges {
+    pub(crate) fn report(&mut self, op: OpId, inode: Option<InodeId>) -> Result<(), Error> {
+        let is_hit = inode.is_some_and(|inode| self.inodes.remove(&inode).is_some());
+        if is_hit {
+            let unheard =
+                self.inodes.iter_mut().filter_map(|(id, is_heard)| (!std::mem::replace(is_heard, true)).then_some(*id));
+            self.touched.extend(unheard.chain(inode).map(Key::Inode));
+        }
+        self.touched.extend(self.is_unreported.then_some(Key::Mount));
+        if std::mem::take(&mut self.is_unreported) || is_hit || Some(op) <= self.last_op {
+            Err(Error::SessionLost)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// A report may not have reached its caller.
+    pub(crate) fn report_again(&mut self) {
+        self.is_unreported |= self.last_op.is_some();
+        self.touched.push(Key::Mount);
+    }
+
+    /// Whether a change must fail, so that its program does not build on lost ones unawares.
+    pub(crate) fn refuses(&mut self, op: OpId, inodes: impl Iterator<Item = InodeId>) -> bool {
+        let unheard =
+            inodes.filter(|inode| self.inodes.get_mut(inode).is_some_and(|heard| !std::mem::replace(heard, true)));
+        unheard.inspect(|inode| self.touched.push(Key::Inode(*inode))).count() > 0 || Some(op) <= self.last_op
+    }
+
+    pub(crate) fn inodes(&self) -> impl Iterator<Item = InodeId> {
+        self.inodes.keys().copied()
+    }
+
+    pub(crate) fn mount_flags(&self) -> Flags {
+        Flags::CHANGES_LOST.when(self.is_unreported) | Flags::REPORTED.when(self.last_op.is_some())
+    }
+
+    pub(crate) fn inode_flags(&self, id: InodeId) -> Flags {
+        self.inodes
+            .get(&id)
+            .map_or(Flags::empty(), |is_heard| Flags::CHANGES_LOST | Flags::CHANGE_LOSS_HEARD.when(*is_heard))
+    }
+
+    pub(crate) fn restore_mount(&mut self, flags: Flags) {
+        self.is_unreported = flags.contains(Flags::CHANGES_LOST);
+        // No operation of this process was under way.
+        self.last_op = flags.contains(Flags::REPORTED).then_some(OpId(0));
+    }
+
+    /// Changes that were still deferred are lost now.
+    pub(crate) fn restore_inode(&mut self, id: InodeId, flags: Flags) {
+        if flags.contains(Flags::DEFERRED) {
+            self.restore_mount(Flags::CHANGES_LOST | Flags::REPORTED);
+            self.inodes.insert(id, false);
+        } else if flags.contains(Flags::CHANGES_LOST) {
+            self.inodes.insert(id, flags.contains(Flags::CHANGE_LOSS_HEARD));
+        }
+    }
+
+    /// Records the loss of these inodes' changes.
+    pub(super) fn add(&mut self, inodes: &[InodeId], last_op: OpId) {
+        (self.is_unreported, self.last_op) = (true, Some(last_op));
+        self.touched.extend(inodes.iter().copied().map(Key::Inode).chain([Key::Mount]));
+        self.inodes.extend(inodes.iter().map(|inode| (*inode, false)));
+        while self.inodes.len() > LOST_MAX {
+            self.touched.extend(self.inodes.pop_first().map(|(inode, _)| Key::Inode(inode)));
+        }
+    }
+}

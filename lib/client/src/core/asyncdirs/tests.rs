@@ -1,0 +1,122 @@
+//! Syncs and losses of deferred changes, in orders that the simulation's single writer does not produce.
+
+use crate::core::recalls::tests::attached;
+use crate::core::tests::bench::{BOTH, Bench, mutate_says};
+use crate::core::{Answer, Call, Key, Sabotage};
+use crate::{Error, FileHandle};
+use holdfast_common::limits::FIRST_COOKIE;
+use holdfast_common::{InodeFlags, InodeId, Rights};
+use holdfast_proto::meta::{
+    Attr, Code, CreateNode, GetAttr, Grant, Grants, Kind, MutateResponse, Rename, Unlink, mutation, read_request,
+};
+
+pub(crate) const LOST: Option<Result<(), Error>> = Some(Err(Error::SessionLost));
+
+pub(crate) fn create(name: &'static str) -> CreateNode {
+    CreateNode {
+        parent: InodeId::ROOT.0,
+        name: name.into(),
+        kind: Kind::File.into(),
+        open: true,
+        ..CreateNode::default()
+    }
+}
+
+/// A mount with the handles of a shared file, and of one whose creation is deferred.
+pub(crate) fn with_deferred_file() -> (Bench, FileHandle, FileHandle) {
+    let (mut bench, shared) = attached(Sabotage::None);
+    let attr = Attr { inode: InodeId::ROOT.0, kind: Kind::Directory.into(), nlink: 2, ..Attr::default() };
+    let rights = (Rights::CACHE | Rights::DEFER).bits();
+    let grant = Grant { inode: attr.inode, rights, attr: Some(attr), next_cookie: FIRST_COOKIE, ..Grant::default() };
+    bench.core.cache.take(&grant, 1, false);
+    (bench.core.asyncdirs.is_on, bench.core.asyncdirs.inodes) = (true, 100..200);
+    let op = bench.begin(Call::Create { request: create("new"), mode: BOTH });
+    let Some(Ok(Answer::Opened(_, new))) = bench.told.remove(&op) else { panic!("the create is not deferred") };
+    (bench, shared, new)
+}
+
+#[test]
+fn a_synchronous_write_to_a_shared_file_waits_for_earlier_changes() {
+    let (mut bench, shared, _) = with_deferred_file();
+    bench.core.files.file(shared).unwrap().mode.sync = true;
+    bench.core.files.touched.push(Key::Handle(shared.0));
+    let write = bench.write(shared, 0, 1);
+    bench.store_all();
+    let commit = bench.take("Commit");
+    bench.committed(&commit);
+    assert_eq!(bench.done(write), None);
+    let batch = bench.take("Batch");
+    bench.mutated(&batch, mutate_says(Code::Ok));
+    assert!(matches!(bench.told.remove(&write), Some(Ok(Answer::WrittenThrough))));
+}
+
+#[test]
+fn a_loss_fails_every_waiting_sync_the_next_change_and_every_sync_of_a_lost_file() {
+    for code in [Code::SessionExpired, Code::Exists] {
+        let (mut bench, shared, new) = with_deferred_file();
+        let syncs = [bench.fsync(shared), bench.begin(Call::Sync)];
+        let batch = bench.take("Batch");
+        bench.mutated(&batch, mutate_says(code));
+        assert_eq!(syncs.map(|op| bench.done(op)), [LOST; 2]);
+        let next = bench.begin(Call::Mutate(mutation::Op::Create(create("next"))));
+        assert_eq!(bench.done(next), LOST);
+        for of_directory in [LOST, Some(Ok(()))] {
+            let syncs = [bench.fsync(shared), bench.fsync(new), bench.begin(Call::SyncDirectory(InodeId::ROOT))];
+            assert_eq!(syncs.map(|op| bench.done(op)), [Some(Ok(())), LOST, of_directory]);
+        }
+    }
+}
+
+#[test]
+fn a_change_is_seen_after_the_table_has_dated_a_deferred_one_earlier() {
+    let (mut bench, ..) = with_deferred_file();
+    // An unanswered question keeps the attributes of the directory, and a handle those of the file.
+    bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: 77 })));
+    let dated = {
+        let cache = &bench.core.cache;
+        Vec::from_iter(cache.inodes_ahead().map(|it| Attr { ctime_ns: -9, ..cache.last_attributes(it).unwrap() }))
+    };
+    assert_eq!(dated.len(), 2);
+    bench.begin(Call::Sync);
+    let grants = dated.iter().map(|attr| Grant { inode: attr.inode, attr: Some(*attr), ..Grant::default() }).collect();
+    let (batch, grants) = (bench.take("Batch"), Some(Grants { grants, ..Grants::default() }));
+    bench.mutated(&batch, MutateResponse { grants, ..mutate_says(Code::Ok) });
+    for attr in dated {
+        let mut owner_at = |ctime_ns| bench.core.files.see(Attr { uid: 7, ctime_ns, ..attr }).uid;
+        assert_eq!([owner_at(-10), owner_at(-8)], [0, 7]);
+    }
+}
+
+#[test]
+fn a_deferred_create_inherits_the_storage_settings_and_no_other_flag() {
+    let (mut bench, ..) = with_deferred_file();
+    let flags = (InodeFlags::STORAGE | InodeFlags::SNAPSHOTS).bits();
+    let attr = Some(Attr { inode: 9, kind: Kind::Directory.into(), nlink: 2, flags, ..Attr::default() });
+    let rights = (Rights::CACHE | Rights::DEFER).bits();
+    bench.core.cache.take(&Grant { inode: 9, rights, attr, next_cookie: FIRST_COOKIE, ..Grant::default() }, 2, false);
+    let op = bench.begin(Call::Create { request: CreateNode { parent: 9, ..create("new") }, mode: BOTH });
+    let Some(Ok(Answer::Opened(made, _))) = bench.told.remove(&op) else { panic!("the create is not deferred") };
+    assert_eq!(made.flags, InodeFlags::STORAGE.bits());
+}
+
+#[test]
+fn the_removal_of_a_file_just_written_is_deferred_only_together_with_its_creation() {
+    let parent = InodeId::ROOT.0;
+    let unlink = Unlink { parent, name: "new".into(), ..Unlink::default() };
+    let rename =
+        Rename { parent, name: "new".into(), new_parent: parent, new_name: "final".into(), ..Rename::default() };
+    for change in [mutation::Op::Unlink(unlink), mutation::Op::Rename(rename)] {
+        for (is_sent, is_closed) in [(false, false), (false, true), (true, false), (true, true)] {
+            let (mut bench, shared, new) = with_deferred_file();
+            if is_closed {
+                bench.release(new);
+            }
+            if is_sent {
+                bench.fsync(shared);
+            }
+            assert_eq!(bench.count("Batch"), usize::from(is_sent));
+            let op = bench.begin(Call::Mutate(change.clone()));
+            assert_eq!(bench.told.remove(&op).map(|outcome| outcome.is_ok()), (!is_sent).then_some(true), "{change:?}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! What the mount knows of the cluster: block groups, addresses, the health of disks, storage classes (decision 17) and the network's delay.
+
+pub(crate) mod depth;
+mod discovery;
+pub(crate) mod latency;
+pub(crate) mod members;
+
+use super::{Members, Moment, Settings};
+use crate::Error;
+use depth::Depth;
+use holdfast_erasure::CodeMode;
+use holdfast_proto::classes::Target;
+use holdfast_proto::control::Endpoint;
+use holdfast_proto::meta::{BlockGroup, Code};
+use holdfast_proto::storage::{Layout, Storage};
+use std::time::Duration;
+
+/// The volume manager is asked at most this often.
+const VOLMGR_INTERVAL: Duration = Duration::from_secs(1);
+/// It is asked at least this often, because its reply names the current volume managers. All known ones may be replaced.
+const VOLMGR_REFRESH: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) members: Members,
+    pub(crate) depth: Depth,
+    storage: Storage,
+    /// The code of the volume's first layout.
+    first_code: CodeMode,
+    has_key: bool,
+    /// The next page of groups begins after this change and group.
+    cursor: (u64, u64),
+    is_fetching_groups: bool,
+    is_asking_volmgr: bool,
+    volmgr_after: Moment,
+}
+
+impl Cluster {
+    pub(super) fn new(settings: &Settings, members: Members, now: Moment) -> Self {
+        let plain = Storage::plain(settings.code.k().into(), settings.code.m().into());
+        Self {
+            members,
+            depth: Depth::new(settings.depth),
+            storage: Storage { is_encrypted: settings.encrypts, ..plain },
+            first_code: settings.code,
+            has_key: settings.encrypts,
+            cursor: (0, 0),
+            is_fetching_groups: false,
+            is_asking_volmgr: false,
+            volmgr_after: now,
+        }
+    }
+
+    pub(crate) fn storage(&self) -> &Storage {
+        &self.storage
+    }
+
+    pub(super) fn is_fetching_groups(&self) -> bool {
+        self.is_fetching_groups
+    }
+
+    /// Whether the volume manager may be asked now: by one request at a time, and seldom.
+    pub(super) fn begin_volmgr_request(&mut self, now: Moment) -> bool {
+        let is_allowed = !self.is_asking_volmgr && now >= self.volmgr_after;
+        if is_allowed {
+            (self.is_asking_volmgr, self.volmgr_after) = (true, now + VOLMGR_INTERVAL);
+        }
+        is_allowed
+    }
+
+    pub(super) fn end_volmgr_request(&mut self, endpoints: &[Endpoint]) {
+        self.is_asking_volmgr = false;
+        self.members.learn_endpoints(endpoints);
+    }
+
+    pub(super) fn is_volmgr_due(&self, now: Moment) -> bool {
+        now >= self.volmgr_after + VOLMGR_REFRESH
+    }
+
+    /// The layout and compression for a write to a file with these inode flags. The table accepts any, and its leader corrects them later.
+    pub(super) fn target_of(&self, flags: Option<u32>) -> Result<Target, Error> {
+        if self.storage.is_encrypted && !self.has_key {
+            let detail = "the volume is encrypted, and this mount has no key".to_owned();
+            return Err(Error::Refused { code: Code::NotPermitted, detail });
+        }
+        Ok(self.writable_target(flags.ok_or(Error::BadHandle)?))
+    }
+
+    /// The layouts that a chunk may use: the one for which its space is reserved, then the one that its class has now.
+    pub(super) fn layouts_of(&self, reserved: u32, flags: u32) -> Vec<u32> {
+        let current = self.writable_target(flags).layout;
+        if current == reserved { vec![reserved] } else { vec![reserved, current] }
+    }
+
+    pub(super) fn has_several_layouts(&self) -> bool {
+        self.storage.layouts.len() > 1
+    }
+
+    /// Only the table's settings count. Until it has them, it serves clients that cannot decode chunks.
+    pub(crate) fn learn_storage(&mut self, storage: Storage) {
+        let is_encrypted = self.storage.is_encrypted || storage.is_encrypted;
+        if storage.is_valid() && storage.version >= self.storage.version {
+            self.storage = storage;
+        }
+        self.storage.is_encrypted = is_encrypted;
+    }
+
+    fn writable_target(&self, flags: u32) -> Target {
+        let target = self.storage.target(flags, 0);
+        let has_groups = !self.members.open_groups(target.layout).is_empty();
+        let substitute = if has_groups { None } else { self.substitute(target.layout) };
+        Target { layout: substitute.unwrap_or(target.layout), ..target }
+    }
+
+    /// The most similar layout that has open groups.
+    fn substitute(&self, layout: u32) -> Option<u32> {
+        let wanted = self.storage.layout(layout)?;
+        let similarity = |(number, other): &(u32, &Layout)| {
+            let keeps_zones = wanted.zones_count == 0 || other.zones_count > 0;
+            (keeps_zones, other.label == wanted.label, other.parity_shards.min(wanted.parity_shards), *number)
+        };
+        let open = (0..).zip(&self.storage.layouts).filter(|(number, _)| !self.members.open_groups(*number).is_empty());
+        open.max_by_key(similarity).map(|(number, _)| number)
+    }
+
+    pub(super) fn mode_of(&self, layout: u32) -> CodeMode {
+        self.storage.layout(layout).and_then(holdfast_chunk::mode).unwrap_or(self.first_code)
+    }
+
+    /// The fewest disks that a chunk needs: 1 + m, unless its vacant slots amount to a zone outage.
+    pub(super) fn least_members(&self, layout: u32) -> usize {
+        let least = |group: &BlockGroup| {
+            let filled = (0..).zip(&group.slots).filter(|(_, at)| at.disk != 0).map(|(slot, _)| slot);
+            self.mode_of(layout).least_slots(&Vec::from_iter(filled))
+        };
+        self.members.groups_of(layout).map(least).min().unwrap_or(usize::MAX)
+    }
+}

@@ -1,0 +1,94 @@
+//! Inodes whose changes may be deferred, and those that have some (decision 23). Pure.
+//!
+//! An inode with deferred changes is *ahead* of the table. It keeps the right DEFER, and grants tell nothing about it.
+
+use super::{Cache, Facts, Names};
+use crate::core::Moment;
+use holdfast_common::{InodeId, Rights};
+use holdfast_proto::meta::{Attr, DirectoryEntry, Kind, ReadResponse};
+use std::time::Duration;
+
+/// The right DEFER is released when it was not used for this long: others wait for the session if this mount dies with it.
+const UNUSED_MAX: Duration = Duration::from_millis(1500);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ahead {
+    /// Position in the journal after its last change.
+    position: u64,
+    /// Kept here too, because facts do not outlast recalls and terms.
+    attr: Attr,
+}
+
+impl Cache {
+    pub(crate) fn may_defer(&self, inode: InodeId) -> bool {
+        self.deferrable.contains_key(&inode)
+    }
+
+    /// Stops deferring changes of an inode. The right stays until those in the journal are applied.
+    pub(crate) fn yield_deferring(&mut self, inode: InodeId, stamp: u64) {
+        self.keep(inode, !Rights::DEFER, stamp);
+    }
+
+    /// Another mount that looks at a directory will probably look at its entries too.
+    pub(crate) fn yield_entries(&mut self, directory: InodeId) {
+        let entries = self.names(directory).into_iter().flat_map(|names| names.behind(0));
+        let entries = entries.map(|(_, listed)| InodeId(listed.inode)).filter(|inode| self.may_defer(*inode));
+        entries.collect::<Vec<_>>().into_iter().for_each(|inode| self.yield_deferring(inode, 0));
+    }
+
+    pub(crate) fn yield_unused(&mut self, now: Moment) {
+        let unused = self
+            .deferrable
+            .iter_mut()
+            .filter_map(|(inode, since)| (*since.get_or_insert(now) + UNUSED_MAX <= now).then_some(*inode));
+        unused.collect::<Vec<_>>().into_iter().for_each(|inode| self.yield_deferring(inode, 0));
+    }
+
+    pub(crate) fn create_ahead(&mut self, attr: Attr, rights: Rights, parent: InodeId) {
+        let names = (attr.kind() == Kind::Directory).then(|| Box::new(Names::empty(parent)));
+        let facts = Facts { attr, has_xattrs: false, map: Box::default(), names };
+        self.change(InodeId(attr.inode), |lease| (lease.rights, lease.facts) = (rights, Some(Box::new(facts))));
+    }
+
+    pub(crate) fn set_ahead(&mut self, attr: Attr, position: u64) {
+        let inode = InodeId(attr.inode);
+        self.change(inode, |lease| {
+            lease.facts.iter_mut().for_each(|facts| facts.attr = attr);
+            lease.is_changed_here = true;
+        });
+        self.deferrable.insert(inode, None);
+        self.ahead.insert(inode, Ahead { position, attr });
+    }
+
+    pub(crate) fn set_name_ahead(&mut self, directory: InodeId, entry: &DirectoryEntry) {
+        self.change(directory, |lease| {
+            lease.facts.iter_mut().flat_map(|facts| &mut facts.names).for_each(|names| names.change(entry));
+        });
+    }
+
+    /// Position in the journal after an inode's last change; 0 if the table has all of them.
+    pub(crate) fn position_of(&self, inode: u64) -> u64 {
+        self.ahead.get(&InodeId(inode)).map_or(0, |ahead| ahead.position)
+    }
+
+    /// A lookup or listing may lead to inodes that are ahead of the table.
+    pub(super) fn show_deferred(&self, response: &mut ReadResponse) {
+        let entries = response.entries.iter_mut().filter_map(|entry| entry.attr.as_mut());
+        for attr in response.attr.iter_mut().chain(entries) {
+            *attr = self.ahead.get(&InodeId(attr.inode)).map_or(*attr, |ahead| ahead.attr);
+        }
+    }
+
+    pub(crate) fn is_ahead(&self, inode: InodeId) -> bool {
+        self.ahead.contains_key(&inode)
+    }
+
+    pub(crate) fn inodes_ahead(&self) -> impl Iterator<Item = InodeId> {
+        self.ahead.keys().copied()
+    }
+
+    /// The inode has no deferred changes any more. Returns the attributes that they had given it.
+    pub(crate) fn take_ahead(&mut self, inode: InodeId) -> Option<Attr> {
+        Some(self.ahead.remove(&inode)?.attr)
+    }
+}

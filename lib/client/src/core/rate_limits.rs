@@ -1,0 +1,228 @@
+//! Token buckets for the rate limits of a client (decision 20). Pure.
+//!
+//! A call is charged when it arrives, and may begin once all earlier charges are earned. So calls keep their order, none is too
+//! large for a bucket, and a new limit applies to those that are waiting. Only a few small calls overtake others.
+
+use super::Moment;
+use holdfast_proto::volume::{RateReport, Rates, Rules};
+use std::time::Duration;
+
+/// Longest delay of a call, and the largest debt. Linux gives up on an NBD request after 30 s.
+const DELAY_MAX: Duration = Duration::from_secs(25);
+/// Unused time that a bucket saves.
+const BURST: Duration = Duration::from_millis(100);
+/// Small calls may overtake others with one part in this many of a limit. They are charged like all others.
+const EXPRESS_DIVISOR: u128 = 8;
+/// Time for which that part is saved. It bounds the size of such a call.
+const EXPRESS_BURST: Duration = Duration::from_millis(200);
+/// Least time over which demand is measured.
+const DEMAND_PERIOD: Duration = Duration::from_millis(250);
+/// Tokens for a byte or an operation, so that a nanosecond earns a whole number.
+const UNIT: u128 = 1_000_000_000;
+
+/// Limits of one client; 0 is unlimited. A call waits for them for up to 25 seconds, before its own deadline starts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RateLimits {
+    /// Includes reads from the client's caches.
+    pub read_bytes_per_s: u64,
+    /// Before compression and erasure coding.
+    pub write_bytes_per_s: u64,
+    /// Reads, writes, changes, and lookups and opens that the cache cannot answer.
+    pub operations_per_s: u64,
+}
+
+impl RateLimits {
+    pub(crate) fn each(self) -> [u64; 3] {
+        [self.read_bytes_per_s, self.write_bytes_per_s, self.operations_per_s]
+    }
+}
+
+/// Bytes read, bytes written and operations.
+pub(crate) type Cost = [u64; 3];
+
+#[derive(Debug, Default)]
+struct Bucket {
+    /// 0 is unlimited.
+    rate: u64,
+    charged: u128,
+    earned: u128,
+    /// Tokens that may be spent out of turn.
+    express: u128,
+    /// These two are of the current period.
+    used: u64,
+    has_delayed: bool,
+}
+
+impl Bucket {
+    fn tokens(&self, time: Duration) -> u128 {
+        u128::from(self.rate) * time.as_nanos()
+    }
+
+    fn earn(&mut self, tokens: u128) {
+        self.earned = self.earned.saturating_add(tokens).min(self.charged + self.tokens(BURST));
+    }
+
+    /// Returns the tokens that must be earned first.
+    fn charge(&mut self, amount: u64) -> u128 {
+        let before = self.charged;
+        self.used = self.used.saturating_add(amount);
+        if before < self.earned + self.tokens(DELAY_MAX) {
+            self.charged += u128::from(amount) * UNIT;
+        }
+        if before > self.earned
+            && let Some(left) = self.express.checked_sub(u128::from(amount) * UNIT)
+        {
+            self.express = left;
+            return 0;
+        }
+        before
+    }
+
+    fn time_until(&mut self, earned: u128) -> Duration {
+        let left_ns = earned.saturating_sub(self.earned).div_ceil(self.rate.max(1).into());
+        self.has_delayed |= left_ns > 0;
+        Duration::from_nanos(u64::try_from(left_ns).unwrap_or(u64::MAX))
+    }
+}
+
+/// A call's place in each bucket.
+#[derive(Debug)]
+pub(crate) struct Ticket {
+    places: [u128; 3],
+    deadline: Moment,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct RateLimiter {
+    own: Rates,
+    assigned: Rates,
+    shared: Rates,
+    buckets: [Bucket; 3],
+    earned_at: Moment,
+    period_start: Moment,
+    demand: Rates,
+}
+
+impl RateLimiter {
+    /// The limits in force, in the order of a [`Cost`].
+    pub(crate) fn limits(&self) -> [u64; 3] {
+        self.buckets.each_ref().map(|bucket| bucket.rate)
+    }
+
+    pub(crate) fn set_own(&mut self, own: Rates, now: Moment) {
+        self.own = own;
+        self.apply(now);
+    }
+
+    pub(super) fn heed(&mut self, rules: &Rules, now: Moment) {
+        (self.assigned, self.shared) =
+            (rules.assigned_rates.unwrap_or_default(), rules.shared_rates.unwrap_or_default());
+        self.apply(now);
+    }
+
+    fn apply(&mut self, now: Moment) {
+        self.advance(now);
+        let limits = self.assigned.or(self.own).within(self.shared).each();
+        for (bucket, rate) in self.buckets.iter_mut().zip(limits).filter(|(bucket, rate)| bucket.rate != *rate) {
+            bucket.rate = rate;
+            bucket.earned = bucket.earned.max(bucket.charged.saturating_sub(bucket.tokens(DELAY_MAX)));
+        }
+    }
+
+    fn advance(&mut self, now: Moment) {
+        let passed = now.since(self.earned_at);
+        self.earned_at = self.earned_at.max(now);
+        for bucket in &mut self.buckets {
+            bucket.earn(bucket.tokens(passed));
+            let saved = bucket.express + bucket.tokens(passed) / EXPRESS_DIVISOR;
+            bucket.express = saved.min(bucket.tokens(EXPRESS_BURST) / EXPRESS_DIVISOR);
+        }
+    }
+
+    pub(crate) fn charge(&mut self, cost: Cost, now: Moment) -> Ticket {
+        self.advance(now);
+        Ticket { places: std::array::from_fn(|at| self.buckets[at].charge(cost[at])), deadline: now + DELAY_MAX }
+    }
+
+    /// For an operation that the cache has answered.
+    pub(crate) fn refund_operation(&mut self) {
+        let [.., operations] = &mut self.buckets;
+        operations.used = operations.used.saturating_sub(1);
+        operations.earn(UNIT);
+    }
+
+    /// The time that a call still has to wait under the current limits.
+    pub(crate) fn delay(&mut self, ticket: &Ticket, now: Moment) -> Duration {
+        self.advance(now);
+        let delays = self.buckets.iter_mut().zip(ticket.places).map(|(bucket, place)| bucket.time_until(place));
+        delays.max().unwrap_or_default().min(ticket.deadline.since(now))
+    }
+
+    /// Nothing while no limit applies.
+    pub(super) fn report(&mut self, now: Moment) -> Option<Box<RateReport>> {
+        let period = now.since(self.period_start);
+        if period >= DEMAND_PERIOD {
+            let demands = self.buckets.each_mut().map(|bucket| {
+                let rate = u128::from(std::mem::take(&mut bucket.used)) * UNIT / period.as_nanos();
+                if std::mem::take(&mut bucket.has_delayed) { u64::MAX } else { u64::try_from(rate).unwrap_or(u64::MAX) }
+            });
+            let most = self.assigned.or(self.own).or([u64::MAX; 3].into()).each();
+            (self.demand, self.period_start) = ([0, 1, 2].map(|at: usize| demands[at].min(most[at])).into(), now);
+        }
+        (self.limits() != [0; 3]).then(|| Box::new(RateReport { own: self.own.if_any(), demand: Some(self.demand) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Moment = Moment(0);
+
+    fn limited() -> RateLimiter {
+        let mut limiter = RateLimiter::default();
+        limiter.set_own([100, 100, 0].into(), START);
+        limiter
+    }
+
+    #[test]
+    fn a_new_limit_applies_to_calls_that_are_waiting() {
+        let mut limiter = limited();
+        let tickets = [[400, 0, 1], [400, 0, 1], [0, 400, 1]].map(|cost| limiter.charge(cost, START));
+        let delays = |limiter: &mut RateLimiter| tickets.each_ref().map(|it| limiter.delay(it, START).as_secs());
+        assert_eq!(delays(&mut limiter), [0, 4, 0]);
+        let assigned = Rules { assigned_rates: Some([400, 0, 0].into()), ..Rules::default() };
+        limiter.heed(&assigned, START);
+        assert_eq!(delays(&mut limiter), [0, 1, 0]);
+        limiter.heed(&Rules { shared_rates: Some([200, 200, 0].into()), ..assigned }, START);
+        assert_eq!((delays(&mut limiter), limiter.limits()), ([0, 2, 0], [200, 100, 0]));
+        limiter.heed(&Rules::default(), START);
+        limiter.set_own(Rates::default(), START);
+        assert_eq!(delays(&mut limiter), [0; 3]);
+    }
+
+    #[test]
+    fn a_few_small_calls_overtake_a_large_one_and_are_charged() {
+        let (mut limiter, now) = (limited(), START + Duration::from_secs(1));
+        limiter.charge([0, 1000, 1], START);
+        let tickets = [100, 2, 2].map(|bytes| limiter.charge([0, bytes, 1], now));
+        assert_eq!(tickets.map(|it| limiter.delay(&it, now).as_millis()), [9000, 0, 10_020]);
+    }
+
+    #[test]
+    fn delay_and_debt_are_bounded() {
+        let mut limiter = limited();
+        let tickets = [[100, 0, 1]; 100].map(|cost| limiter.charge(cost, START));
+        assert_eq!(limiter.delay(&tickets[99], START), DELAY_MAX);
+        let later = limiter.charge([100, 0, 1], START + DELAY_MAX);
+        assert_eq!(limiter.delay(&later, START + DELAY_MAX), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_delayed_client_demands_up_to_its_own_limit() {
+        let mut limiter = limited();
+        let [_, _, last] = [[0, 30, 1], [5, 0, 1], [5, 0, 1]].map(|cost| limiter.charge(cost, START));
+        limiter.delay(&last, START);
+        assert_eq!(limiter.report(START + Duration::from_secs(1)).unwrap().demand, Some([100, 30, 3].into()));
+    }
+}

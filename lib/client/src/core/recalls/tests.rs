@@ -1,0 +1,141 @@
+//! Orders of grants and recalls that whole clusters do not show, each also with its rule broken.
+
+use crate::FileHandle;
+use crate::core::effects::{Send, Wire};
+use crate::core::tests::bench::{BOTH, Bench, commit_of, settings};
+use crate::core::{Call, Input, Note, Sabotage, Settings};
+use holdfast_common::{InodeId, Rights};
+use holdfast_proto::lease::{Recall, RecallKind, Watch, Watched};
+use holdfast_proto::meta::{Grant, Grants, MutateResponse, ReadResponse, read_request};
+use holdfast_proto::volume::Rules;
+use std::time::Duration;
+
+pub(crate) const FILE: InodeId = InodeId(5);
+const TERM: u64 = 2;
+
+pub(crate) fn watch_of(send: &Send) -> Option<&Watch> {
+    let Wire::Read(request) = &send.request else { return None };
+    if let Some(read_request::Op::Watch(watch)) = &request.op { Some(watch) } else { None }
+}
+
+/// Answers the last watch, and gives the stamps that the next one acknowledges.
+pub(crate) fn renew(bench: &mut Bench, recalls: Vec<Recall>) -> Vec<u64> {
+    let last = bench.sends.extract_if(.., |send| watch_of(send).is_some()).last().unwrap();
+    let watched = Some(Watched { term: TERM, recalls, valid_ms: 1000, ..Watched::default() });
+    bench.read(&last, ReadResponse { watched, ..ReadResponse::default() });
+    bench.sends.iter().filter_map(watch_of).next_back().unwrap().done.clone()
+}
+
+/// A mount that has attached with one open file.
+pub(crate) fn attached(sabotage: Sabotage) -> (Bench, FileHandle) {
+    let mut bench = Bench::with(Settings { sabotage, ..settings() });
+    let handle = bench.open(FILE.0, BOTH);
+    bench.core.recalls.is_on = true;
+    bench.step(Input::Tick);
+    (0..2).for_each(|_| drop(renew(&mut bench, Vec::new())));
+    (bench, handle)
+}
+
+#[test]
+fn a_grant_of_a_former_term_is_void() {
+    for (sabotage, term, is_taken) in
+        [(Sabotage::None, TERM, true), (Sabotage::None, TERM - 1, false), (Sabotage::FormerGrantsTaken, TERM - 1, true)]
+    {
+        let (mut bench, _) = attached(sabotage);
+        let grants = vec![Grant { inode: FILE.0, rights: Rights::EXCLUSIVE.bits(), ..Grant::default() }];
+        bench.core.take_grants(&Grants { session: bench.session, term, stamp: 9, grants }, false);
+        assert_eq!(bench.core.cache.may_hold_back(FILE), is_taken, "{sabotage:?} in term {term}");
+    }
+}
+
+#[test]
+fn before_an_outage_a_close_waits_for_its_flush_and_gives_up_early_only_on_a_host_that_shuts_down() {
+    for (expects_outage, is_host_stopping, outcome) in
+        [(false, true, Some(true)), (true, false, None), (true, true, Some(false))]
+    {
+        let (mut bench, handle) = attached(Sabotage::None);
+        let grants = vec![Grant { inode: FILE.0, rights: Rights::EXCLUSIVE.bits(), ..Grant::default() }];
+        bench.core.take_grants(&Grants { session: bench.session, term: TERM, stamp: 9, grants }, false);
+        bench.core.apply_rules(Rules { expects_outage, ..Rules::default() });
+        if is_host_stopping {
+            bench.core.rules.note_host_shutdown(true);
+        }
+        bench.written(handle, 0, 1);
+        let close = bench.begin(Call::Flush { handle, closing: true });
+        bench.core.session.make_unsure();
+        bench.step(Input::Tick);
+        assert_eq!(bench.done(close).map(|it| it.is_ok()), outcome, "{expects_outage} {is_host_stopping}");
+    }
+}
+
+/// The kernel never ends the drop here.
+#[test]
+fn a_recall_of_pages_is_acknowledged_without_their_drop_only_after_a_second_and_while_an_own_write_waits_for_others() {
+    for (sabotage, writes, yields) in
+        [(Sabotage::None, true, true), (Sabotage::None, false, false), (Sabotage::BlockedDropsAwaited, true, false)]
+    {
+        let (mut bench, handle) = attached(sabotage);
+        if writes {
+            bench.write(handle, 0, 1);
+            bench.store_all();
+            let commit = bench.take("Commit");
+            let commits = vec![bench.apply(&commit_of(&commit).files[0])];
+            let rights = Rights::of_open(true).bits();
+            let grants = vec![Grant { inode: FILE.0, rights, is_unsettled: true, ..Grant::default() }];
+            let grants = Some(Grants { session: bench.session, term: TERM, stamp: 5, grants });
+            bench.mutated(&commit, MutateResponse { commits, grants, ..MutateResponse::default() });
+        }
+        let recall = Recall { inode: FILE.0, stamp: 6, kind: RecallKind::Pages.into(), ..Recall::default() };
+        renew(&mut bench, vec![recall]);
+        let acknowledged = [999, 1].map(|pause_ms| {
+            bench.later(Duration::from_millis(pause_ms));
+            renew(&mut bench, Vec::new()) == [6]
+        });
+        assert_eq!(acknowledged, [false, yields], "{sabotage:?}");
+    }
+}
+
+#[test]
+fn mapped_pages_of_a_shared_file_share_the_commit_after_the_running_one() {
+    let (mut bench, handle) = attached(Sabotage::None);
+    for page in 0..100 {
+        let op = bench.write_at(handle, crate::WriteAt::Mapped(page * 4096), 4096);
+        assert_eq!(bench.done(op), Some(Ok(())));
+    }
+    for pages_count in [1, 100] {
+        bench.store_all();
+        let commit = bench.take("Commit");
+        assert_eq!(commit_of(&commit).files[0].size_at_least, pages_count * 4096);
+        bench.committed(&commit);
+    }
+    assert_eq!(bench.core.admission.unflushed_bytes(), 0);
+}
+
+#[test]
+fn mapped_pages_conflict_with_a_write_of_another_client_until_they_are_committed() {
+    // Mapped write, ordinary write, commit, recall, and drop of the pages. The first recall follows the attach.
+    for (steps, count) in
+        [("rm", 0), ("mr", 0), ("rdwrw", 0), ("rdmcwr", 0), ("rdrdm", 0), ("rdrmm", 1), ("rdmrm", 1), ("rdmmcr", 1)]
+    {
+        let (mut bench, handle) = attached(Sabotage::None);
+        for (stamp, step) in (6..).zip(steps.chars()) {
+            let recall = Recall { inode: FILE.0, stamp, kind: RecallKind::Pages.into(), ..Recall::default() };
+            match step {
+                'm' => _ = bench.write_at(handle, crate::WriteAt::Mapped(0), 4096),
+                'w' => _ = bench.write(handle, 0, 1),
+                'c' => {
+                    bench.store_all();
+                    let commit = bench.take("Commit");
+                    bench.committed(&commit);
+                }
+                'r' => _ = renew(&mut bench, vec![recall]),
+                _ => {
+                    let (key, _) = bench.invalidations.pop().unwrap();
+                    bench.step(Input::Invalidated(key));
+                }
+            }
+        }
+        let conflicts = bench.notes.iter().filter(|note| matches!(note, Note::MappingConflict { .. }));
+        assert_eq!(conflicts.count(), count, "{steps}");
+    }
+}

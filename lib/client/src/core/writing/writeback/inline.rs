@@ -1,0 +1,111 @@
+//! Small synced writes that ride in their commit, past the datanodes (decision 18).
+
+use super::deltas::{Base, Bases};
+use super::jobs::Work;
+use crate::core::files::inode::{Frozen, Inode};
+use crate::core::ranges::dirty::FrozenRanges;
+use crate::core::{Cache, Core, Moment, Sabotage, Settings};
+use bytes::Bytes;
+use holdfast_common::{FileOffset, InodeId};
+use holdfast_proto::meta::{Extent, Inline, ReadResponse};
+use std::time::Duration;
+
+/// Time for which nothing is sent inline after the table had no room. Each refusal costs a writer a pause.
+const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+/// Time for which first syncs go to the datanodes after the table was crowded. A spill takes less.
+const CROWDED_PAUSE: Duration = Duration::from_secs(1);
+
+/// The table's readiness for inline data, and the last that it took.
+#[derive(Debug, Default)]
+pub(crate) struct Inlining {
+    /// Its feature level has it.
+    pub(in crate::core::writing) is_on: bool,
+    /// A file's first sync may go inline too, and in the batch that creates the file.
+    pub(super) takes_first_syncs: bool,
+    paused_until: Moment,
+    crowded_until: Moment,
+    pub(super) bases: Bases,
+}
+
+impl Inlining {
+    /// Takes the leader's description of the table.
+    pub(crate) fn follow(&mut self, response: &ReadResponse, settings: &Settings) {
+        let seals = response.takes_first_syncs && settings.wants_inline;
+        self.is_on |= if settings.encrypts { seals } else { response.takes_inline };
+        self.takes_first_syncs = response.takes_first_syncs && (response.is_replicated || settings.wants_inline);
+    }
+
+    pub(super) fn crowded(&mut self, now: Moment) {
+        self.crowded_until = now + CROWDED_PAUSE;
+    }
+
+    pub(super) fn refused(&mut self, now: Moment) {
+        self.paused_until = now + REFUSED_PAUSE;
+    }
+
+    /// Extent and data for the commit of a generation that goes inline. No other commit or change of its file may be in flight.
+    pub(super) fn inline_of(&self, inode: &Inode, frozen: &Frozen, cache: &Cache, bug: Sabotage) -> (Extent, Inline) {
+        // A base counts if the file has not changed since. The lease keeps other mounts away until the commit is answered.
+        let is_current = |base: &&Base| base.data_version == inode.attributes().data_version && !inode.is_doubtful();
+        let base = self.bases.get(inode.id).filter(|base| is_current(base) || bug == Sabotage::OlderBasesBelieved);
+        let base = base.filter(|_| cache.may_hold_back(inode.id) && !inode.is_appending());
+        let (offset, data) = joined(&frozen.ranges);
+        let sent = base.and_then(|base| base.delta(offset, &data)).unwrap_or(0..data.len());
+        let (file_offset, length_bytes) = (offset.0 + sent.start as u64, sent.len() as u64);
+        (Extent { file_offset, length_bytes, ..Extent::default() }, Inline::of(data.slice(sent)))
+    }
+
+    /// The table has taken a generation inline. An append is no base, because the table has chosen its offset.
+    pub(super) fn set_base(&mut self, inode: InodeId, data_version: u64, frozen: &Frozen) {
+        if !frozen.appends {
+            let (offset, data) = joined(&frozen.ranges);
+            self.bases.set(Base { inode, data_version, offset, data });
+        }
+    }
+}
+
+impl Core {
+    /// Whether a file's last write, of this length, is to go inline before its sync has come.
+    pub(in crate::core) fn precedes_sync(&self, id: InodeId, length_bytes: usize) -> bool {
+        self.takes_inline(length_bytes) && self.files.get(id).is_some_and(|inode| inode.rhythm.expects_sync())
+    }
+
+    fn takes_inline(&self, length_bytes: usize) -> bool {
+        let Inlining { is_on, paused_until, .. } = self.writeback.inlining;
+        is_on
+            && self.now >= paused_until
+            && self.admission.cover.is_ample()
+            && length_bytes <= self.settings.inline_bytes_max
+    }
+
+    /// The only extent of each work, if all of them go inline. That takes room on the disks to spill to, and files that this mount has alone:
+    /// a map holds little inline data, and a reader elsewhere would never get all of one version.
+    pub(super) fn inline_extents(&self, works: &[Work]) -> Option<Vec<Extent>> {
+        if !self.takes_inline(works.iter().map(|work| work.bytes).sum()) {
+            return None;
+        }
+        let Inlining { takes_first_syncs, crowded_until, .. } = self.writeback.inlining;
+        let takes_first = takes_first_syncs && self.now >= crowded_until;
+        let extent = |work: &Work| {
+            let inode = self.files.get(work.inode).filter(|inode| self.cache.may_hold_back(inode.id))?;
+            let is_synced = inode.is_synced_again() || (takes_first && inode.is_synced_first());
+            only_extent(&inode.frozen(work.generation).filter(|_| is_synced || inode.rhythm.expects_sync())?.ranges)
+        };
+        works.iter().map(extent).collect()
+    }
+}
+
+/// `None` unless the ranges adjoin.
+fn only_extent(ranges: &FrozenRanges) -> Option<Extent> {
+    let (start, length_bytes) = (ranges.ranges.first()?.0, ranges.bytes() as u64);
+    (start + length_bytes == ranges.end()).then(|| Extent { file_offset: start.0, length_bytes, ..Extent::default() })
+}
+
+/// Start and bytes of ranges that adjoin.
+fn joined(ranges: &FrozenRanges) -> (FileOffset, Bytes) {
+    if let [only] = &ranges.ranges[..] {
+        return only.clone();
+    }
+    let data = ranges.ranges.iter().map(|(_, bytes)| &bytes[..]).collect::<Vec<_>>().concat();
+    (FileOffset(ranges.end().0 - data.len() as u64), data.into())
+}

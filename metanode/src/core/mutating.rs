@@ -14,7 +14,7 @@ use holdfast_consensus::{ProposeError, ReadError};
 use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, Refuse};
-use holdfast_table::{Table, frees, is_leader_only, refusal};
+use holdfast_table::{REFUSAL_LEVEL, Table, frees, is_leader_only, refusal};
 
 /// Entry to propose for a client.
 #[derive(Debug)]
@@ -137,7 +137,7 @@ fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Entry, Note), 
     })?;
     let note = note_before(view, &op, SessionId(request.session));
     let may_wait = request.sent_before && !frees(&op) && request.session != 0;
-    let has_refusal = may_wait && view.table(|table| table.feature_level() >= 5);
+    let has_refusal = may_wait && view.table(|table| table.feature_level() >= REFUSAL_LEVEL);
     let refusal = has_refusal.then(|| command::encode(view, Op::Refuse(Refuse::default()), place));
     Ok((Entry { command: command::encode(view, op, place), refusal }, note))
 }

@@ -14,7 +14,7 @@ use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, Nonce, Term, Volume
 use holdfast_proto::data::{self, DeleteShardsRequest, DeleteShardsResponse, Proof, Status};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ForgetChunks, MutateResponse};
-use holdfast_table::{Freed, FreedChunk, Member, Sabotage, Table};
+use holdfast_table::{Freed, FreedChunk, Member, OWED_LEVEL, REFUSAL_LEVEL, Sabotage, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Pause between a leader's rounds.
@@ -272,7 +272,7 @@ impl Sweep {
         };
         if missing.is_empty() {
             self.done.push((chunk, *epoch));
-        } else if self.feature_level >= 2 && missing.iter().all(is_silent) {
+        } else if self.feature_level >= OWED_LEVEL && missing.iter().all(is_silent) {
             self.owing.0.push((chunk, *epoch));
             self.owing.1.extend(missing);
         } else {
@@ -296,7 +296,7 @@ impl Sweep {
         ForgetChunks {
             chunks: chunks.iter().map(|(chunk, _)| chunk.0).collect(),
             disks: disks.iter().map(|disk| disk.0).collect(),
-            epochs: if self.feature_level >= 5 { epochs.collect() } else { Vec::new() },
+            epochs: if self.feature_level >= REFUSAL_LEVEL { epochs.collect() } else { Vec::new() },
         }
     }
 }

@@ -2,11 +2,11 @@
 //!
 //! An ACL is an extended attribute in Linux's form. It counts only while its inode has the flag of its kind.
 
-use super::key::NameProbe;
-use super::level::POSIX_LEVEL;
-use super::namespace::with_attr;
-use super::records::Inode;
-use super::{Outcome, Table};
+use crate::key::NameProbe;
+use crate::level::POSIX_LEVEL;
+use crate::namespace::with_attr;
+use crate::records::Inode;
+use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::mode::SET_GID;
 use holdfast_common::{AclKind, InodeId};

@@ -1,11 +1,11 @@
 //! Allocated pages: what fallocate set aside in a file and nothing was written to yet. They read as holes and are charged as
 //! mapped pages are; a commit that maps one takes it over. From feature level 1 on; before, fallocate only set the size.
 
-use super::attributes::may_have_size;
-use super::extents::PAGE;
-use super::level::{LIMITS_LEVEL, POSIX_LEVEL};
-use super::namespace::with_attr;
-use super::{Outcome, Table};
+use crate::attributes::may_have_size;
+use crate::extents::PAGE;
+use crate::level::{LIMITS_LEVEL, POSIX_LEVEL, STRICT_LEVEL, THINNING_LEVEL};
+use crate::namespace::with_attr;
+use crate::{Outcome, Table};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, Fallocate, FallocateMode, MutateResponse};
 use std::ops::Range;
@@ -37,7 +37,7 @@ impl Table {
             self.extents.may_cut(id, self.pieces_max.0)?;
         }
         let pages = op.offset / PAGE..end.div_ceil(PAGE);
-        let charges = allocates && self.feature_level() >= 1;
+        let charges = allocates && self.feature_level() >= STRICT_LEVEL;
         if charges {
             let free = self.extents.free_pages(id, pages.clone());
             // Zeroing leaves no pieces: behind where the walk ended, all is taken for new.
@@ -87,7 +87,7 @@ impl Table {
     /// Bound on the allocated intervals that one entry takes away: beyond it the first go now, and the operation answers UNAVAILABLE and is
     /// asked again. They read as zeros before and after.
     pub(super) fn thin_allocated(&mut self, inode: InodeId, pages: Range<u64>) -> Outcome<()> {
-        if self.feature_level() < 3 || pages.is_empty() {
+        if self.feature_level() < THINNING_LEVEL || pages.is_empty() {
             return Ok(());
         }
         let max = self.pieces_budget().saturating_mul(INTERVALS_OF_A_PIECE);

@@ -1,13 +1,15 @@
 //! The way from an inode up to its directories, for paths, quotas, and sessions that are limited to a directory.
 
-use super::hasher::{Digest, Hasher, fingerprint};
-use super::paths::Link;
-use super::tree::PackedTree;
-use super::{RestoreError, Table};
+use crate::Table;
+use crate::checkpoint::RestoreError;
+use crate::hasher::{Digest, Hasher, fingerprint};
+use crate::paths::Link;
+use crate::tree::PackedTree;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::SessionOwner;
 use holdfast_proto::snapshot::OrphanScope;
 use holdfast_proto::snapshot::snapshot_record::Record;
+use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Attributes and truncation.
 
-use super::extents::PAGE;
-use super::namespace::with_attr;
-use super::records::Inode;
-use super::{Outcome, Table};
+use crate::extents::PAGE;
+use crate::namespace::with_attr;
+use crate::records::Inode;
+use crate::{Outcome, Table};
 use holdfast_common::limits::{ACCESSES_MAX, FILE_BYTES_MAX};
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Code, Kind, MutateResponse, NoteAccesses, OwnerIds, Protect, SetAttr};

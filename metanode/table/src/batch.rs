@@ -2,8 +2,8 @@
 //!
 //! The mount has already shown their results, so it chooses their inode numbers and times.
 
-use super::level::BATCH_LEVEL;
-use super::{Broken, Outcome, Table};
+use crate::level::BATCH_LEVEL;
+use crate::{Broken, Outcome, Table};
 use holdfast_common::limits::{BATCH_CHANGES_MAX, RESERVED_INODES_MAX};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;

@@ -3,13 +3,14 @@
 //! The table keeps a count for each set of slots that chunks of a block group use. So a census reads no chunk, but for those of which a
 //! shard was found wanting.
 
-use super::counts::adjust;
-use super::records::{Chunk, Group};
-use super::tree::PackedTree;
-use super::{Member, Table};
+use crate::Table;
+use crate::counts::adjust;
+use crate::records::{Chunk, Group, Member};
+use crate::tree::PackedTree;
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, DiskId, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::ops::Bound::Included;
 
 /// Slots of a block group, a bit for each.

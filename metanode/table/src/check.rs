@@ -6,17 +6,19 @@ mod progress;
 
 pub use progress::CheckProgress;
 
-use super::census::Stripes;
-use super::extents::{Layer, PAGE};
-use super::hasher::fingerprint;
-use super::inline::{INLINE_ROOM_BYTES, weight};
-use super::records::{Body, Run};
-use super::repack::Taken;
-use super::{HEALING_LEVEL, TAKEN_CHUNKS, Table};
+use crate::Table;
+use crate::census::Stripes;
+use crate::extents::{Layer, PAGE};
+use crate::hasher::fingerprint;
+use crate::inline::{INLINE_ROOM_BYTES, weight};
+use crate::level::{HEALING_LEVEL, OWED_LEVEL};
+use crate::records::{Body, Run};
+use crate::repack::{TAKEN_CHUNKS, Taken};
 use holdfast_common::limits::{FILE_BYTES_MAX, FIRST_COOKIE, SESSION_IN_FLIGHT_MAX};
 use holdfast_common::{ChunkId, GroupId, InodeId};
 use holdfast_proto::meta::Kind;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included};
 use std::ops::Range;
 
@@ -112,7 +114,7 @@ impl Table {
         ensure(self.departed.len() == 0 || self.feature_level() >= HEALING_LEVEL, || {
             "disks left slots at a level that does not remember them".into()
         })?;
-        ensure(self.owed.len() == 0 || self.feature_level() >= 2, || {
+        ensure(self.owed.len() == 0 || self.feature_level() >= OWED_LEVEL, || {
             "disks owe at a level that knows no debts".into()
         })?;
         ensure(self.counters.floor <= self.counters.next_chunk, || "the floor is above what was given".into())?;

@@ -12,16 +12,18 @@ mod paged;
 pub(super) use convert::{inode_of, inode_record};
 pub use outline::Outline;
 
-use super::inline::{InlineChunk, detached};
-use super::key::NameProbe;
-use super::records::{Chunk, Dentry, Group, Owed, Session, Slot};
-use super::repack::Taken;
-use super::storage::storage_of;
-use super::tree::Tree;
-use super::{Configuration, Counters, FEATURE_LEVEL, HEALING_LEVEL, Table};
+use crate::inline::{InlineChunk, detached};
+use crate::key::NameProbe;
+use crate::level::{HEALING_LEVEL, OWED_LEVEL, STRICT_LEVEL};
+use crate::records::{Chunk, Dentry, Group, Owed, Session, Slot};
+use crate::repack::Taken;
+use crate::storage::storage_of;
+use crate::tree::Tree;
+use crate::{Configuration, Counters, Table};
 use blocks::{BlockReader, BlockWriter, VERSION_PAGED, VERSION_PLAIN, VERSION_WITH_LEVEL};
 use bytes::{Buf, Bytes};
 use convert::{inline_record, session_record};
+use holdfast_common::limits::FEATURE_LEVEL;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, InodeId, NodeId, Nonce, SessionId, VolumeId};
 use holdfast_proto::meta::GroupState;
 use holdfast_proto::snapshot::snapshot_record::Record;
@@ -30,6 +32,7 @@ use holdfast_proto::snapshot::{
     SessionRecord, SnapshotRecord, XattrRecord,
 };
 use prost::Message;
+use std::fmt::Debug;
 use std::io::{self, Read, Write};
 
 /// Reason why a snapshot cannot be read.
@@ -181,7 +184,7 @@ impl Table {
                 Ok(())
             }
             Record::Group(record) => self.restore_group(record),
-            Record::Owed(record) if self.feature_level() < 2 || self.owed.contains(&DiskId(record.disk)) => {
+            Record::Owed(record) if self.feature_level() < OWED_LEVEL || self.owed.contains(&DiskId(record.disk)) => {
                 Err(RestoreError::Malformed("what a disk owes, twice or before there were debts"))
             }
             Record::Owed(OwedRecord { disk, chunk, entries }) => {
@@ -306,7 +309,7 @@ impl Table {
     }
 
     fn snapshot_version(&self) -> u32 {
-        if self.counters.feature_level == 0 { VERSION_PLAIN } else { VERSION_WITH_LEVEL }
+        if self.counters.feature_level < STRICT_LEVEL { VERSION_PLAIN } else { VERSION_WITH_LEVEL }
     }
 
     /// All records between header and end, in the order in which they can be restored.

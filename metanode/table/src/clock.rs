@@ -1,13 +1,13 @@
 //! The table's time: corrections of a wrong clock, and the ages by which things expire
 //! ([decision 3](../../../docs/internals/decisions/0003-metadata-table.md)).
 
-use super::Table;
+use crate::Table;
+use crate::level::CLOCK_LEVEL;
 use holdfast_common::InodeId;
 use holdfast_proto::clock::{Reading, TableClock, Timeline};
 use holdfast_proto::timeline::CORRECTION_NS_MIN;
+use std::fmt::Debug;
 
-/// The feature level from which a table keeps a timeline.
-pub const CLOCK_LEVEL: u32 = 19;
 /// An implausibly early clock is followed after this long: the volume may have been created under a wrong one.
 const BEHIND_NS_MAX: i64 = 600 * 1_000_000_000;
 /// About how long a mount defers a change.

@@ -3,12 +3,12 @@
 //! First every chunk record is judged; then each file, against the state the files before it left; last, chunks of the
 //! request that no file took go to the freed list, so that their shards are deleted.
 
-use super::extents::PAGE;
-use super::inline::detached;
-use super::level::CONTENTION_LEVEL;
-use super::records::{Chunk, Group, Inode, Run};
-use super::{Broken, Fault, Outcome, Table};
+use crate::extents::PAGE;
+use crate::inline::detached;
+use crate::level::{CONTENTION_LEVEL, STRICT_LEVEL};
+use crate::records::{Chunk, Group, Inode, Run};
 use crate::sabotage::Sabotage;
+use crate::{Broken, Fault, Outcome, Table};
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, SHARDS_MAX};
 use holdfast_common::{ChunkId, Epoch, GroupId, InodeId, Nonce, SessionId};
 use holdfast_erasure::geometry;
@@ -54,7 +54,7 @@ impl Table {
 
     /// Carries the attributes that the file has now: the client goes on under the present truncate generation (R9).
     fn refused_file(&self, id: InodeId, code: Code) -> CommitResult {
-        let attr = self.inodes.get(&id).filter(|_| self.feature_level() >= 1).map(|inode| inode.attr(id));
+        let attr = self.inodes.get(&id).filter(|_| self.feature_level() >= STRICT_LEVEL).map(|inode| inode.attr(id));
         CommitResult { code: code.into(), attr }
     }
 
@@ -153,7 +153,7 @@ impl Table {
 
     /// From feature level 1 on exactly what readers accept; before, shards could be longer than they need be, or too many.
     fn is_stripe(&self, record: &ChunkRecord, data_shards: u8) -> bool {
-        if self.feature_level() >= 1 {
+        if self.feature_level() >= STRICT_LEVEL {
             return holdfast_chunk::geometry(record).is_some();
         }
         record.length_bytes > 0 && geometry::holds(data_shards, record.length_bytes, record.shard_length_bytes).is_ok()

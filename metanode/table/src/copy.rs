@@ -1,14 +1,14 @@
 //! Copies that move no byte: extents of the target lead to the chunks of the source. Chunks never change, and count every extent that
 //! names them (R11), so that neither file ever sees what happens to the other. An inline chunk belongs to one file: the target gets one of its own.
 
-use super::attributes::may_have_size;
-use super::extents::PAGE;
-use super::inline::weight;
-use super::level::HISTORY_LEVEL;
-use super::namespace::with_attr;
-use super::records::Run;
-use super::snapshots::STEPS_MAX;
-use super::{Outcome, Table};
+use crate::attributes::may_have_size;
+use crate::extents::PAGE;
+use crate::inline::weight;
+use crate::level::HISTORY_LEVEL;
+use crate::namespace::with_attr;
+use crate::records::Run;
+use crate::snapshots::STEPS_MAX;
+use crate::{Outcome, Table};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, CopyRange, MutateResponse};
 use holdfast_proto::snapshots::{live, tag_of};

@@ -6,11 +6,11 @@
 //! bijections of 64 bits: two records that differ in one number never have the same, others by accident in one of 2^64 cases.
 //! It guards against faults, not against somebody who makes collisions.
 
-use super::hasher::{Digest, Hasher};
-use super::level::{HOLDS_LEVEL, OBJECTS_LEVEL};
-use super::records::{Body, Chunk, Dentry, Group, Inode, Owed, Run, Session, Slot};
-use super::repack::Taken;
-use super::{Configuration, Counters, HEALING_LEVEL, Table};
+use crate::hasher::{Digest, Hasher};
+use crate::level::{HEALING_LEVEL, HOLDS_LEVEL, OBJECTS_LEVEL, OWED_LEVEL};
+use crate::records::{Body, Chunk, Dentry, Group, Inode, Owed, Run, Session, Slot};
+use crate::repack::Taken;
+use crate::{Configuration, Counters, Table};
 use std::ops::Range;
 
 impl Digest for Inode {
@@ -279,7 +279,7 @@ impl Table {
         groups.feed(&mut to);
         group_changes.feed(&mut to);
         // Builds that know only lower levels do not feed it.
-        if counters.feature_level >= 2 {
+        if counters.feature_level >= OWED_LEVEL {
             owed.feed(&mut to);
         }
         if counters.feature_level >= HEALING_LEVEL {

@@ -1,8 +1,9 @@
 //! The last events of a volume. They are appended by the entry that causes them, so none is lost or invented by a crash. Readers keep their
 //! own position.
 
-use super::level::OBJECTS_LEVEL;
-use super::{RestoreError, Table};
+use crate::Table;
+use crate::checkpoint::RestoreError;
+use crate::level::OBJECTS_LEVEL;
 use holdfast_proto::meta::Event;
 use prost::Message as _;
 use std::ops::Bound::{Excluded, Unbounded};

@@ -13,13 +13,16 @@ pub(crate) use maps::Layer;
 pub use runs::{Fragmented, RANGE_BYTES};
 pub(crate) use runs::{PAGE, Runs, extent_record, intersecting, run, split_off};
 
-use super::item::Part;
-use super::records::Run;
-use super::{Broken, Outcome, Sabotage, Table, broken};
+use crate::item::Part;
+use crate::level::{OBJECTS_LEVEL, STRICT_LEVEL};
+use crate::records::Run;
+use crate::sabotage::Sabotage;
+use crate::{Broken, Outcome, Table, broken};
 use holdfast_common::{ChunkId, InodeFlags, InodeId};
 use holdfast_proto::meta::{FreeDead, MutateResponse, ReapOrphans};
 use holdfast_proto::snapshots::tag_of;
 use maps::{Editor, Effect};
+use std::fmt::Debug;
 
 /// Most pieces of files that one entry takes away: some milliseconds of apply. Of the build, not of the contents.
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +72,7 @@ impl Table {
 
     /// Most pieces that one entry may take away; without a bound before feature level 1.
     pub(super) fn pieces_budget(&self) -> usize {
-        if self.feature_level() >= 1 { self.pieces_max.0 } else { usize::MAX }
+        if self.feature_level() >= STRICT_LEVEL { self.pieces_max.0 } else { usize::MAX }
     }
 
     /// Changes a file's map, and applies the effects. Chunks that are left without live bytes go to `emptied`.
@@ -208,7 +211,7 @@ impl Table {
             // A file that has lost a part must get no name.
             self.known_mut(id)?.flags -= InodeFlags::LINKABLE;
             // A gateway that opens it under the next leader must not take the holes for its content.
-            if self.feature_level() >= super::level::OBJECTS_LEVEL {
+            if self.feature_level() >= OBJECTS_LEVEL {
                 self.known_mut(id)?.data_version += 1;
             }
             let mut emptied = Vec::new();

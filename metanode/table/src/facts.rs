@@ -1,7 +1,7 @@
 //! State of an inode as the holder of a lease caches it.
 
-use super::Table;
-use super::records::Body;
+use crate::Table;
+use crate::records::Body;
 use bytes::Bytes;
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{DirectoryEntry, Grant, Kind};

@@ -1,8 +1,8 @@
 //! Describes applied operations as events of the change feed. An event without content marks changes that were not recorded.
 
-use super::Table;
-use super::level::LIMITS_LEVEL;
-use super::paths::{PATH_BYTES_MAX, is_upload};
+use crate::Table;
+use crate::level::LIMITS_LEVEL;
+use crate::paths::{PATH_BYTES_MAX, is_upload};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::effects::{Effect, Use};

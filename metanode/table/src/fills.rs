@@ -1,13 +1,14 @@
 //! The disk space that chunks take, and the space that their live bytes need (decision 16). Totals are derived, and kept by layout.
 
-use super::Table;
-use super::counts::{Counts, adjust};
-use super::records::Chunk;
-use super::tree::PackedTree;
+use crate::Table;
+use crate::counts::{Counts, adjust};
+use crate::records::Chunk;
+use crate::tree::PackedTree;
 use holdfast_common::ChunkId;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, ENCODED_BYTES_MAX};
 use holdfast_erasure::Geometry;
 use holdfast_proto::storage::{Layout, Usage};
+use std::fmt::Debug;
 use std::ops::Bound;
 
 /// Sparse chunks are indexed in grades of fullness that are this far apart. Checkpoints store them.

@@ -1,10 +1,10 @@
 //! Generates large tables for tests and measurements. Files have unordered names of 20 bytes and one extent, and their four times
 //! differ. Several directories are filled at once, as by concurrent writers. Everything here panics if the table refuses it.
 
-use super::key::NameProbe;
-use super::{COMMAND_VERSION, FEATURE_LEVEL, Scratch, Table};
+use crate::key::NameProbe;
+use crate::{COMMAND_VERSION, Scratch, Table};
 use bytes::Bytes;
-use holdfast_common::limits::GROUP_CAPACITY_BYTES;
+use holdfast_common::limits::{FEATURE_LEVEL, GROUP_CAPACITY_BYTES};
 use holdfast_common::{ChunkId, FileOffset, InodeId, Random};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{

@@ -7,6 +7,7 @@ use crate::tree::{PackedTree, Tree, Unpack};
 use holdfast_common::{DiskId, GroupId, NodeId};
 use holdfast_proto::meta::GroupState;
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::{Deref, DerefMut};
 

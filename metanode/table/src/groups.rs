@@ -1,16 +1,18 @@
 //! Configuration, block groups, freed chunks: what leaders propose.
 
-use super::group_index::Set;
-use super::namespace::root_directory;
-use super::records::{Group, Slot};
-use super::storage::storage_of;
-use super::{Broken, Configuration, Outcome, Table, broken};
+use crate::group_index::Set;
+use crate::level::STRICT_LEVEL;
+use crate::namespace::root_directory;
+use crate::records::{Group, Slot};
+use crate::storage::storage_of;
+use crate::{Broken, Configuration, Outcome, Table, broken};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, Epoch, GroupId, Incarnation, InodeId, VolumeId};
 use holdfast_proto::meta::{
     AddGroups, BlockGroup, Code, Configure, ForgetChunks, GroupSlot, GroupState, MutateResponse, SetGroupState,
 };
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 
 /// Room in a table's open block groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +85,7 @@ impl Table {
     /// Membership or state of a block group changed: clients are to fetch it again.
     pub(super) fn group_changed(&mut self, id: GroupId) -> Result<(), Broken> {
         self.counters.groups_version += 1;
-        if self.feature_level() < 1 {
+        if self.feature_level() < STRICT_LEVEL {
             return Ok(());
         }
         let version = self.counters.groups_version;

@@ -6,7 +6,8 @@ mod flags;
 mod modes;
 mod object_lock;
 
-use crate::{Denial, Table};
+use crate::Table;
+use access::Denial;
 use holdfast_common::SessionId;
 use holdfast_proto::effects::Effect;
 use holdfast_proto::meta::mutation::Op;

@@ -6,6 +6,7 @@ use holdfast_proto::meta::{GroupState, Kind};
 use holdfast_proto::snapshot::Governance;
 use holdfast_proto::storage::{Encoding, Storage};
 use holdfast_proto::volume::{Quota, Schedule, Snapshot};
+use std::fmt::Debug;
 
 /// Odd, of no pattern: SplitMix64's.
 const MULTIPLIER: u64 = 0xBF58_476D_1CE4_E5B9;

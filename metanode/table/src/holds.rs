@@ -4,15 +4,18 @@
 //!
 //! A hold is opened before the export is made, and covers all chunks. It is closed afterwards, to cover only those that the export can name.
 
-use super::hasher::{Digest, Hasher};
-use super::level::HOLDS_LEVEL;
-use super::tree::Tree;
-use super::{Broken, Outcome, Present, RestoreError, Table};
+use crate::checkpoint::RestoreError;
+use crate::clock::Present;
+use crate::hasher::{Digest, Hasher};
+use crate::level::HOLDS_LEVEL;
+use crate::tree::Tree;
+use crate::{Broken, Outcome, Table};
 use holdfast_common::ChunkId;
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::{ChangeHold, Code, ExpireHolds, ExportHold, HoldList, MutateResponse};
 use holdfast_proto::snapshot::RetainedRecord;
 use holdfast_proto::snapshot::snapshot_record::Record;
+use std::fmt::Debug;
 use std::ops::Bound;
 
 /// Most holds of a table: an export every three minutes for a week. Their list must fit a frame's header.

@@ -3,9 +3,11 @@
 
 mod settings;
 
-use super::level::LIMITS_LEVEL;
-use super::repack::Taken;
-use super::{Broken, Inventory, RestoreError, Table, broken};
+use crate::checkpoint::RestoreError;
+use crate::inventory::Inventory;
+use crate::level::{LIMITS_LEVEL, PAGES_LEVEL};
+use crate::repack::Taken;
+use crate::{Broken, Table, broken};
 use bytes::{Buf, Bytes};
 use holdfast_common::{ChunkId, Incarnation};
 use holdfast_proto::control::Group;
@@ -17,8 +19,6 @@ use std::collections::BTreeMap;
 
 /// Bytes after which a piece ends. With the longest record on top it fits a frame's header, and is applied in some milliseconds.
 const PIECE_BYTES: usize = 256 << 10;
-/// From this level on, an import brings layouts and groups first, so that each piece counts the fills of its own chunks.
-const FILLS_LEVEL: u32 = 19;
 
 impl Table {
     /// Makes a copy the beginning of a later incarnation. Shards may have moved since the copy was made: `groups` are the block groups as the
@@ -104,7 +104,7 @@ impl Table {
     }
 
     pub(super) fn imports_fills(&self) -> bool {
-        self.feature_level() >= FILLS_LEVEL
+        self.feature_level() >= PAGES_LEVEL
     }
 
     fn take_records(&mut self, mut records: Bytes) -> Result<(), RestoreError> {

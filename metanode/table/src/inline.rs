@@ -4,16 +4,17 @@
 //! Extents lead to them as to any chunk. They are in a tree of their own, so that nothing that deals with shards meets one. Each belongs
 //! to one range of one file, where the leader finds its extents. It goes with its last live byte: readers got the bytes with their map.
 
-use super::extents::intersecting;
-use super::hasher::{Digest, Hasher};
-use super::level::{FIRST_SYNC_LEVEL, INLINE_LEVEL};
-use super::repack::Remnant;
-use super::{Broken, Table, broken};
+use crate::extents::intersecting;
+use crate::hasher::{Digest, Hasher};
+use crate::level::{FIRST_SYNC_LEVEL, INLINE_LEVEL};
+use crate::repack::Remnant;
+use crate::{Broken, Table, broken};
 use bytes::Bytes;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Code, Extent, Inline};
 use holdfast_proto::snapshots::tagged;
+use std::fmt::Debug;
 use std::ops::Range;
 
 /// Most memory of a table's inline chunks. Apply goes by it: another value needs a feature level.

@@ -1,7 +1,7 @@
 //! Answers for who inspects a whole table: `holdfast fsck`. What reads all of it is for a frozen copy.
 
-use super::Table;
-use super::extents::Layer;
+use crate::Table;
+use crate::extents::Layer;
 use bytes::Bytes;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkFile, ChunkRecord};

@@ -1,12 +1,13 @@
 //! The shards of a volume that the disks hold now, and what this means for an export: which of its files an import cannot restore.
 
-use super::records::Inode;
-use super::{Member, Table};
+use crate::Table;
+use crate::records::{Inode, Member};
 use bytes::Bytes;
 use holdfast_common::{ChunkId, DiskId, InodeId, NodeId, Nonce};
 use holdfast_proto::data::ShardSummary;
 use holdfast_proto::meta::Kind;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::sync::Arc;
 
 /// The numbers of a chunk's shards, each with a disk that has it.

@@ -1,10 +1,11 @@
 //! The records of an inode as keys and values of one kind, so that history is kept in one way for all. Both are stored in checkpoints.
 
-use super::hasher::{Digest, Hasher};
-use super::tree::{NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
+use crate::hasher::{Digest, Hasher};
+use crate::tree::{NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
+use std::fmt::Debug;
 
 /// Numbers in keys are big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

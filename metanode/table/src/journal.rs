@@ -1,12 +1,13 @@
 //! Recent changes, by which a leader avoids walks (decision 16). They are kept in memory only, and apply never reads them.
 
-use super::Table;
-use super::hasher::{Digest, Hasher};
-use super::records::Slot;
-use super::tree::PackedTree;
+use crate::Table;
+use crate::hasher::{Digest, Hasher};
+use crate::records::Slot;
+use crate::tree::PackedTree;
 use holdfast_common::{ChunkId, DiskId, InodeId};
 use holdfast_proto::classes::Preference;
 use imbl::Vector;
+use std::fmt::Debug;
 
 /// A log keeps one entry for this many extents, within bounds. So the walk after an overflow costs a small multiple of the changes.
 const EXTENTS_PER_ENTRY: usize = 8;

@@ -6,9 +6,9 @@
 mod escaped;
 mod moves;
 
-use super::Table;
-use super::key::{NameKey, NameProbe};
-use super::records::Dentry;
+use crate::Table;
+use crate::key::{NameKey, NameProbe};
+use crate::records::Dentry;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::escaping;

@@ -1,46 +1,9 @@
-//! The feature level (R26). What apply does, and what it answers and remembers, must be the same on replicas of different
-//! builds: it follows a number in the replicated state, not the build. The leader raises it, by an entry, once the builds of
-//! all replicas know the level; a build that does not know it stops its replica.
+//! Feature levels (R26), and what each introduced. Level 0 is a table that was created before there were levels.
 //!
-//! | level | what it adds |
-//! |---|---|
-//! | 0 | a table made before there were levels |
-//! | 1 | a refused file of a commit is answered with its present attributes; extended attributes whose name is a namespace alone
-//! (`user.`) or has a NUL are refused; what fallocate allocates is recorded and charged;
-//! chunks have exactly the geometry that readers accept; the last change of each block group is recorded;
-//! what goes beyond an entry's bound on pieces becomes dead intervals |
-//! | 2 | freed chunks are forgotten without members that do not confirm, and what these owe is recorded and settled; the leader
-//! raises the floor |
-//! | 3 | an operation over more allocated intervals than an entry may take away waits while they go in steps |
-//! | 4 | a slot that was vacated keeps its former disk in mind and is filled again; disks that left a slot are remembered |
-//! | 5 | a request that was sent before is refused by an entry, when a metanode has no room for what it would add; a freed chunk is forgotten only if its block group is as it was when its disks were asked |
-//! | 6 | the leader takes chunk ids, and leads extents to chunks that it has made out of what was left of others |
-//! | 7 | slots follow a disk that has moved to another datanode. Builds that know it import tables |
-//! | 8 | ACLs, immutable and append-only inodes, files made without a name, whiteouts, copies that share chunks, times of reads |
-//! | 9 | commits that append, or keep their writer's time; refusals while leases are recalled. Leaders give leases |
-//! | 10 | changes of attributes and ACLs that hold for one owner only; commits that no truncation refuses |
-//! | 11 | a request for a session says which sessions it may end |
-//! | 12 | commits that bring their data inline |
-//! | 13 | export holds: chunks that an export names are retained when they are repacked |
-//! | 14 | reserved inode numbers and batches of deferred changes. Leaders lease byte ranges |
-//! | 15 | sessions belong to credentials, which may limit them to a directory or squash root |
-//! | 16 | transactions, object records and events |
-//! | 17 | modes, barriers, quotas of directories and owners, trash, snapshots, the change feed |
-//! | 18 | storage classes, block groups of several layouts, compressed and encrypted chunks, deduplication |
-//! | 19 | trash entries record the deleting process, or that a rename replaced them; the trash has limits, and users restore from it;
-//! replicas keep snapshots, their source's settings and the numbers of directories; a source records which files share data;
-//! the trash and export holds expire by running time; the table's time can be corrected; schedules must fit the snapshot limit together;
-//! snapshots have holds; rollbacks pass quotas, and they and receivers move directories between quotas;
-//! inline data is sealed on encrypted volumes, and batches carry inline commits;
-//! 16,384 snapshots; copies from snapshots and writes behind deleted ones examine a bounded number of records;
-//! a tighter quota of the volume raises a barrier; transactions leave files uncharged; names are removed in batches;
-//! sessions have a kind, and remembered refusals a reason; Object Lock; tenures |
-//! | 20 | allocations end at 2^63 bytes in all; reservations and whiteouts are refused when inode numbers run out;
-//! the feed reports directories that a replica recreates, and any path beyond its limit as unrecorded;
-//! an import brings a replica's settings in several records |
+//! Replicas of different builds must apply an entry in the same way, so behavior follows a number in the replicated state. The leader
+//! raises it with an entry once all replicas support the level. A build that does not support it stops its replica.
 
-use super::{Outcome, Table, broken};
-use holdfast_proto::classes::STORAGE_LEVEL;
+use crate::{Outcome, Table, broken};
 use holdfast_proto::leader_only;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
@@ -48,48 +11,76 @@ use holdfast_proto::volume::manage::Change;
 
 pub use holdfast_common::limits::FEATURE_LEVEL;
 
-/// The level of ACLs and the other POSIX features (decision 24).
-pub(super) const POSIX_LEVEL: u32 = 8;
-/// The level that settles races of two mounts: for a file's owner, and between writes and truncations.
-pub(super) const CONTENTION_LEVEL: u32 = 10;
-/// The level from which a late request for a session ends no later session.
-pub(super) const FENCING_LEVEL: u32 = 11;
-/// The level of inline writes (decision 18).
-pub(super) const INLINE_LEVEL: u32 = 12;
-/// The level of inline first syncs (decision 18).
-pub(super) const FIRST_SYNC_LEVEL: u32 = 19;
-/// The level of export holds (decision 6).
-pub(super) const HOLDS_LEVEL: u32 = 13;
-/// The level of byte-range leases and deferred changes (decisions 22 and 23).
-pub(super) const BATCH_LEVEL: u32 = 14;
-/// The level of sessions with credentials (decision 12).
-const OWNERS_LEVEL: u32 = 15;
-/// The level of transactions and object records (decision 30).
-pub(super) const OBJECTS_LEVEL: u32 = 16;
-/// The level of modes, quotas, the trash and snapshots (decisions 26 and 28).
-pub(super) const RULES_LEVEL: u32 = 17;
-/// Replicas keep snapshots and their source's settings.
-pub(super) const REPLICA_LEVEL: u32 = 19;
-/// The level of the trash's limits and users (decision 27).
-pub(super) const TRASH_LEVEL: u32 = 19;
+/// Allocated pages are recorded and charged. Work beyond an entry's bound becomes dead intervals. Block groups record their last change.
+/// Chunks must have the geometry that readers accept, and attribute names must be valid. A refused commit returns the file's attributes.
+pub(crate) const STRICT_LEVEL: u32 = 1;
+/// Chunks are forgotten before every disk has confirmed their deletion, and those disks are recorded. The leader raises the floor.
+pub const OWED_LEVEL: u32 = 2;
+/// An operation that would remove too many allocated intervals waits while they are removed in steps.
+pub(crate) const THINNING_LEVEL: u32 = 3;
+/// A vacated slot remembers its disk and is filled again. Disks that left a slot are recorded.
+pub const HEALING_LEVEL: u32 = 4;
+/// An entry refuses a repeated request for which a metanode has no room. Chunks are forgotten only under an unchanged epoch.
+pub const REFUSAL_LEVEL: u32 = 5;
+/// The leader reserves chunk ids and repacks chunks.
+pub const REPACKING_LEVEL: u32 = 6;
+/// Slots follow a disk to another datanode. Tables can be imported.
+pub const MOVED_DISKS_LEVEL: u32 = 7;
+/// ACLs, immutable and append-only inodes, unnamed files, whiteouts, copies that share chunks, and access times.
+pub(crate) const POSIX_LEVEL: u32 = 8;
+/// Leases, appending commits, commits that keep their writer's time, and refusals during a recall.
+pub(crate) const LEASES_LEVEL: u32 = 9;
+/// Changes of attributes that are conditional on the owner, and commits that no truncation refuses.
+pub(crate) const CONTENTION_LEVEL: u32 = 10;
+/// A request for a session says which sessions it may end.
+pub(crate) const FENCING_LEVEL: u32 = 11;
+/// Commits with inline data.
+pub(crate) const INLINE_LEVEL: u32 = 12;
+/// Export holds.
+pub(crate) const HOLDS_LEVEL: u32 = 13;
+/// Reserved inode numbers, batches of deferred changes, and leases on byte ranges.
+pub(crate) const BATCH_LEVEL: u32 = 14;
+/// Sessions belong to credentials, which may limit them to a directory or squash root.
+pub(crate) const OWNERS_LEVEL: u32 = 15;
+/// Transactions, object records and events.
+pub(crate) const OBJECTS_LEVEL: u32 = 16;
+/// Modes, barriers, quotas of directories and owners, the trash, snapshots and the change feed.
+pub(crate) const RULES_LEVEL: u32 = 17;
+/// Level 18: storage classes, several layouts, compression, encryption and deduplication.
+pub(crate) const STORAGE_LEVEL: u32 = holdfast_proto::classes::STORAGE_LEVEL;
+/// The table's time can be corrected. The trash and export holds expire by running time.
+pub const CLOCK_LEVEL: u32 = 19;
+/// Escaped object keys, and the time at which an object got its key.
+pub(crate) const ESCAPING_LEVEL: u32 = 19;
+/// Batches carry inline commits, and inline data is sealed on encrypted volumes.
+pub(crate) const FIRST_SYNC_LEVEL: u32 = 19;
 /// A run of deduplication reports on the hashes that it keeps.
-pub(super) const HASHES_LEVEL: u32 = 19;
-/// The level of snapshot holds and rollbacks (decision 29).
-pub(super) const ROLLBACK_LEVEL: u32 = 19;
-/// The level of recalled reservations (decision 26).
-pub(super) const RECLAIMING_LEVEL: u32 = 19;
-/// The level of Object Lock (decision 31).
-pub(super) const LOCK_LEVEL: u32 = 19;
-/// The level of bounded requests on snapshots (decision 28).
-pub(super) const HISTORY_LEVEL: u32 = 19;
-/// The level of batched tree removal (decision 27).
-pub(super) const SUBTREES_LEVEL: u32 = 19;
-/// The level of typed refusals and session kinds (decision 9).
-const KINDS_LEVEL: u32 = 19;
-/// The level of fencing tokens (decision 33).
-pub(super) const TENURE_LEVEL: u32 = 19;
-/// The level that checks the limits of allocations, inode numbers and imported records.
-pub(super) const LIMITS_LEVEL: u32 = 20;
+pub(crate) const HASHES_LEVEL: u32 = 19;
+/// 16,384 snapshots, which the schedules must fit together. Copies and writes examine a bounded number of saved records.
+pub(crate) const HISTORY_LEVEL: u32 = 19;
+/// Sessions have a kind, and remembered refusals a reason.
+pub(crate) const KINDS_LEVEL: u32 = 19;
+/// Object Lock.
+pub(crate) const LOCK_LEVEL: u32 = 19;
+/// Paged checkpoints. An import brings layouts and block groups first, so that each piece counts its own chunks.
+pub(crate) const PAGES_LEVEL: u32 = 19;
+/// Rate limits.
+pub(crate) const RATES_LEVEL: u32 = 19;
+/// A tighter quota of the volume raises a barrier, and transactions can leave files uncharged.
+pub(crate) const RECLAIMING_LEVEL: u32 = 19;
+/// Replicas keep snapshots, their source's settings and the numbers of directories. A source records which files share data.
+pub(crate) const REPLICA_LEVEL: u32 = 19;
+/// Snapshot holds. Rollbacks ignore quotas; they and receivers may move directories between quotas.
+pub(crate) const ROLLBACK_LEVEL: u32 = 19;
+/// Trees are listed and removed in batches.
+pub(crate) const SUBTREES_LEVEL: u32 = 19;
+/// Fencing tokens.
+pub(crate) const TENURE_LEVEL: u32 = 19;
+/// The trash has limits and records who removed a name. Users restore from it.
+pub(crate) const TRASH_LEVEL: u32 = 19;
+/// Allocations end at 2^63 bytes, and reservations and whiteouts at the last inode number. S3 records and ACLs are exempt from
+/// attribute limits. The feed reports recreated directories and overlong paths. An import splits a replica's settings into records.
+pub(crate) const LIMITS_LEVEL: u32 = 20;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {
@@ -114,7 +105,7 @@ impl Table {
 
     /// Whether every replica that may lead heeds the leases of a former leader (decision 21).
     pub fn gives_leases(&self) -> bool {
-        self.feature_level() >= 9
+        self.feature_level() >= LEASES_LEVEL
     }
 
     /// Whether they also heed leases on byte ranges (decision 22).
@@ -146,9 +137,7 @@ impl Table {
             }
             Op::Transact(op) if !op.locked().is_empty() => LOCK_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
-            Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if it.rates.is_some()) => {
-                super::rates::RATES_LEVEL
-            }
+            Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if it.rates.is_some()) => RATES_LEVEL,
             Op::Manage(op) if op.change.as_ref().is_some_and(needs_trash_level) => TRASH_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::Dedupe(_))) => STORAGE_LEVEL,
             Op::Manage(op)
@@ -159,7 +148,7 @@ impl Table {
             {
                 ROLLBACK_LEVEL
             }
-            Op::Manage(op) if matches!(op.change, Some(Change::Tick(_))) => super::CLOCK_LEVEL,
+            Op::Manage(op) if matches!(op.change, Some(Change::Tick(_))) => CLOCK_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::RemoveNames(_))) => SUBTREES_LEVEL,
             Op::Manage(_) => RULES_LEVEL,
             Op::SetStorage(_) => STORAGE_LEVEL,

@@ -1,7 +1,9 @@
 //! The policy and the barrier, and the entry point of administrative changes.
 
-use super::level::{LIMITS_LEVEL, LOCK_LEVEL, RULES_LEVEL};
-use super::{Denial, Outcome, Present, Table};
+use crate::clock::Present;
+use crate::guards::access::Denial;
+use crate::level::{LIMITS_LEVEL, LOCK_LEVEL, RULES_LEVEL};
+use crate::{Outcome, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::snapshot::Governance;
@@ -10,6 +12,7 @@ use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Mode, Policy, Rules};
 use prost::Message as _;
+use std::fmt::Debug;
 use std::sync::Arc;
 
 const POLICY_BYTES_MAX: usize = 64 << 10;

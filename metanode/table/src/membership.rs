@@ -2,12 +2,15 @@
 //! shards from every disk but their slot's member. So the disks' own listings decide, and a slot that they do not confirm stays vacant:
 //! none of its shards is deleted until healing has verified a new member.
 
-use super::records::{Chunk, Group, Slot};
-use super::{Broken, HEALING_LEVEL, Inventory, Member, Table, broken};
+use crate::inventory::Inventory;
+use crate::level::HEALING_LEVEL;
+use crate::records::{Chunk, Group, Member, Slot};
+use crate::{Broken, Table, broken};
 use holdfast_common::{ChunkId, DiskId, GroupId, NodeId};
 use holdfast_proto::control::GroupMember;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::ops::Bound::Included;
 
 /// Evidence about the member of one slot.

@@ -1,7 +1,9 @@
 //! How much memory a table takes, and which operations a metanode still proposes when its tables take too much.
 
-use super::{Table, frees, is_leader_only};
+use crate::Table;
+use crate::kinds::{frees, is_leader_only};
 use holdfast_proto::meta::mutation::Op;
+use std::fmt::Debug;
 
 /// Resident memory for 100 bytes of packed records: spare room in leaves, branches, and the allocator's headers and holes.
 /// The example `large_table` prints the estimate beside the measurement.

@@ -1,11 +1,11 @@
 //! Names: create, link, unlink, and the dentry plumbing under them and rename.
 
-use super::item::{Item, Part};
-use super::key::{NameKey, NameProbe, dentry_probe};
-use super::level::LIMITS_LEVEL;
-use super::records::{Body, Dentry, Inode};
-use super::tree::Unpacked;
-use super::{Broken, Outcome, Table, broken};
+use crate::item::{Item, Part};
+use crate::key::{NameKey, NameProbe, dentry_probe};
+use crate::level::LIMITS_LEVEL;
+use crate::records::{Body, Dentry, Inode};
+use crate::tree::Unpacked;
+use crate::{Broken, Outcome, Table, broken};
 use holdfast_common::limits::{DIRECTORY_BYTES, FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::mode::SET_GID;
 use holdfast_common::{InodeFlags, InodeId};

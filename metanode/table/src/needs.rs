@@ -7,6 +7,7 @@ use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::snapshots::{DIRECTORY_NAME, live};
+use std::fmt::Debug;
 
 /// Use that an operation makes of an inode.
 #[derive(Clone, Debug, PartialEq, Eq)]

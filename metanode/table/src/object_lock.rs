@@ -1,15 +1,17 @@
 //! The Object Locks that are in force, and their end ([decision 31](../../../docs/internals/decisions/0031-object-lock.md)).
 
-use super::hasher::{Digest, Hasher};
-use super::level::LOCK_LEVEL;
-use super::tree::PackedTree;
-use super::{Present, Table};
+use crate::Table;
+use crate::clock::Present;
+use crate::hasher::{Digest, Hasher};
+use crate::level::LOCK_LEVEL;
+use crate::tree::PackedTree;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::object::{Lock, Record};
 use holdfast_proto::snapshot::LockRecord;
 use prost::Message as _;
+use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 
 pub(super) const MILLISECOND_NS: i64 = 1_000_000;

@@ -1,13 +1,15 @@
 //! Debts of disks: chunks that they still hold and the table has forgotten, or never knew. The floor (R4), and what a
 //! member owes that did not confirm a deletion. Both are settled by comparing the disk with the table, below the floor.
 
-use super::records::{Member, Owed};
-use super::{Outcome, Table};
+use crate::level::OWED_LEVEL;
+use crate::records::{Member, Owed};
 use crate::sabotage::Sabotage;
+use crate::{Outcome, Table};
 use holdfast_common::proof::ShardName;
 use holdfast_common::{ChunkId, DiskId};
 use holdfast_proto::meta::{Code, ForgetChunks, MutateResponse, RaiseFloor, Swept};
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 
 /// Where a shard belongs, as seen from a disk that has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +34,7 @@ impl Table {
     /// Members that did not confirm owe the highest of the chunks: one number a disk, however long it stays away.
     pub(super) fn note_owed(&mut self, op: &ForgetChunks) {
         let known = op.chunks.iter().copied().filter(|chunk| *chunk < self.counters.next_chunk).max();
-        let Some(chunk) = known.map(ChunkId).filter(|_| self.feature_level() >= 2) else { return };
+        let Some(chunk) = known.map(ChunkId).filter(|_| self.feature_level() >= OWED_LEVEL) else { return };
         if self.breaks(Sabotage::OwedNotWritten) {
             return;
         }
@@ -47,7 +49,7 @@ impl Table {
     /// Settles what a disk owes. An entry since the comparison began may name a chunk that it found in the table, and left:
     /// such a disk owes on.
     pub(super) fn swept(&mut self, op: &Swept) -> Outcome<MutateResponse> {
-        if self.feature_level() < 2 || op.floor > self.counters.floor {
+        if self.feature_level() < OWED_LEVEL || op.floor > self.counters.floor {
             return Err(Code::Invalid.into());
         }
         let disk = DiskId(op.disk);

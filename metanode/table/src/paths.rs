@@ -1,8 +1,8 @@
 //! The paths of an inode, from the volume's root or from the directory of its snapshot.
 
-use super::Table;
-use super::item::{Item, Part};
-use super::level::LIMITS_LEVEL;
+use crate::Table;
+use crate::item::{Item, Part};
+use crate::level::LIMITS_LEVEL;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};

@@ -2,10 +2,10 @@
 //!
 //! An entry is located by its chain of directories, live or deleted. Its stored path may lead to other directories by now.
 
-use super::guards::access::{SEARCH, WRITE};
-use super::level::TRASH_LEVEL;
-use super::paths::{Link, PATH_BYTES_MAX};
-use super::{Denial, Table};
+use crate::Table;
+use crate::guards::access::{Denial, SEARCH, WRITE};
+use crate::level::TRASH_LEVEL;
+use crate::paths::{Link, PATH_BYTES_MAX};
 use bytes::Bytes;
 use holdfast_common::{AclKind, InodeId};
 use holdfast_proto::meta::Code;

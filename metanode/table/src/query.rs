@@ -1,7 +1,7 @@
 //! Answers queries about the policy, quotas, trash and snapshots, in pages.
 
-use super::Table;
-use super::item::Item;
+use crate::Table;
+use crate::item::Item;
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::Code;

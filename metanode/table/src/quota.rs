@@ -12,9 +12,10 @@ pub(crate) use accounts::{Footprint, Quotas};
 pub(crate) use reservations::Reservations;
 pub use shortage::{Shortage, VOLUME_ACCOUNT};
 
-use super::extents::PAGE;
-use super::level::RECLAIMING_LEVEL;
-use super::{Broken, Outcome, Sabotage, Table};
+use crate::extents::PAGE;
+use crate::level::RECLAIMING_LEVEL;
+use crate::sabotage::Sabotage;
+use crate::{Broken, Outcome, Table};
 use accounts::{COUNTED, directory_of};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};

@@ -1,11 +1,9 @@
 //! Stores rate limits, which clients enforce (decision 20).
 
-use super::Table;
+use crate::Table;
 use holdfast_common::SessionId;
 use holdfast_proto::meta::SessionKind;
 use holdfast_proto::volume::{Policy, RatePolicy, Rates};
-
-pub(super) const RATES_LEVEL: u32 = 19;
 
 /// The name under which a client's limits are stored: its description without the process ID, which a restart changes.
 #[must_use]

@@ -1,11 +1,12 @@
 //! Readers. Each answers from the state as it is; the caller has passed a read barrier.
 
-use super::item::Part;
-use super::key::NameProbe;
-use super::records::{Body, Session};
-use super::snapshots::STEPS_MAX;
-use super::tree::PackedTree;
-use super::{Configuration, Table};
+use crate::item::Part;
+use crate::key::NameProbe;
+use crate::level::STRICT_LEVEL;
+use crate::records::{Body, Session};
+use crate::snapshots::STEPS_MAX;
+use crate::tree::PackedTree;
+use crate::{Configuration, Table};
 use bytes::Bytes;
 use holdfast_common::limits::{PAGE_BYTES, WALK_NAMES_MAX};
 use holdfast_common::{ChunkId, FileOffset, GroupId, InodeFlags, InodeId, SessionId};
@@ -15,6 +16,7 @@ use holdfast_proto::meta::{
 use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, tag_of, tagged};
 use prost::Message;
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::ops::Bound;
 
 /// Most extents of one map.
@@ -293,7 +295,7 @@ impl Table {
             page.groups.push(group);
             page.cursor = key;
         }
-        if self.feature_level() < 1 {
+        if self.feature_level() < STRICT_LEVEL {
             page.cursor = (0, GroupId(0));
         }
         page

@@ -1,12 +1,13 @@
 //! Records in the trees of the table.
 
-use super::tree::Tree;
+use crate::tree::Tree;
 use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::mode::without_suid_sgid;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, InodeFlags, InodeId, NodeId, Nonce};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState, Kind, SessionOwner};
 use holdfast_proto::storage::Encoding;
+use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::Arc;
 

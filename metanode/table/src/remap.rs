@@ -1,12 +1,13 @@
 //! Deduplication: lists extents, redirects them to equal data, and records the schedule and the latest run
 //! ([decision 16](../../../docs/internals/decisions/0016-repacking.md)). The sender vouches that the data is equal.
 
-use super::item::Item;
-use super::level::HASHES_LEVEL;
-use super::{Denial, Outcome, Remnant, Table};
+use crate::guards::access::Denial;
+use crate::item::Item;
+use crate::level::{HASHES_LEVEL, STORAGE_LEVEL};
+use crate::repack::Remnant;
+use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{ChunkId, InodeId, SessionId};
-use holdfast_proto::classes::STORAGE_LEVEL;
 use holdfast_proto::dedupe::change::Step;
 use holdfast_proto::dedupe::{Change, Phase, Progress, Redirect, Remap, Run, State, StoredExtent};
 use holdfast_proto::meta::{ChunkRecord, Code, Move, MutateResponse};

@@ -1,10 +1,10 @@
 //! Rename as Linux has it: replacing, NOREPLACE, EXCHANGE, WHITEOUT, never a directory into itself.
 
-use super::key::{NameProbe, dentry_probe};
-use super::namespace::{Cause, with_attr};
-use super::records::{Body, Dentry};
-use super::{Broken, Outcome, Table, broken};
+use crate::key::{NameProbe, dentry_probe};
+use crate::namespace::{Cause, with_attr};
+use crate::records::{Body, Dentry};
 use crate::sabotage::Sabotage;
+use crate::{Broken, Outcome, Table, broken};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, OwnerIds, Rename};
 

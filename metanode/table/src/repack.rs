@@ -1,17 +1,17 @@
 //! Chunks that the leader makes out of what is left of others (R10, decision 16): their ids, and the extents that pass to them.
 
-use super::extents::{Fragmented, intersecting};
-use super::records::{HOLE, Run};
-use super::{Broken, Counters, Outcome, Table};
+use crate::extents::{Fragmented, intersecting};
+use crate::level::REPACKING_LEVEL;
+use crate::records::{HOLE, Run};
 use crate::sabotage::Sabotage;
+use crate::{Broken, Counters, Outcome, Table};
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Code, CommitResult, Move, MutateResponse, Repack};
 use holdfast_proto::snapshots::tag_of;
+use std::fmt::Debug;
 use std::ops::{Bound, Range};
 
-/// The feature level from which on chunks are repacked.
-pub const REPACKING_LEVEL: u32 = 6;
 /// Chunk ids that the leader takes at a time.
 pub const TAKEN_CHUNKS: u64 = 64;
 

@@ -1,9 +1,10 @@
 //! The table's part in replication: a replica's own snapshots, its source's settings, and the undoing of a round
 //! ([decision 29](../../../docs/internals/decisions/0029-replication.md)).
 
-use super::level::REPLICA_LEVEL;
-use super::records::Body;
-use super::{Denial, Outcome, Table};
+use crate::guards::access::Denial;
+use crate::level::REPLICA_LEVEL;
+use crate::records::Body;
+use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, ReapOrphans};

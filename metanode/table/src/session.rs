@@ -1,9 +1,9 @@
 //! Sessions: fencing, replies remembered exactly once (R8), ranges of chunk ids (R3).
 
-use super::records::Session;
-use super::tree::{Changing, Tree};
-use super::{Answer, Broken, Outcome, Table, broken, refusal};
+use crate::records::Session;
 use crate::sabotage::Sabotage;
+use crate::tree::{Changing, Tree};
+use crate::{Answer, Broken, Outcome, Table, broken, refusal};
 use bytes::Bytes;
 use holdfast_common::SessionId;
 use holdfast_common::limits::{SESSION_IN_FLIGHT_MAX, SESSION_LEASE_MS};

@@ -2,12 +2,13 @@
 //!
 //! Directories have their live numbers, and the contents of the shown snapshot. Other inodes have that snapshot's numbers.
 
-use super::Table;
-use super::level::REPLICA_LEVEL;
-use super::paths::Link;
+use crate::Table;
+use crate::level::REPLICA_LEVEL;
+use crate::paths::Link;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Attr, DirectoryEntry, Grant, Kind};
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
+use std::fmt::Debug;
 
 /// An inode as one session sees it.
 #[derive(Clone, Copy, Debug)]

@@ -1,19 +1,17 @@
 //! The life of a block group's slots (R12, decision 15): a member, none, the next one. Each change names the group's epoch and
 //! raises it, so that of two that were decided on the same grounds one happens.
 
-use super::group_index::Set;
-use super::records::{Group, Member, Slot};
-use super::{Broken, Outcome, Table};
+use crate::group_index::Set;
+use crate::level::{HEALING_LEVEL, MOVED_DISKS_LEVEL};
+use crate::records::{Group, Member, Slot};
+use crate::{Broken, Outcome, Table};
 use holdfast_common::proof::ShardName;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, NodeId};
 use holdfast_proto::meta::{AssignSlot, ChunkRecord, Code, FillSlot, GroupState, MoveDisk, MutateResponse, VacateSlot};
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::ops::Bound;
 
-/// The feature level from which on slots are filled again.
-pub const HEALING_LEVEL: u32 = 4;
-/// The feature level from which on slots follow a disk to another datanode.
-pub const MOVED_DISKS_LEVEL: u32 = 7;
 /// Chunks looked at for one page.
 const PAGE_LOOKS_MAX: usize = 4096;
 

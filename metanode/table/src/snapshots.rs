@@ -15,17 +15,19 @@ mod view;
 
 pub use catalog::Catalog;
 pub(crate) use layers::PastExtents;
-pub(crate) use overlay::{Overlay, STEPS_MAX};
+pub(crate) use overlay::STEPS_MAX;
 pub(crate) use versions::Versions;
 
-use super::ancestry::Ancestry;
-use super::extents::ExtentMaps;
-use super::item::{Item, Part};
-use super::key::NameKey;
-use super::level::HISTORY_LEVEL;
-use super::records::{Dentry, HOLE, Inode, Run};
-use super::tree::PackedTree;
-use super::{Broken, Denial, Outcome, Sabotage, Table};
+use crate::ancestry::Ancestry;
+use crate::extents::ExtentMaps;
+use crate::guards::access::Denial;
+use crate::item::{Item, Part};
+use crate::key::NameKey;
+use crate::level::HISTORY_LEVEL;
+use crate::records::{Dentry, HOLE, Inode, Run};
+use crate::sabotage::Sabotage;
+use crate::tree::PackedTree;
+use crate::{Broken, Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::meta::Code;

@@ -1,10 +1,12 @@
 //! Storage classes in the table: the volume's settings, those of inodes, and the layouts of block groups (decision 17).
 
-use super::group_index::Set;
-use super::records::{Group, Slot};
-use super::{Configuration, Denial, Outcome, Table};
+use crate::group_index::Set;
+use crate::guards::access::Denial;
+use crate::level::STORAGE_LEVEL;
+use crate::records::{Group, Slot};
+use crate::{Configuration, Outcome, Table};
 use holdfast_common::{GroupId, InodeFlags, InodeId};
-use holdfast_proto::classes::{Preference, SET_STORAGE_INODES_MAX, STORAGE_LEVEL, Target};
+use holdfast_proto::classes::{Preference, SET_STORAGE_INODES_MAX, Target};
 use holdfast_proto::meta::{Code, GroupState, MutateResponse};
 use holdfast_proto::storage::{Compression, SetStorage, Storage};
 use std::sync::Arc;

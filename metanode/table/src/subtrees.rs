@@ -1,10 +1,12 @@
 //! Lists and removes the names below a requester's top directory, in batches (decision 27).
 
-use super::guards::access::{READ, SEARCH, STICKY, WRITE};
-use super::key::{NameProbe, dentry_probe};
-use super::level::SUBTREES_LEVEL;
-use super::records::{Body, Inode};
-use super::{Denial, Fault, Need, Outcome, Shown, Table};
+use crate::guards::access::{Denial, READ, SEARCH, STICKY, WRITE};
+use crate::key::{NameProbe, dentry_probe};
+use crate::level::SUBTREES_LEVEL;
+use crate::needs::Need;
+use crate::records::{Body, Inode};
+use crate::shown::Shown;
+use crate::{Fault, Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Attr, Code, Kind, MutateResponse, NameRefusal};

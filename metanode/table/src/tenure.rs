@@ -2,8 +2,8 @@
 //!
 //! The token outlasts its sessions, so a holder continues after an outage unless another one has begun meanwhile.
 
-use super::level::TENURE_LEVEL;
-use super::{Table, refusal};
+use crate::level::TENURE_LEVEL;
+use crate::{Table, refusal};
 use holdfast_common::SessionId;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, Tenure};

@@ -1,9 +1,9 @@
 //! Conditional changes of several names in one entry, and the records of objects
 //! ([decision 30](../../../docs/internals/decisions/0030-s3-gateway.md)).
 
-use super::events::EVENT_BYTES_MAX;
-use super::level::OBJECTS_LEVEL;
-use super::{Outcome, Table};
+use crate::events::EVENT_BYTES_MAX;
+use crate::level::OBJECTS_LEVEL;
+use crate::{Outcome, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::RECORD_XATTR;
 use holdfast_proto::meta::mutation::Op;

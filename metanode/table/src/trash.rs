@@ -6,12 +6,12 @@ mod limits;
 
 pub use entries::{PURGED_MAX, Trash};
 
-use super::key::dentry_probe;
-use super::level::TRASH_LEVEL;
-use super::namespace::{Cause, with_attr};
-use super::paths::{PATH_BYTES_MAX, is_upload};
-use super::records::Body;
-use super::{Outcome, Table};
+use crate::key::dentry_probe;
+use crate::level::TRASH_LEVEL;
+use crate::namespace::{Cause, with_attr};
+use crate::paths::{PATH_BYTES_MAX, is_upload};
+use crate::records::Body;
+use crate::{Outcome, Table};
 use holdfast_common::limits::LINKS_MAX;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Code, MutateResponse};

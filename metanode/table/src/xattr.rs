@@ -1,9 +1,9 @@
 //! Extended attributes, with the limits Linux has.
 
-use super::item::Part;
-use super::key::{NameKey, NameProbe};
-use super::level::LIMITS_LEVEL;
-use super::{Outcome, Table};
+use crate::item::Part;
+use crate::key::{NameKey, NameProbe};
+use crate::level::{LIMITS_LEVEL, STRICT_LEVEL};
+use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::limits::{CAPABILITY_XATTR, XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use holdfast_common::{AclKind, InodeId};
@@ -29,7 +29,7 @@ impl Table {
         let probe = NameProbe::new(id, &op.name)?;
         self.inode(id)?;
         self.refuse_acl(&op.name)?;
-        if self.feature_level() >= 1 && !may_be_set(&op.name) {
+        if self.feature_level() >= STRICT_LEVEL && !may_be_set(&op.name) {
             return Err(Code::Invalid.into());
         }
         if op.value.len() > XATTR_VALUE_BYTES_MAX {

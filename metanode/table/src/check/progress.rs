@@ -1,5 +1,6 @@
 //! The progress of a check, which another task may read, and by which it may end the check.
 
+use std::fmt::Debug;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 

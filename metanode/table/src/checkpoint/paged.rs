@@ -3,12 +3,10 @@
 
 use super::RestoreError;
 use super::blocks::{BlockReader, BlockWriter, VERSION_PAGED};
+use crate::level::PAGES_LEVEL;
 use crate::tree::{Direction, PageIndex, PageSink, PageSource, paged};
 use crate::{Counters, Table};
 use std::io::{self, Read, Write};
-
-/// From this level on, every replica reads pages, and none can be downgraded to a release that does not.
-const PAGES_LEVEL: u32 = 19;
 
 paged!(Counters: mapped_pages, uncharged_pages;
     next_inode, next_chunk, next_session, next_group, groups_version, floor, last_time_ns, feature_level, taken);

@@ -17,6 +17,7 @@ use holdfast_proto::security::Limits;
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Requester};
+use std::fmt::Debug;
 
 pub(crate) const READ: u32 = 4;
 pub(crate) const WRITE: u32 = 2;

@@ -1,6 +1,7 @@
 //! Keeps a table free of locks between the check that it has none and its deletion or replacement.
 
-use crate::{Denial, Table};
+use super::access::Denial;
+use crate::Table;
 use holdfast_proto::meta::SessionKind;
 
 impl Table {

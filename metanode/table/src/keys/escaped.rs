@@ -2,16 +2,16 @@
 
 use super::{EXAMINED_MAX, KEY_BYTES_MAX, PAGE_BYTES_MAX, common_prefix};
 use crate::Table;
+use crate::level::ESCAPING_LEVEL;
 use bytes::Bytes;
 use holdfast_common::InodeId;
-use holdfast_proto::escaping::{self, DIRECTORY, SEGMENT_BYTES};
+use holdfast_proto::escaping;
+use holdfast_proto::escaping::{DIRECTORY, SEGMENT_BYTES};
 use holdfast_proto::meta::{Code, EscapedPath, KeyEntry, KeyPage, Kind, ListKeys};
 use prost::Message as _;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The level of escaped keys (decision 30).
-pub(super) const ESCAPING_LEVEL: u32 = 19;
 /// Names that one request skips because they stand for no key. Only mounts create those.
 const SKIPPED_MAX: usize = 16 * EXAMINED_MAX;
 

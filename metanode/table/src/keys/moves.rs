@@ -1,8 +1,8 @@
 //! Records when an inode got a new key, so that lifecycle rules count its age from then.
 
-use super::escaped::ESCAPING_LEVEL;
 use crate::Table;
 use crate::key::NameProbe;
+use crate::level::ESCAPING_LEVEL;
 use holdfast_common::InodeId;
 use holdfast_common::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_proto::RECORD_XATTR;

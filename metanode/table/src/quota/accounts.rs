@@ -3,15 +3,17 @@
 //! An account is named by its id, shifted left by two bits for its kind.
 
 use super::reservations::{ACCOUNTS_MAX, Reservations, accounts};
+use crate::guards::access::Denial;
 use crate::hasher::{Digest, Hasher};
 use crate::tree::{PackedTree, Tree};
-use crate::{Broken, Denial, Outcome, broken};
+use crate::{Broken, Outcome, broken};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, FsStat};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 
 const QUOTAS_MAX: usize = 1 << 16;

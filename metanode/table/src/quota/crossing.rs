@@ -1,7 +1,8 @@
 //! Moves of directories between quotas. They change the accounts of all inodes below, which one entry cannot book.
 
+use crate::Table;
+use crate::guards::access::Denial;
 use crate::level::ROLLBACK_LEVEL;
-use crate::{Denial, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Kind, Rename};
 use holdfast_proto::volume::{Account, AccountKind, Quota};

@@ -8,6 +8,7 @@ use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::volume::Quota;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 /// Stands for the volume's own quota. No directory, user or group has this account.
 pub const VOLUME_ACCOUNT: u64 = 0;

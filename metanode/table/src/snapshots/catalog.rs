@@ -1,11 +1,12 @@
 //! The snapshots and schedules of a volume, and their limits.
 
+use crate::Outcome;
 use crate::counts::adjust;
+use crate::guards::access::Denial;
 use crate::hasher::{Digest, Hasher};
 use crate::key::dentry_probe;
 use crate::level::HISTORY_LEVEL;
 use crate::tree::{Bounded, PackedTree, Tree};
-use crate::{Denial, Outcome};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
@@ -13,6 +14,7 @@ use holdfast_proto::meta::Code;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshots::{INDEX_TAG, tag_of};
 use holdfast_proto::volume::{Schedule, Snapshot};
+use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 

@@ -1,6 +1,8 @@
 //! The changes between two snapshots: the records saved under the older one and those in between.
 
-use super::{Item, Overlay, Part, Past, STEPS_MAX};
+use super::Past;
+use super::overlay::{Overlay, STEPS_MAX};
+use crate::item::{Item, Part};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Code;

@@ -1,8 +1,9 @@
 //! Holds keep snapshots from being deleted, and record unfinished rollbacks and restores
 //! ([decision 29](../../../../docs/internals/decisions/0029-replication.md)).
 
+use crate::guards::access::Denial;
 use crate::level::ROLLBACK_LEVEL;
-use crate::{Denial, Outcome, Table};
+use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::Code;

@@ -1,7 +1,8 @@
 //! The values of items, now and in snapshots.
 
-use super::{Item, Part, Past};
+use super::Past;
 use crate::checkpoint::inode_record;
+use crate::item::{Item, Part};
 use crate::key::{NameKey, NameProbe};
 use bytes::Bytes;
 use holdfast_common::InodeId;

@@ -1,7 +1,8 @@
 //! Reads inodes and names by tagged numbers: those in a snapshot, and the `.snapshots` directories.
 
-use super::{Item, Part, Past};
+use super::Past;
 use crate::checkpoint::inode_of;
+use crate::item::{Item, Part};
 use crate::key::{NameKey, NameProbe};
 use crate::namespace::root_directory;
 use crate::records::{Body, Dentry, Inode};

@@ -8,6 +8,7 @@ use crate::tree::PackedTree;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::volume::{Purge, Remover, Trashed};
+use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 
 /// Entries that one command purges.

@@ -6,6 +6,7 @@ use crate::tree::PackedTree;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use std::collections::BinaryHeap;
+use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included};
 
 /// The pool of the whole trash. The others have the numbers of their accounts, and no account has this one.

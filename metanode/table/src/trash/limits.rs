@@ -1,9 +1,10 @@
 //! The bounds of the trash: its retention, its size limit, the shares of quotas, and the volume's quota (decision 27).
 
 use super::entries::PURGED_MAX;
+use crate::clock::Present;
 use crate::extents::PAGE;
 use crate::level::TRASH_LEVEL;
-use crate::{Outcome, Present, Table};
+use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::Code;

@@ -6,7 +6,8 @@ use super::pager::{Paged, Pager};
 use super::stored::RECORD_BYTES_MAX;
 use crate::hasher::{Digest, Hasher, hash_key, hash_record};
 use holdfast_common::meter::count_read;
-use std::fmt::{self, Debug};
+use std::fmt;
+use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::ops::{Bound, Deref, DerefMut};
 

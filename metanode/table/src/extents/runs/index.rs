@@ -7,6 +7,7 @@ use crate::records::{HOLE, Run};
 use crate::tree::PackedTree;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::snapshots::tag_of;
+use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Deref;
 

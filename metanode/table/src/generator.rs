@@ -1,8 +1,9 @@
 //! Generates large tables for tests and measurements. Files have unordered names of 20 bytes and one extent, and their four times
 //! differ. Several directories are filled at once, as by concurrent writers. Everything here panics if the table refuses it.
 
-use crate::key::NameProbe;
-use crate::{COMMAND_VERSION, Scratch, Table};
+use crate::operations::Scratch;
+use crate::records::key::NameProbe;
+use crate::{COMMAND_VERSION, Table};
 use bytes::Bytes;
 use holdfast_common::limits::{FEATURE_LEVEL, GROUP_CAPACITY_BYTES};
 use holdfast_common::{ChunkId, FileOffset, InodeId, Random};

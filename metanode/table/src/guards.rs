@@ -6,8 +6,7 @@ mod flags;
 mod modes;
 mod object_lock;
 
-use crate::Table;
-use access::Denial;
+use crate::{Denial, Table};
 use holdfast_common::SessionId;
 use holdfast_proto::effects::Effect;
 use holdfast_proto::meta::mutation::Op;

@@ -177,7 +177,7 @@ impl Table {
     }
 
     /// Never lowers: a proposal of a former leader may come late.
-    pub(super) fn raise_feature_level(&mut self, op: &RaiseFeatureLevel) -> Outcome<MutateResponse> {
+    pub(crate) fn raise_feature_level(&mut self, op: &RaiseFeatureLevel) -> Outcome<MutateResponse> {
         if op.level > FEATURE_LEVEL {
             return Ok(broken(format!(
                 "feature level {} is in use, but this version supports levels up to {FEATURE_LEVEL}",

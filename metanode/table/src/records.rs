@@ -1,8 +1,14 @@
 //! Records in the trees of the table.
 
+pub(crate) mod convert;
+pub(crate) mod digest;
+pub(crate) mod item;
+pub(crate) mod key;
+pub(crate) mod packing;
+
 use crate::tree::Tree;
 use bytes::Bytes;
-use holdfast_common::limits::PAGE_BYTES;
+use holdfast_common::limits::{DIRECTORY_BYTES, FIRST_COOKIE, PAGE_BYTES};
 use holdfast_common::mode::without_suid_sgid;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, InodeFlags, InodeId, NodeId, Nonce};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState, Kind, SessionOwner};
@@ -268,5 +274,27 @@ impl Group {
             capacity_bytes: self.capacity_bytes,
             layout: self.layout,
         }
+    }
+}
+
+/// The root directory as `Configure` makes it.
+pub(crate) fn root_directory(now_ns: i64) -> Inode {
+    Inode {
+        kind: Kind::Directory,
+        mode: 0o755,
+        nlink: 2,
+        uid: 0,
+        gid: 0,
+        rdev: 0,
+        flags: InodeFlags::empty(),
+        size_bytes: DIRECTORY_BYTES,
+        mapped_pages: 0,
+        atime_ns: now_ns,
+        mtime_ns: now_ns,
+        ctime_ns: now_ns,
+        btime_ns: now_ns,
+        truncate_generation: 0,
+        data_version: 0,
+        body: Body::Directory { parent: InodeId::ROOT, next_cookie: FIRST_COOKIE },
     }
 }

@@ -8,6 +8,8 @@
 
 mod btree;
 mod codec;
+pub(crate) mod counts;
+pub(crate) mod hasher;
 mod packed;
 mod page;
 mod pager;

@@ -4,93 +4,22 @@
 //! Changes are checked when they are applied, by the limits stored with their session. Requests name no user, and a squashed host may claim
 //! any user and group except 0. So it has all rights to the inodes of others, and to root's inodes those that some other user could have.
 
-use crate::Table;
 use crate::records::Inode;
+use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::mode::{SET_GID, SUID_SGID};
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::lease::LockAction;
-use holdfast_proto::meta::{
-    Code, CreateNode, Kind, MutateResponse, ReadResponse, Reason, Rename, SetAttr, mutation, read_request,
-};
+use holdfast_proto::meta::{Code, CreateNode, Kind, ReadResponse, Rename, SetAttr, mutation, read_request};
 use holdfast_proto::security::Limits;
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Requester};
-use std::fmt::Debug;
 
 pub(crate) const READ: u32 = 4;
 pub(crate) const WRITE: u32 = 2;
 pub(crate) const SEARCH: u32 = 1;
 pub(crate) const STICKY: u32 = 0o1000;
-
-/// A refusal, with a reason if its code says too little.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Denial {
-    /// The code of the response.
-    pub code: Code,
-    pub(crate) reason: Reason,
-    text: &'static str,
-}
-
-impl Denial {
-    /// As NFS does, an inode outside is reported as stale: it may have been moved out while a program had it open.
-    const OUTSIDE: Self = Self::new(Code::Stale, "the inode is outside the credential's directory");
-    const SQUASHED: Self = Self::new(Code::NotPermitted, "the credential has no root privileges");
-
-    /// A refusal for lack of permission.
-    pub const fn new(code: Code, text: &'static str) -> Self {
-        Self { code, reason: Reason::Denied, text }
-    }
-
-    pub(crate) fn read_only(text: &'static str) -> Self {
-        Self { code: Code::NotPermitted, reason: Reason::ReadOnly, text }
-    }
-
-    pub(crate) fn retained(text: &'static str) -> Self {
-        Self { code: Code::NotPermitted, reason: Reason::Retained, text }
-    }
-
-    pub(crate) fn crossing(text: &'static str) -> Self {
-        Self { code: Code::NotSupported, reason: Reason::Crossing, text }
-    }
-
-    pub(crate) fn unless(holds: bool, code: Code, text: &'static str) -> Check {
-        if holds { Ok(()) } else { Err(Self { code, reason: Reason::Unspecified, text }) }
-    }
-
-    /// A refusal without a reason.
-    pub const fn of(code: Code) -> Self {
-        Self { code, reason: Reason::Unspecified, text: "" }
-    }
-
-    /// A client takes `Stale` from a commit to mean that the file is gone, and would not report the lost write.
-    pub(crate) fn commit_code(self) -> Code {
-        if self == Self::OUTSIDE { Code::NotPermitted } else { self.code }
-    }
-
-    fn detail(self) -> String {
-        self.reason.labeled(self.text)
-    }
-}
-
-impl From<Code> for Denial {
-    fn from(code: Code) -> Self {
-        Self::of(code)
-    }
-}
-
-impl From<Denial> for MutateResponse {
-    fn from(denial: Denial) -> Self {
-        Self { code: denial.code.into(), reason: denial.reason.into(), detail: denial.detail(), ..Self::default() }
-    }
-}
-
-impl From<Denial> for ReadResponse {
-    fn from(denial: Denial) -> Self {
-        Self { code: denial.code.into(), reason: denial.reason.into(), detail: denial.detail(), ..Self::default() }
-    }
-}
 
 type Check = Result<(), Denial>;
 

@@ -1,7 +1,6 @@
 //! Keeps a table free of locks between the check that it has none and its deletion or replacement.
 
-use super::access::Denial;
-use crate::Table;
+use crate::{Denial, Table};
 use holdfast_proto::meta::SessionKind;
 
 impl Table {

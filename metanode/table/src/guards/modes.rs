@@ -1,9 +1,8 @@
 //! Refuses changes of snapshots, and those that the volume's mode forbids.
 
 use super::Check;
-use super::access::Denial;
-use crate::Table;
-use crate::paths::is_upload;
+use crate::state::view::paths::is_upload;
+use crate::{Denial, Table};
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::meta::{Code, FileCommit};

@@ -1,9 +1,8 @@
 //! Refuses the changes that Object Lock forbids.
 
 use super::Check;
-use super::access::Denial;
-use crate::Table;
-use crate::object_lock::MILLISECOND_NS;
+use crate::state::locks::MILLISECOND_NS;
+use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::effects::{Effect, Use};

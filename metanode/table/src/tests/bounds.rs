@@ -2,7 +2,8 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::FEATURE_LEVEL;
-use crate::extents::{Layer, PiecesMax};
+use crate::operations::extents::PiecesMax;
+use crate::state::extents::Layer;
 use holdfast_common::{ChunkId, FileOffset};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{

@@ -3,12 +3,13 @@
 
 use super::persistence::{full_table, image};
 use super::{Fixture, ROOT, create};
-use crate::key::NameProbe;
+use crate::records::key::NameProbe;
 use crate::records::{Body, Slot};
 use crate::{HEALING_LEVEL, Member, Table};
 use bytes::Bytes;
 use holdfast_common::{DiskId, GroupId, InodeId, NodeId};
-use holdfast_proto::meta::{AssignSlot, GroupState, Kind, Unlink, VacateSlot, mutation::Op};
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{AssignSlot, GroupState, Kind, Unlink, VacateSlot};
 use proptest::prelude::*;
 
 /// Changes one field of one record, chosen by the first number, by the second, which is not 0.

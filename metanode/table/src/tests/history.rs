@@ -1,10 +1,10 @@
 //! The work of one entry or read does not grow with the history that snapshots keep.
 
 use super::{Fixture, ROOT, chunk, file_commit};
-use crate::extents::PiecesMax;
-use crate::item::Part;
 use crate::level::HISTORY_LEVEL;
-use crate::snapshots::STEPS_MAX;
+use crate::operations::extents::PiecesMax;
+use crate::records::item::Part;
+use crate::state::snapshots::overlay::STEPS_MAX;
 use bytes::Bytes;
 use holdfast_common::meter::records_read;
 use holdfast_common::{FileOffset, InodeId};

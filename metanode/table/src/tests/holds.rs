@@ -2,7 +2,7 @@
 
 use super::repack::{repack, step, take, written};
 use super::{Fixture, ROOT, Table, chunk, file_commit};
-use crate::holds::{HOLDS_MAX, OPEN_NS_MAX};
+use crate::state::chunks::holds::{HOLDS_MAX, OPEN_NS_MAX};
 use crate::{ImportLoss, Inventory};
 use holdfast_common::{ChunkId, DiskId, Incarnation, InodeId, NodeId};
 use holdfast_proto::data::ShardSummary;

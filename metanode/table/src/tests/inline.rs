@@ -1,9 +1,9 @@
 //! Inline chunks (decision 18): what is taken, what readers get, and when their memory is free again.
 
 use super::{Fixture, ROOT, chunk, file_commit};
-use crate::extents::PiecesMax;
-use crate::inline::INLINE_ROOM_BYTES;
 use crate::level::INLINE_LEVEL;
+use crate::operations::extents::PiecesMax;
+use crate::state::chunks::inline::INLINE_ROOM_BYTES;
 use crate::{Table, frees};
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::{FileOffset, Random};

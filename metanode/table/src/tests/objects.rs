@@ -1,5 +1,8 @@
 //! Transactions, records, events, and listings in key order.
 
+use super::persistence::image;
+use super::*;
+use crate::state::events::EVENTS_MAX;
 use holdfast_common::{InodeId, Random};
 use holdfast_proto::CREATED_INODE;
 use holdfast_proto::meta::step::Change;
@@ -7,10 +10,6 @@ use holdfast_proto::meta::{
     Link, ListKeys, NameGuard, ObjectEvent, Resolve, SetAttr, SetRecord, StateGuard, Step, Transact, Unlink,
 };
 use std::collections::BTreeSet;
-
-use super::persistence::image;
-use super::*;
-use crate::events::EVENTS_MAX;
 
 fn node(parent: u64, name: &str, kind: Kind) -> CreateNode {
     CreateNode { parent, name: name.to_owned().into(), kind: kind.into(), exclusive: true, ..CreateNode::default() }

@@ -2,8 +2,7 @@
 
 use super::persistence::image;
 use super::{Fixture, ROOT, chunk, file_commit};
-use crate::checkpoint::RestoreError;
-use crate::{Placed, Table};
+use crate::{Placed, RestoreError, Table};
 use holdfast_common::proof::ShardName;
 use holdfast_common::{ChunkId, DiskId, Nonce};
 use holdfast_proto::meta::mutation::Op;

@@ -1,10 +1,9 @@
 //! Commands and snapshots as bytes.
 
 use super::{Fixture, ROOT, chunk, command, create, file_commit};
-use crate::checkpoint::RestoreError;
-use crate::extents::PiecesMax;
+use crate::operations::extents::PiecesMax;
 use crate::records::Owed;
-use crate::{FEATURE_LEVEL, Table};
+use crate::{FEATURE_LEVEL, RestoreError, Table};
 use holdfast_common::{ChunkId, DiskId};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{

@@ -2,7 +2,7 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::TAKEN_CHUNKS;
-use crate::extents::PiecesMax;
+use crate::operations::extents::PiecesMax;
 use crate::sabotage::Sabotage;
 use holdfast_common::{ChunkId, FileOffset};
 use holdfast_proto::meta::mutation::Op;

@@ -4,7 +4,7 @@
 //! A number takes one byte for each 7 bits, and at most nine. It is big-endian, and the leading ones of its first byte count the
 //! bytes that follow, so encoded numbers sort as the numbers do.
 
-use crate::hasher::{Digest, Hasher};
+use super::hasher::{Digest, Hasher};
 use bytes::Bytes;
 use holdfast_common::{ChunkId, GroupId, InodeId};
 use smallvec::SmallVec;

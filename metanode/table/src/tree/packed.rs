@@ -2,9 +2,9 @@
 
 use super::btree::{ByteTree, Cursor, KEY_BYTES_MAX};
 use super::codec::{Pack, Reader, Unpack, Writer};
+use super::hasher::{Digest, Hasher, hash_key, hash_record};
 use super::pager::{Paged, Pager};
 use super::stored::RECORD_BYTES_MAX;
-use crate::hasher::{Digest, Hasher, hash_key, hash_record};
 use holdfast_common::meter::count_read;
 use std::fmt;
 use std::fmt::Debug;

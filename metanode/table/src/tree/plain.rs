@@ -1,6 +1,6 @@
 //! A tree of records as they are, for the kinds of which a table has few.
 
-use crate::hasher::{Digest, Hasher, hash_key, hash_record};
+use super::hasher::{Digest, Hasher, hash_key, hash_record};
 use holdfast_common::meter::count_read;
 use imbl::OrdMap;
 use std::ops::{Bound, Deref, DerefMut};

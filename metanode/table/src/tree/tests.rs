@@ -3,16 +3,16 @@
 use super::btree::{ByteTree, KEY_BYTES_MAX};
 use super::stored::{StoredTree, memory_source};
 use super::{Bounded, PackedTree, Reader, Tree, Unpack, Writer};
-use crate::hasher::hash_key;
-use crate::item::{Item, Part};
-use crate::key::NameProbe;
+use crate::records::item::{Item, Part};
+use crate::records::key::NameProbe;
+use crate::tree::hasher::hash_key;
 use bytes::Bytes;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_common::{InodeId, Random};
 use imbl::OrdMap;
 use std::collections::BTreeSet;
-use std::ops::Bound::{self, Excluded, Included, Unbounded};
-use std::ops::RangeBounds;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::{Bound, RangeBounds};
 
 fn seeds() -> impl Iterator<Item = Random> {
     let count = std::env::var("HOLDFAST_SEEDS").map_or(6, |count| count.parse().unwrap());

@@ -1,0 +1,148 @@
+//! The changes that an entry can make. Each checks its preconditions, and then changes the [owners](crate::state) that it spans.
+
+pub(crate) mod acl;
+pub(crate) mod allocate;
+pub(crate) mod attributes;
+pub(crate) mod batch;
+pub(crate) mod commit;
+pub(crate) mod copy;
+pub(crate) mod extents;
+pub(crate) mod feed;
+pub(crate) mod kinds;
+pub(crate) mod manage;
+pub(crate) mod moves;
+pub(crate) mod namespace;
+pub(crate) mod quota;
+pub(crate) mod remap;
+pub(crate) mod rename;
+pub(crate) mod repack;
+pub(crate) mod snapshots;
+pub(crate) mod storage;
+pub(crate) mod transact;
+pub(crate) mod trash;
+pub(crate) mod xattr;
+
+use crate::state::quotas::Footprint;
+use crate::state::volume::tenure::is_tenure_refusal;
+use crate::{Broken, Fault, Outcome, Table, broken, refusal};
+use holdfast_common::{InodeId, SessionId};
+use holdfast_proto::effects::Effect;
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Code, Locking, MutateResponse};
+use holdfast_proto::volume::Manage;
+use holdfast_proto::volume::manage::Change;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+impl Table {
+    /// Runs the operation; a refusal becomes its response.
+    pub(crate) fn execute(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Result<MutateResponse, Broken> {
+        let (ignores_quotas, effects) = (self.is_rolling_back(session), op.effects());
+        let before = (self.is_limited(&effects) && !ignores_quotas).then(|| self.clone());
+        self.scratch.ignores_quotas = ignores_quotas;
+        let outcome = self.dispatch(op, &effects, session, now_ns);
+        let Scratch { footprints, trashed, .. } = std::mem::take(&mut self.scratch);
+        trashed.into_iter().for_each(|inode| self.recount_trashed(inode));
+        if !self.book(footprints)?
+            && outcome.is_ok()
+            && let Some(before) = before
+        {
+            *self = before;
+            return Ok(refusal(Code::Quota));
+        }
+        match outcome {
+            // Background work takes a new time for a change, and would survey the table again.
+            Ok(response) if matches!(op, Op::Maintain(Manage { change: Some(Change::Tick(_)) })) => Ok(response),
+            Ok(response) if is_tenure_refusal(op, &response) => Ok(response),
+            Ok(response) => {
+                // A batch may have brought later times.
+                let brought_ns = if matches!(op, Op::Batch(_)) { self.counters.last_time_ns } else { now_ns };
+                self.counters.last_time_ns = brought_ns.max(now_ns);
+                Ok(response)
+            }
+            Err(Fault::Refused(code)) => Ok(refusal(code)),
+            Err(Fault::Denied(denial)) if self.stores_kinds() => Ok(denial.into()),
+            Err(Fault::Denied(denial)) => Ok(MutateResponse { reason: 0, ..denial.into() }),
+            Err(Fault::Broken(broken)) => Err(broken),
+        }
+    }
+
+    pub(crate) fn dispatch(
+        &mut self,
+        op: &Op,
+        effects: &[Effect<'_>],
+        session: SessionId,
+        now_ns: i64,
+    ) -> Outcome<MutateResponse> {
+        self.check_guards(op, effects, session, false)?;
+        let response = match op {
+            Op::Manage(op) | Op::Maintain(op) => self.manage(op, session, now_ns),
+            Op::OpenSession(op) => self.open_session(op, now_ns),
+            Op::BindSession(op) => self.bind_session(op),
+            Op::CloseSession(_) => self.close_session(session),
+            Op::Create(op) => self.create(op, now_ns),
+            Op::Link(op) => self.link(op, now_ns),
+            Op::Unlink(op) => self.unlink(op, now_ns),
+            Op::Rename(op) => self.rename(op, now_ns),
+            Op::SetAttr(op) => self.set_attr(op, now_ns),
+            Op::Commit(op) => self.commit(op, session, now_ns),
+            Op::Fallocate(op) => self.fallocate(op, now_ns),
+            Op::SetXattr(op) => self.set_xattr(op, now_ns),
+            Op::RemoveXattr(op) => self.remove_xattr(op, now_ns),
+            Op::SetAcl(op) => self.set_acl(op, now_ns),
+            Op::Protect(op) => self.protect(op, now_ns),
+            Op::SetStorage(op) => self.set_storage(op),
+            Op::CopyRange(op) => self.copy_range(op, now_ns),
+            Op::NoteAccesses(op) => self.note_accesses(op, now_ns),
+            Op::ReserveChunks(op) => self.reserve_chunks(op, session),
+            Op::ReserveInodes(op) => self.reserve_inodes(op, session),
+            Op::Batch(op) => self.batch(op, session, now_ns),
+            Op::Transact(op) => self.transact(op, session, now_ns),
+            Op::ReserveQuota(op) => self.reserve_quota(op, session),
+            Op::Refuse(op) if op.is_recalling && self.gives_leases() => Err(Code::Recalling.into()),
+            Op::Refuse(_) => Err(Code::NoSpace.into()),
+            Op::ExpireSessions(op) => self.expire_sessions(op),
+            Op::ReapOrphans(op) => self.reap_orphans(op, now_ns),
+            Op::AddGroups(op) => self.add_groups(op),
+            Op::VacateSlot(op) => self.vacate_slot(op),
+            Op::SetGroupState(op) => self.set_group_state(op),
+            Op::ForgetChunks(op) => self.forget_chunks(op),
+            Op::RaiseFloor(op) => self.raise_floor(op),
+            Op::Configure(op) => self.configure(op, now_ns),
+            Op::RaiseFeatureLevel(op) => self.raise_feature_level(op),
+            Op::FreeDead(op) => self.free_dead(op, now_ns),
+            Op::Swept(op) => self.swept(op),
+            Op::AssignSlot(op) => self.assign_slot(op),
+            Op::FillSlot(op) => self.fill_slot(op),
+            Op::TakeChunks(_) => self.take_chunks(),
+            Op::Repack(op) => self.repack(op, now_ns),
+            Op::MoveDisk(op) => self.move_disk(op),
+            Op::ChangeHold(op) => self.change_hold(op, now_ns),
+            Op::ExpireHolds(op) => self.expire_holds(op, now_ns),
+            Op::Import(_) => Ok(broken("an import has a session")?),
+        }?;
+        self.feed(effects, &response, now_ns);
+        Ok(response)
+    }
+}
+
+/// State of the entry that is being applied; empty between entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Scratch {
+    /// The entry moves data without changing any file.
+    pub(crate) is_relocating: bool,
+    /// Of a transaction whose sender knows Object Lock.
+    pub(crate) locking: Option<Box<Locking>>,
+    /// The inodes in the trash that it has changed.
+    pub(crate) trashed: BTreeSet<InodeId>,
+    /// The entry belongs to a rollback, which has checked its final usage.
+    pub(crate) ignores_quotas: bool,
+    /// The entry runs on a copy to measure its demand, and the volume's quota does not refuse it.
+    pub(crate) is_trial: bool,
+    /// The last search for the snapshot that keeps a file's data, and its result.
+    pub(crate) keeper: Option<((InodeId, u64), Option<u64>)>,
+    /// The saved extents and holes in the ranges that it has changed.
+    pub(crate) saved_count: usize,
+    /// Of the inodes that it has changed, from before.
+    pub(crate) footprints: BTreeMap<InodeId, Footprint>,
+}

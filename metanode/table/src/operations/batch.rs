@@ -1,0 +1,103 @@
+//! Deferred changes of a mount, applied in order as one entry (R21, decision 23).
+//!
+//! The mount has already shown their results, so it chooses their inode numbers and times.
+
+use crate::level::BATCH_LEVEL;
+use crate::{Broken, Outcome, Table};
+use holdfast_common::limits::{BATCH_CHANGES_MAX, RESERVED_INODES_MAX};
+use holdfast_common::{InodeId, SessionId};
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Batch, Code, Deferred, MutateResponse, ReserveInodes};
+use holdfast_proto::timeline::CORRECTION_NS_MIN;
+
+/// Furthest that a change may be ahead of a table without a timeline. Mounts follow the leader's clock, but the leader may have changed.
+const CLOCK_SKEW_NS_MAX: i64 = 3_600_000_000_000;
+
+impl Table {
+    /// Whether the feature level allows deferred changes.
+    pub fn takes_batches(&self) -> bool {
+        self.feature_level() >= BATCH_LEVEL
+    }
+
+    /// Whether a session may have deferred changes. A new leader must wait for such a session.
+    pub fn may_defer(&self, session: SessionId) -> bool {
+        self.session(session).is_ok_and(|session| session.inodes.end != 0)
+    }
+
+    /// Whether a session may give this number to a new inode.
+    pub fn is_reserved_for(&self, session: SessionId, inode: InodeId) -> bool {
+        self.session(session).is_ok_and(|session| session.inodes.contains(&inode.0))
+    }
+
+    pub(crate) fn reserve_inodes(&mut self, op: &ReserveInodes, session: SessionId) -> Outcome<MutateResponse> {
+        if !self.takes_batches() || !(1..=RESERVED_INODES_MAX).contains(&op.count) {
+            return Err(Code::Invalid.into());
+        }
+        self.check_inodes_left(op.count)?;
+        let first_inode = self.counters.next_inode;
+        self.counters.next_inode += u64::from(op.count);
+        self.session_mut(session)?.inodes = first_inode..self.counters.next_inode;
+        Ok(MutateResponse { first_inode, ..MutateResponse::default() })
+    }
+
+    /// The commit of a batch is executed as if it were the next entry, so its refusal leaves the changes in place (decision 18).
+    pub(crate) fn execute_with_commit(
+        &mut self,
+        op: &Op,
+        session: SessionId,
+        now_ns: i64,
+    ) -> Result<MutateResponse, Broken> {
+        let mut response = self.execute(op, session, now_ns)?;
+        if let Op::Batch(batch) = op
+            && let Some(commit) = batch.commit().filter(|_| response.code() == Code::Ok && self.takes_first_syncs())
+        {
+            response.commits = self.execute(&commit, session, self.last_time_ns().saturating_add(1))?.commits;
+        }
+        Ok(response)
+    }
+
+    /// Applies all changes or none (D3). The mount has checked them, so a refusal means a defect.
+    pub(crate) fn batch(&mut self, op: &Batch, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
+        if !self.may_defer(session) || op.changes.len() > BATCH_CHANGES_MAX {
+            return Err(Code::Invalid.into());
+        }
+        // A refused change has no effect, so only its predecessors need a rollback. The copy makes every write copy its pages.
+        let before = (op.changes.len() > 1).then(|| self.clone());
+        for change in &op.changes {
+            let time_ns = match self.timeline() {
+                Some(_) if change.time_ns.saturating_sub(now_ns) > CORRECTION_NS_MIN => now_ns.max(self.last_time_ns()),
+                _ => change.time_ns.min(now_ns.saturating_add(CLOCK_SKEW_NS_MAX)),
+            };
+            if let Err(fault) = self.apply_deferred(change, session, time_ns) {
+                if let Some(before) = before {
+                    *self = before;
+                }
+                return Err(fault);
+            }
+            self.counters.last_time_ns = self.counters.last_time_ns.max(time_ns);
+        }
+        Ok(MutateResponse::default())
+    }
+
+    fn apply_deferred(&mut self, change: &Deferred, session: SessionId, time_ns: i64) -> Outcome<()> {
+        let op = change.op().ok_or(Code::Invalid)?;
+        let effects = op.effects();
+        self.check_guards(op, &effects, session, true)?;
+        let response = match op {
+            Op::Create(op)
+                if op.exclusive && !op.unnamed && self.session(session)?.inodes.contains(&change.new_inode) =>
+            {
+                let created = self.create_named(op, Some(InodeId(change.new_inode)), time_ns)?;
+                self.session_mut(session)?.inodes.start = change.new_inode + 1;
+                Ok(created)
+            }
+            Op::Unlink(op) => self.unlink(op, time_ns),
+            Op::Rename(op) if op.whiteout.is_none() => self.rename(op, time_ns),
+            Op::SetAttr(op) if op.size_bytes.is_none() => self.set_attr(op, time_ns),
+            Op::SetAcl(op) => self.set_acl(op, time_ns),
+            _ => Err(Code::Invalid.into()),
+        }?;
+        self.feed(&effects, &response, time_ns);
+        Ok(())
+    }
+}

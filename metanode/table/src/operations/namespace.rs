@@ -1,0 +1,341 @@
+//! Names: create, link, unlink, and the dentry plumbing under them and rename.
+
+use crate::level::LIMITS_LEVEL;
+use crate::records::item::{Item, Part};
+use crate::records::key::{NameKey, NameProbe, dentry_probe};
+use crate::records::{Body, Dentry, Inode, root_directory};
+use crate::tree::Unpacked;
+use crate::{Broken, Outcome, Table, broken};
+use holdfast_common::limits::{DIRECTORY_BYTES, FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
+use holdfast_common::mode::SET_GID;
+use holdfast_common::{InodeFlags, InodeId};
+use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Unlink};
+use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::volume::{Account, AccountKind, Remover};
+use std::ops::Bound;
+
+/// Why a name was removed.
+#[derive(Clone, Copy)]
+pub(crate) enum Cause<'a> {
+    Unlink(Option<&'a Remover>),
+    Rename,
+}
+
+impl Table {
+    pub(crate) fn create(&mut self, op: &CreateNode, now_ns: i64) -> Outcome<MutateResponse> {
+        if op.unnamed {
+            return self.create_unnamed(op, now_ns);
+        }
+        if let Some(former) = self.former_directory(op) {
+            return self.recreate_directory(op, former, now_ns);
+        }
+        self.create_named(op, None, now_ns)
+    }
+
+    /// The inode gets the `reserved` number, or else the next one.
+    pub(crate) fn create_named(
+        &mut self,
+        op: &CreateNode,
+        reserved: Option<InodeId>,
+        now_ns: i64,
+    ) -> Outcome<MutateResponse> {
+        let parent = InodeId(op.parent);
+        let probe = dentry_probe(parent, &op.name)?;
+        if let Some(existing) = self.dentries.get(&probe) {
+            return self.open_existing(op, existing);
+        }
+        let id = self.add_inode(op, reserved, now_ns)?;
+        self.add_name(parent, probe.to_key(), id, op.kind(), now_ns)?;
+        Ok(with_attr(self.known(id)?.attr(id)))
+    }
+
+    /// O_TMPFILE: an orphan from the start, so that it goes with its opener.
+    fn create_unnamed(&mut self, op: &CreateNode, now_ns: i64) -> Outcome<MutateResponse> {
+        if op.kind() != Kind::File {
+            return Err(Code::Invalid.into());
+        }
+        let id = self.add_inode(op, None, now_ns)?;
+        self.known_mut(id)?.flags |= InodeFlags::LINKABLE;
+        Ok(with_attr(self.drop_link(id, InodeId(op.parent), now_ns)?))
+    }
+
+    /// Makes an inode with what its directory passes on.
+    fn add_inode(&mut self, op: &CreateNode, reserved: Option<InodeId>, now_ns: i64) -> Outcome<InodeId> {
+        let parent = self.directory(InodeId(op.parent))?;
+        if parent.nlink == 0 {
+            return Err(Code::NotFound.into());
+        }
+        let mut inode = new_inode(op, InodeId(op.parent), now_ns)?;
+        inode.flags |= parent.flags & InodeFlags::STORAGE;
+        if parent.mode & SET_GID != 0 {
+            inode.gid = parent.gid;
+            if inode.is_directory() {
+                inode.mode |= SET_GID;
+            }
+        }
+        // Higher numbers belong to snapshots.
+        if tag_of(reserved.unwrap_or(self.next_inode())) != 0 {
+            return Err(Code::NoSpace.into());
+        }
+        let id = reserved.unwrap_or(InodeId(self.counters.next_inode));
+        self.counters.next_inode += u64::from(reserved.is_none());
+        self.before_change(id);
+        self.inodes.insert(id, inode);
+        self.inherit_acl(id, op)?;
+        Ok(id)
+    }
+
+    /// Refuses an operation before it changes anything, if it needs more inode numbers than are left.
+    pub(crate) fn check_inodes_left(&self, count: u32) -> Result<(), Code> {
+        let last = InodeId(self.counters.next_inode.saturating_add(count.into()) - 1);
+        if tag_of(last) != 0 && self.feature_level() >= LIMITS_LEVEL { Err(Code::NoSpace) } else { Ok(()) }
+    }
+
+    /// open(2) with `O_CREAT` and without `O_EXCL` takes a file that is there as it is.
+    fn open_existing(&self, op: &CreateNode, existing: Dentry) -> Outcome<MutateResponse> {
+        if op.exclusive || op.kind() != Kind::File {
+            return Err(Code::Exists.into());
+        }
+        match existing.kind {
+            Kind::File => Ok(with_attr(self.known(existing.inode)?.attr(existing.inode))),
+            Kind::Directory => Err(Code::IsDirectory.into()),
+            Kind::Unknown | Kind::Symlink | Kind::Fifo | Kind::Socket | Kind::CharDevice | Kind::BlockDevice => {
+                Err(Code::Exists.into())
+            }
+        }
+    }
+
+    pub(crate) fn link(&mut self, op: &Link, now_ns: i64) -> Outcome<MutateResponse> {
+        let (id, parent_id) = (InodeId(op.inode), InodeId(op.parent));
+        let probe = dentry_probe(parent_id, &op.name)?;
+        let parent = self.directory(parent_id)?;
+        if self.dentries.contains(&probe) {
+            return Err(Code::Exists.into());
+        }
+        let inode = self.inode(id)?;
+        if inode.is_directory() {
+            return Err(Code::NotPermitted.into());
+        }
+        if (inode.nlink == 0 && !inode.flags.contains(InodeFlags::LINKABLE)) || parent.nlink == 0 {
+            return Err(Code::NotFound.into());
+        }
+        if inode.nlink >= LINKS_MAX {
+            return Err(Code::TooManyLinks.into());
+        }
+        let kind = inode.kind;
+        self.charge_again(id)?;
+        let ctime_ns = self.change_time(id, now_ns);
+        let mut inode = self.known_mut(id)?;
+        inode.nlink += 1;
+        inode.flags -= InodeFlags::LINKABLE;
+        inode.ctime_ns = ctime_ns;
+        let attr = inode.attr(id);
+        drop(inode);
+        if attr.nlink > 1 {
+            self.note_link(id, now_ns);
+        }
+        self.orphans.remove(&id);
+        self.ancestry.remove_orphan(id);
+        self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;
+        Ok(with_attr(attr))
+    }
+
+    pub(crate) fn unlink(&mut self, op: &Unlink, now_ns: i64) -> Outcome<MutateResponse> {
+        let parent_id = InodeId(op.parent);
+        let probe = dentry_probe(parent_id, &op.name)?;
+        self.directory(parent_id)?;
+        let dentry = self.dentries.get(&probe).ok_or(Code::NotFound)?;
+        if op.directory && dentry.kind == Kind::Directory {
+            self.detach_snapshots(dentry.inode);
+        }
+        match (op.directory, dentry.kind == Kind::Directory) {
+            (true, false) => return Err(Code::NotDirectory.into()),
+            (false, true) => return Err(Code::IsDirectory.into()),
+            (true, true) if !self.is_removable(dentry.inode) => return Err(Code::NotEmpty.into()),
+            (true, true) | (false, false) => {}
+        }
+        self.remove_name(parent_id, &probe, now_ns)?;
+        self.trash_name(parent_id, &op.name, dentry.inode, Cause::Unlink(op.remover.as_ref()), now_ns);
+        let attr = self.drop_link(dentry.inode, parent_id, now_ns)?;
+        Ok(MutateResponse { other_attr: Some(attr), ..MutateResponse::default() })
+    }
+
+    /// Takes one name's link away; the last one makes an orphan, unless the trash has it: only the leader knows who has it open.
+    pub(crate) fn drop_link(&mut self, id: InodeId, parent: InodeId, now_ns: i64) -> Result<Attr, Broken> {
+        let ctime_ns = self.change_time(id, now_ns);
+        let mut inode = self.known_mut(id)?;
+        inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
+        inode.ctime_ns = ctime_ns;
+        let attr = inode.attr(id);
+        drop(inode);
+        if attr.nlink == 0 {
+            self.release_lock(id);
+            if !self.trash.has(id) {
+                self.orphans.insert(id, ());
+            }
+            self.ancestry.add_orphan(id, parent);
+        }
+        // A round may be undone, which brings the directory back.
+        if self.quotas.limits_directory(id) && !self.is_current_replica() {
+            self.remove_quota(Account { kind: AccountKind::Directory.into(), id: id.0 });
+        }
+        Ok(attr)
+    }
+
+    /// Adds a dentry under a new cookie; a directory's `..` counts as a link of the parent.
+    pub(crate) fn add_name(
+        &mut self,
+        parent: InodeId,
+        key: NameKey,
+        inode: InodeId,
+        kind: Kind,
+        now_ns: i64,
+    ) -> Result<(), Broken> {
+        let mut directory = self.known_mut(parent)?;
+        let Body::Directory { next_cookie, .. } = &mut directory.body else {
+            return broken(format!("inode {parent} has an entry but is not a directory"));
+        };
+        let cookie = *next_cookie;
+        *next_cookie += 1;
+        if kind == Kind::Directory {
+            directory.nlink += 1;
+        }
+        directory.touch(now_ns);
+        drop(directory);
+        self.before_naming(parent, key.name(), cookie, inode);
+        self.cookies.insert((parent, cookie), key.clone());
+        self.dentries.insert(key, Dentry { inode, kind, cookie });
+        self.ancestry.add_link(inode, (parent, cookie));
+        self.charge_again(inode)
+    }
+
+    /// Removes a dentry that is there, not its inode.
+    pub(crate) fn remove_name(&mut self, parent: InodeId, probe: &NameProbe, now_ns: i64) -> Result<Dentry, Broken> {
+        let Some(dentry) = self.dentries.get(probe) else {
+            return broken(format!("a checked entry of directory {parent} is not there"));
+        };
+        self.before_naming(parent, probe.name(), dentry.cookie, dentry.inode);
+        self.dentries.remove(probe);
+        self.cookies.remove(&(parent, dentry.cookie));
+        self.versions.removed(&self.snapshots, parent, Part::Name, probe.name());
+        self.versions.removed(&self.snapshots, parent, Part::Cookie, &dentry.cookie.to_be_bytes());
+        self.remove_link(dentry, parent);
+        let mut directory = self.known_mut(parent)?;
+        if dentry.kind == Kind::Directory {
+            directory.nlink -= 1;
+        }
+        directory.touch(now_ns);
+        Ok(dentry)
+    }
+
+    pub(crate) fn remove_link(&mut self, Dentry { inode, cookie, .. }: Dentry, parent: InodeId) {
+        self.ancestry.remove_link(inode, (parent, cookie));
+        self.versions.removed(&self.snapshots, inode, Part::Link, &Item::link_key((parent, cookie)));
+    }
+
+    /// Lets quotas, the trash and snapshots note an inode that is about to change.
+    fn before_change(&mut self, id: InodeId) {
+        if self.trash.has(id) {
+            self.scratch.trashed.insert(id);
+        }
+        if !self.scratch.is_relocating {
+            self.note_footprint(id);
+            self.preserve(id, Part::Inode, &[]);
+        }
+    }
+
+    /// The same for a name that an inode is about to gain or lose.
+    pub(crate) fn before_naming(&mut self, parent: InodeId, name: &[u8], cookie: u64, inode: InodeId) {
+        self.note_footprint(inode);
+        self.preserve(parent, Part::Name, name);
+        self.preserve(parent, Part::Cookie, &cookie.to_be_bytes());
+        self.preserve(inode, Part::Link, &Item::link_key((parent, cookie)));
+    }
+
+    pub(crate) fn is_removable(&self, directory: InodeId) -> bool {
+        self.is_empty_directory(directory)
+            && self.inode(directory).is_ok_and(|it| !it.flags.contains(InodeFlags::SNAPSHOTS))
+    }
+
+    /// Of a live directory, or of one in a snapshot.
+    pub(crate) fn dentry(&self, parent: InodeId, name: &[u8]) -> Option<Dentry> {
+        if tag_of(parent) == 0 {
+            self.dentries.get(&NameProbe::new(parent, name).ok()?)
+        } else {
+            self.past().dentry(parent, name)
+        }
+    }
+
+    pub(crate) fn is_empty_directory(&self, directory: InodeId) -> bool {
+        if tag_of(directory) != 0 {
+            return self.read_directory(directory, 0, 1, false).is_ok_and(|page| page.entries.is_empty());
+        }
+        let from = (directory, 0);
+        self.cookies
+            .range(Bound::Included(&from), Bound::Unbounded)
+            .next()
+            .is_none_or(|((parent, _), _)| parent != directory)
+    }
+
+    /// An inode that a request names. It may be in a snapshot; `check_mode` keeps changes away from those.
+    pub(crate) fn inode(&self, id: InodeId) -> Result<Inode, Code> {
+        if tag_of(id) == 0 { self.inodes.get(&id) } else { self.past().inode(id) }.ok_or(Code::Stale)
+    }
+
+    /// A directory that a request names.
+    pub(crate) fn directory(&self, id: InodeId) -> Result<Inode, Code> {
+        let inode = self.inode(id)?;
+        if inode.is_directory() { Ok(inode) } else { Err(Code::NotDirectory) }
+    }
+
+    /// An inode that the table itself names.
+    pub(crate) fn known(&self, id: InodeId) -> Result<Inode, Broken> {
+        self.inodes.get(&id).ok_or_else(|| Broken(format!("inode {id} is not there")))
+    }
+
+    pub(crate) fn known_mut(&mut self, id: InodeId) -> Result<Unpacked<'_, Inode>, Broken> {
+        self.before_change(id);
+        self.note_redating(id, None);
+        self.inodes.get_mut(&id).ok_or_else(|| Broken(format!("inode {id} is not there")))
+    }
+}
+
+pub(crate) fn with_attr(attr: Attr) -> MutateResponse {
+    MutateResponse { attr: Some(attr), ..MutateResponse::default() }
+}
+
+fn new_inode(op: &CreateNode, parent: InodeId, now_ns: i64) -> Result<Inode, Code> {
+    let kind = op.kind();
+    let mut inode = Inode {
+        kind,
+        mode: op.mode & 0o7777,
+        nlink: 1,
+        uid: op.uid,
+        gid: op.gid,
+        size_bytes: 0,
+        body: Body::Plain,
+        ..root_directory(now_ns)
+    };
+    match kind {
+        Kind::Unknown => return Err(Code::Invalid),
+        Kind::File | Kind::Fifo | Kind::Socket => {}
+        Kind::CharDevice | Kind::BlockDevice => inode.rdev = op.rdev,
+        Kind::Directory => {
+            inode.nlink = 2;
+            inode.size_bytes = DIRECTORY_BYTES;
+            inode.body = Body::Directory { parent, next_cookie: FIRST_COOKIE };
+        }
+        Kind::Symlink => {
+            if op.target.is_empty() {
+                return Err(Code::NotFound);
+            }
+            if op.target.len() > SYMLINK_BYTES_MAX {
+                return Err(Code::NameTooLong);
+            }
+            inode.mode = 0o777;
+            inode.size_bytes = op.target.len() as u64;
+            inode.body = Body::Symlink(op.target.as_ref().into());
+        }
+    }
+    Ok(inode)
+}

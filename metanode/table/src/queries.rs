@@ -1,0 +1,13 @@
+//! Reads that span several owners. The caller has passed a read barrier.
+
+pub(crate) mod check;
+pub(crate) mod facts;
+pub(crate) mod inspect;
+pub(crate) mod keys;
+pub(crate) mod memory;
+pub(crate) mod needs;
+pub(crate) mod personal;
+pub(crate) mod read;
+pub(crate) mod reports;
+pub(crate) mod shown;
+pub(crate) mod subtrees;

@@ -1,0 +1,72 @@
+//! Converts between the table's records and their stored form.
+
+use super::{Body, Inode, Session};
+use crate::RestoreError;
+use bytes::Bytes;
+use holdfast_common::{InodeFlags, InodeId, SessionId};
+use holdfast_proto::meta::Kind;
+use holdfast_proto::snapshot::{ChunkRange, InodeRecord, Reply, SessionRecord};
+
+pub(crate) fn inode_of(record: &InodeRecord) -> Result<(InodeId, Inode), RestoreError> {
+    let attr = record.attr.ok_or(RestoreError::Malformed("an inode without attributes"))?;
+    let kind = attr.kind();
+    let body = match kind {
+        Kind::Directory => Body::Directory { parent: InodeId(record.parent), next_cookie: record.next_cookie },
+        Kind::Symlink => Body::Symlink(record.target.as_ref().into()),
+        Kind::File | Kind::Fifo | Kind::Socket | Kind::CharDevice | Kind::BlockDevice => Body::Plain,
+        // Also the number of a kind that this version does not know.
+        Kind::Unknown => return Err(RestoreError::Malformed("an inode of an unknown kind")),
+    };
+    let id = InodeId(attr.inode);
+    let mapped_pages = attr.mapped_bytes / u64::from(holdfast_common::limits::PAGE_BYTES);
+    let inode = Inode {
+        kind,
+        mode: attr.mode,
+        nlink: attr.nlink,
+        uid: attr.uid,
+        gid: attr.gid,
+        rdev: attr.rdev,
+        flags: InodeFlags::from_bits_retain(attr.flags),
+        size_bytes: attr.size_bytes,
+        mapped_pages,
+        atime_ns: attr.atime_ns,
+        mtime_ns: attr.mtime_ns,
+        ctime_ns: attr.ctime_ns,
+        btime_ns: attr.btime_ns,
+        truncate_generation: attr.truncate_generation,
+        data_version: attr.data_version,
+        body,
+    };
+    Ok((id, inode))
+}
+
+pub(crate) fn inode_record(id: InodeId, inode: &Inode) -> InodeRecord {
+    let mut record = InodeRecord { attr: Some(inode.attr(id)), ..InodeRecord::default() };
+    match &inode.body {
+        Body::Plain => {}
+        Body::Directory { parent, next_cookie } => {
+            record.parent = parent.0;
+            record.next_cookie = *next_cookie;
+        }
+        Body::Symlink(target) => record.target = Bytes::copy_from_slice(target),
+    }
+    record
+}
+
+pub(crate) fn session_record(id: SessionId, session: &Session) -> SessionRecord {
+    let replies = session.replies.iter();
+    SessionRecord {
+        session: id.0,
+        client_key: session.client_key.clone(),
+        description: session.description.to_string(),
+        kind: session.kind,
+        acknowledged_below: session.acknowledged_below,
+        reserved_bytes: session.reserved_bytes,
+        replies: replies.map(|(&sequence, response)| Reply { sequence, response: response.clone() }).collect(),
+        ranges: session.chunk_ranges.iter().map(|range| ChunkRange { first: range.start, end: range.end }).collect(),
+        opened_ns: session.opened_ns,
+        inodes_start: session.inodes.start,
+        inodes_end: session.inodes.end,
+        owner: session.owner.as_deref().cloned(),
+    }
+}

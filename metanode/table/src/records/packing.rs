@@ -1,0 +1,214 @@
+//! How the records of files are encoded in packed trees. Each encoder takes its type apart, so that a new field does not compile
+//! until it is stored. Any value of any field survives, also one that `check` would reject.
+
+use super::{Body, Chunk, Dentry, Inode, Run};
+use crate::tree::{FIELD_BYTES_MAX, NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
+use holdfast_common::limits::{SHARDS_MAX, SYMLINK_BYTES_MAX};
+use holdfast_common::{ChunkId, Epoch, GroupId, InodeFlags, InodeId, Nonce};
+use holdfast_proto::meta::Kind;
+use holdfast_proto::storage::Encoding;
+use prost::Message as _;
+
+impl Pack for Kind {
+    fn pack(&self, to: &mut Writer) {
+        to.number(i32::from(*self).cast_unsigned().into());
+    }
+}
+
+impl Unpack for Kind {
+    const BYTES_MAX: usize = NUMBER_BYTES_MAX;
+
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        Self::try_from(from.narrow::<i32>()).expect("it was written from a kind")
+    }
+}
+
+impl Pack for Inode {
+    fn pack(&self, to: &mut Writer) {
+        let Self {
+            kind,
+            mode,
+            nlink,
+            uid,
+            gid,
+            rdev,
+            flags,
+            size_bytes,
+            mapped_pages,
+            atime_ns,
+            mtime_ns,
+            ctime_ns,
+            btime_ns,
+            truncate_generation,
+            data_version,
+            ref body,
+        } = *self;
+        to.delta(btime_ns, 0);
+        to.delta(ctime_ns, btime_ns);
+        to.delta(mtime_ns, ctime_ns);
+        to.delta(atime_ns, btime_ns);
+        kind.pack(to);
+        for number in [mode, nlink, uid, gid, rdev, flags.bits()] {
+            to.number(number.into());
+        }
+        for number in [size_bytes, mapped_pages, truncate_generation, data_version] {
+            to.number(number);
+        }
+        body.pack(to);
+    }
+}
+
+impl Unpack for Inode {
+    const BYTES_MAX: usize = 15 * NUMBER_BYTES_MAX + Body::BYTES_MAX;
+
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        let btime_ns = from.delta(0);
+        let ctime_ns = from.delta(btime_ns);
+        Self {
+            btime_ns,
+            ctime_ns,
+            mtime_ns: from.delta(ctime_ns),
+            atime_ns: from.delta(btime_ns),
+            kind: Kind::unpack(from),
+            mode: from.narrow(),
+            nlink: from.narrow(),
+            uid: from.narrow(),
+            gid: from.narrow(),
+            rdev: from.narrow(),
+            flags: InodeFlags::from_bits_retain(from.narrow()),
+            size_bytes: from.number(),
+            mapped_pages: from.number(),
+            truncate_generation: from.number(),
+            data_version: from.number(),
+            body: Body::unpack(from),
+        }
+    }
+}
+
+const PLAIN: u64 = 0;
+const DIRECTORY: u64 = 1;
+const SYMLINK: u64 = 2;
+
+impl Pack for Body {
+    fn pack(&self, to: &mut Writer) {
+        match self {
+            Self::Plain => to.number(PLAIN),
+            Self::Directory { parent, next_cookie } => {
+                to.number(DIRECTORY);
+                (*parent, *next_cookie).pack(to);
+            }
+            Self::Symlink(target) => {
+                to.number(SYMLINK);
+                to.rest(target);
+            }
+        }
+    }
+}
+
+impl Unpack for Body {
+    const BYTES_MAX: usize = 1 + SYMLINK_BYTES_MAX;
+
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        match from.number() {
+            PLAIN => Self::Plain,
+            DIRECTORY => Self::Directory { parent: InodeId(from.number()), next_cookie: from.number() },
+            SYMLINK => Self::Symlink(from.rest().into()),
+            tag => unreachable!("no body is written with the tag {tag}"),
+        }
+    }
+}
+
+impl Pack for Dentry {
+    fn pack(&self, to: &mut Writer) {
+        let Self { inode, kind, cookie } = *self;
+        (inode, cookie).pack(to);
+        kind.pack(to);
+    }
+}
+
+impl Unpack for Dentry {
+    const BYTES_MAX: usize = 3 * NUMBER_BYTES_MAX;
+
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        Self { inode: InodeId(from.number()), cookie: from.number(), kind: Kind::unpack(from) }
+    }
+}
+
+impl Pack for Run {
+    fn pack(&self, to: &mut Writer) {
+        let Self { length_bytes, chunk_offset, chunk } = *self;
+        for number in [length_bytes.into(), chunk_offset.into(), chunk.0] {
+            to.number(number);
+        }
+    }
+}
+
+impl Unpack for Run {
+    const BYTES_MAX: usize = 3 * NUMBER_BYTES_MAX;
+
+    #[inline]
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        Self { length_bytes: from.narrow(), chunk_offset: from.narrow(), chunk: ChunkId(from.number()) }
+    }
+}
+
+impl Pack for Box<Encoding> {
+    fn pack(&self, to: &mut Writer) {
+        to.bytes(&self.encode_to_vec());
+    }
+}
+
+impl Unpack for Box<Encoding> {
+    const BYTES_MAX: usize = NUMBER_BYTES_MAX + FIELD_BYTES_MAX;
+
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        Self::decode(from.bytes()).expect("it was written from an encoding")
+    }
+}
+
+impl Pack for Chunk {
+    fn pack(&self, to: &mut Writer) {
+        let Self {
+            nonce,
+            group,
+            epoch,
+            length_bytes,
+            shard_length_bytes,
+            data_shards,
+            parity_shards,
+            ref slots,
+            ref encoding,
+            live_bytes,
+            freed_ns,
+        } = *self;
+        for number in [nonce.0, group.0, epoch.0, live_bytes] {
+            to.number(number);
+        }
+        for number in [length_bytes, shard_length_bytes, data_shards.into(), parity_shards.into()] {
+            to.number(number.into());
+        }
+        to.delta(freed_ns, 0);
+        encoding.pack(to);
+        to.rest(slots);
+    }
+}
+
+impl Unpack for Chunk {
+    const BYTES_MAX: usize = 9 * NUMBER_BYTES_MAX + <Option<Box<Encoding>>>::BYTES_MAX + SHARDS_MAX;
+
+    fn unpack(from: &mut Reader<'_>) -> Self {
+        Self {
+            nonce: Nonce(from.number()),
+            group: GroupId(from.number()),
+            epoch: Epoch(from.number()),
+            live_bytes: from.number(),
+            length_bytes: from.narrow(),
+            shard_length_bytes: from.narrow(),
+            data_shards: from.narrow(),
+            parity_shards: from.narrow(),
+            freed_ns: from.delta(0),
+            encoding: Option::unpack(from),
+            slots: from.rest().into(),
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! The owners of the table's state. Each has private fields, and changes them only through methods that keep its indexes and totals right.
+//!
+//! An owner gets what it needs from others as arguments. None of them sees the table.
+
+pub(crate) mod chunks;
+pub(crate) mod events;
+pub(crate) mod extents;
+pub(crate) mod inventory;
+pub(crate) mod journal;
+pub(crate) mod locks;
+pub(crate) mod namespace;
+pub(crate) mod progress;
+pub(crate) mod quotas;
+pub(crate) mod sessions;
+pub(crate) mod snapshots;
+pub(crate) mod trash;
+pub(crate) mod view;
+pub(crate) mod volume;

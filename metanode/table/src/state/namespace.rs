@@ -1,0 +1,3 @@
+//! Inodes, their names and their extended attributes.
+
+pub(crate) mod ancestry;

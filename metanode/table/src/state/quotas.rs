@@ -1,0 +1,226 @@
+//! The limits and the usage of directories, users and groups.
+//!
+//! An account is named by its id, shifted left by two bits for its kind.
+
+#[cfg(test)]
+mod tests;
+
+use super::sessions::reservations::{ACCOUNTS_MAX, Reservations, accounts};
+use crate::tree::hasher::{Digest, Hasher};
+use crate::tree::{PackedTree, Tree};
+use crate::{Broken, Denial, Outcome, broken};
+use bytes::Bytes;
+use holdfast_common::InodeId;
+use holdfast_proto::meta::{Code, FsStat};
+use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::volume::{Account, AccountKind, Quota};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::ops::Bound::{Included, Unbounded};
+
+const QUOTAS_MAX: usize = 1 << 16;
+pub(crate) const COUNTED: u64 = u64::MAX;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Quotas {
+    accounts: Tree<u64, Quota>,
+    /// Derived: the accounts that are being counted, by their progress.
+    counting: PackedTree<(u64, u64), ()>,
+}
+
+impl Digest for Quotas {
+    fn feed(&self, to: &mut Hasher) {
+        self.accounts.feed(to);
+    }
+}
+
+/// The accounts of an inode, and the bytes that it adds to each.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    pub(crate) accounts: BTreeSet<u64>,
+    pub(crate) bytes: u64,
+}
+
+fn key(kind: AccountKind, id: u64) -> u64 {
+    id << 2 | kind as u64
+}
+
+fn key_of(account: Option<Account>) -> Option<u64> {
+    let Account { kind, id } = account?;
+    let kind = AccountKind::try_from(kind).ok()?;
+    let is_valid = if kind == AccountKind::Directory { tag_of(InodeId(id)) == 0 } else { u32::try_from(id).is_ok() };
+    is_valid.then(|| key(kind, id))
+}
+
+pub(crate) fn directory_of(quota: &Quota) -> Option<InodeId> {
+    quota.account.filter(|it| it.kind() == AccountKind::Directory).map(|it| InodeId(it.id))
+}
+
+impl Quotas {
+    pub(crate) fn len(&self) -> usize {
+        self.accounts.len()
+    }
+
+    pub(crate) fn by_number(&self, account: u64) -> Option<&Quota> {
+        self.accounts.get(&account)
+    }
+
+    pub(crate) fn of(&self, kind: AccountKind, id: u64) -> Option<Quota> {
+        self.by_number(key(kind, id)).copied()
+    }
+
+    pub(crate) fn is_counting(&self) -> bool {
+        self.counting.len() > 0
+    }
+
+    pub(crate) fn accounts_from(&self, account: u64) -> impl Iterator<Item = (u64, Quota)> {
+        self.accounts.range(Included(&account), Unbounded).map(|(account, quota)| (*account, *quota))
+    }
+
+    pub(crate) fn limits_directory(&self, id: InodeId) -> bool {
+        tag_of(id) == 0 && self.accounts.contains(&key(AccountKind::Directory, id.0))
+    }
+
+    pub(crate) fn directories(&self) -> impl Iterator<Item = InodeId> {
+        self.accounts.iter().filter_map(|(_, quota)| directory_of(quota))
+    }
+
+    /// Bytes that are neither used nor reserved. `None` if the limit is exceeded.
+    fn free_bytes(&self, account: u64, reserved: &Reservations) -> Option<u64> {
+        let Some(quota) = self.accounts.get(&account).filter(|it| it.limit_bytes > 0) else { return Some(u64::MAX) };
+        quota.limit_bytes.checked_sub(quota.used_bytes)?.checked_sub(reserved.in_account(account))
+    }
+
+    /// The least that any account of a payer has free.
+    pub(crate) fn free_for(&self, payer: &[u8], reserved: &Reservations) -> u64 {
+        accounts(payer).map(|account| self.free_bytes(account, reserved).unwrap_or(0)).min().unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn payer(&self, footprint: Footprint, reserved: &Reservations) -> Bytes {
+        let mut all = Vec::from_iter(footprint.accounts);
+        all.sort_by_cached_key(|account| self.free_bytes(*account, reserved));
+        all.truncate(ACCOUNTS_MAX);
+        all.sort_unstable();
+        all.into_iter().flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// Of an inode with these owners, below these directories.
+    pub(crate) fn footprint(&self, uid: u32, gid: u32, scopes: impl Iterator<Item = InodeId>, bytes: u64) -> Footprint {
+        let owners = [key(AccountKind::User, uid.into()), key(AccountKind::Group, gid.into())];
+        let all = scopes.map(|it| key(AccountKind::Directory, it.0)).chain(owners);
+        Footprint { accounts: all.filter(|it| self.accounts.contains(it)).collect(), bytes }
+    }
+
+    /// Books the footprints of inodes before and after a change. False if an account has grown beyond a limit.
+    pub(crate) fn book(
+        &mut self,
+        changed: Vec<(InodeId, Footprint, Footprint)>,
+        reserved: &Reservations,
+    ) -> Result<bool, Broken> {
+        let mut changes = BTreeMap::<u64, (i128, i128)>::new();
+        for (id, former, present) in changed {
+            for (sign, Footprint { accounts, bytes }) in [(-1, former), (1, present)] {
+                let is_counted = |account: &u64| self.accounts.get(account).is_some_and(|it| id.0 < it.counted_below);
+                for account in accounts.into_iter().filter(is_counted) {
+                    let change = changes.entry(account).or_default();
+                    *change = (change.0 + sign * i128::from(bytes), change.1 + sign);
+                }
+            }
+        }
+        let mut fits = true;
+        for (account, (bytes, inodes)) in changes.into_iter().filter(|(_, change)| *change != (0, 0)) {
+            let Some(mut quota) = self.accounts.get_mut(&account) else { continue };
+            let add = |used: u64, change| {
+                u64::try_from(i128::from(used) + change).or_else(|_| broken("the usage of a quota does not add up"))
+            };
+            (quota.used_bytes, quota.used_inodes) = (add(quota.used_bytes, bytes)?, add(quota.used_inodes, inodes)?);
+            fits &= inodes <= 0 || quota.limit_inodes == 0 || quota.used_inodes <= quota.limit_inodes;
+            drop(quota);
+            fits &= bytes <= 0 || self.free_bytes(account, reserved).is_some();
+        }
+        Ok(fits)
+    }
+
+    /// Changes the limits of an existing account. For any other, returns the quota to insert.
+    pub(crate) fn set_limits(&mut self, wanted: &Quota) -> Outcome<Option<Quota>> {
+        let Quota { account, limit_bytes, limit_inodes, .. } = *wanted;
+        if let Some(mut quota) = self.accounts.get_mut(&key_of(account).ok_or(Code::Invalid)?) {
+            (quota.limit_bytes, quota.limit_inodes) = (limit_bytes, limit_inodes);
+            return Ok(None);
+        }
+        Denial::unless(self.len() < QUOTAS_MAX, Code::TooBig, "a volume can have 65,536 quotas")?;
+        Ok(Some(Quota { account, limit_bytes, limit_inodes, ..Quota::default() }))
+    }
+
+    /// `None` if the account is invalid or has a quota.
+    pub(crate) fn insert(&mut self, quota: Quota) -> Option<()> {
+        let account = key_of(quota.account).filter(|account| !self.accounts.contains(account))?;
+        if quota.counted_below != COUNTED {
+            self.counting.insert((quota.counted_below, account), ());
+        }
+        self.accounts.insert(account, quota);
+        Some(())
+    }
+
+    pub(crate) fn remove(&mut self, account: Account) -> Option<Quota> {
+        let account = key_of(Some(account))?;
+        self.accounts.remove(&account).inspect(|quota| _ = self.counting.remove(&(quota.counted_below, account)))
+    }
+
+    /// Counts the next inodes for the accounts that are furthest behind. They catch up with the others, and then share their steps.
+    pub(crate) fn after_count<I: Iterator<Item = (InodeId, Footprint)>>(
+        &self,
+        budget: usize,
+        inodes_from: impl FnOnce(InodeId) -> I,
+    ) -> Self {
+        let (mut next, mut counting) = (self.clone(), self.counting.iter().map(|(key, ())| key).peekable());
+        let Some(&(start, _)) = counting.peek() else { return next };
+        let behind = std::iter::from_fn(|| counting.next_if(|(at, _)| *at == start)).take(budget);
+        let mut found: BTreeMap<u64, Quota> = behind
+            .filter_map(|(_, account)| Some((account, next.remove(self.accounts.get(&account)?.account?)?)))
+            .collect();
+        let ahead = counting.map(|(at, _)| at).find(|at| *at > start).unwrap_or(COUNTED);
+        let mut inodes = inodes_from(InodeId(start)).take_while(|(id, _)| id.0 < ahead);
+        for (_, Footprint { accounts, bytes }) in inodes.by_ref().take(budget) {
+            for account in accounts {
+                let Some(it) = found.get_mut(&account) else { continue };
+                (it.used_bytes, it.used_inodes) =
+                    (it.used_bytes.saturating_add(bytes), it.used_inodes.saturating_add(1));
+            }
+        }
+        let counted_below = inodes.next().map_or(ahead, |(id, _)| id.0);
+        found.into_values().for_each(|quota| _ = next.insert(Quota { counted_below, ..quota }));
+        next
+    }
+
+    /// Shows the quotas of these directories in place of the volume: for bytes and inodes, the one with the least left.
+    pub(crate) fn narrow_stat(&self, scopes: impl Iterator<Item = InodeId>, mut stat: FsStat) -> FsStat {
+        let all: Vec<_> = scopes.filter_map(|it| self.accounts.get(&key(AccountKind::Directory, it.0))).collect();
+        let quotas = || all.iter().copied();
+        let left_bytes = |it: &&Quota| it.limit_bytes.saturating_sub(it.used_bytes);
+        if let Some(it) = quotas().filter(|it| it.limit_bytes > 0).min_by_key(left_bytes) {
+            (stat.used_bytes, stat.quota_bytes, stat.inodes) = (it.used_bytes, it.limit_bytes, it.used_inodes);
+            stat.yielding_bytes = 0;
+            stat.available_bytes = stat.available_bytes.min(left_bytes(&it));
+        }
+        if let Some(it) =
+            quotas().filter(|it| it.limit_inodes > 0).min_by_key(|it| it.limit_inodes.saturating_sub(it.used_inodes))
+        {
+            (stat.inodes, stat.limit_inodes) = (it.used_inodes, it.limit_inodes);
+        }
+        stat
+    }
+
+    /// Whether the usage equals the sum of these footprints.
+    pub(crate) fn add_up_to(&self, all: impl Iterator<Item = (InodeId, Footprint)>) -> bool {
+        let mut left: BTreeMap<_, _> = self.accounts_from(0).collect();
+        for (id, Footprint { accounts, bytes }) in all.take_while(|_| self.len() > 0) {
+            for account in accounts {
+                let Some(quota) = left.get_mut(&account).filter(|it| id.0 < it.counted_below) else { continue };
+                (quota.used_bytes, quota.used_inodes) =
+                    (quota.used_bytes.wrapping_sub(bytes), quota.used_inodes.wrapping_sub(1));
+            }
+        }
+        left.values().all(|it| (it.used_bytes, it.used_inodes) == (0, 0))
+    }
+}

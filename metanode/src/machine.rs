@@ -82,7 +82,7 @@ impl TableMachine {
         let pressure = self.memory.as_ref().map_or(Pressure::Normal, Share::pressure);
         // A rollback has checked only an estimate, and may use the margin to finish.
         let is_rollback =
-            || TableCommand::decode(command).is_ok_and(|it| self.table().is_rolling_back(it.session.into()));
+            || TableCommand::decode(command).is_ok_and(|it| self.table().volume().is_rolling_back(it.session.into()));
         pressure == Pressure::Normal
             || op_of(command).is_some_and(|op| pressure.admits(&op))
             || (pressure == Pressure::Full && is_rollback())

@@ -30,14 +30,16 @@ pub(super) fn is_waiting(view: &impl View) -> bool {
     let now_ns = view.stamp_ns();
     view.table(|table| {
         table.feature_level() >= CLOCK_LEVEL
-            && (table.has_retention() || table.has_overdue_hold(now_ns) || table.may_need_correction(now_ns))
+            && (table.has_retention()
+                || table.chunks().has_overdue_hold(table.volume(), now_ns)
+                || table.volume().may_need_correction(now_ns))
     })
 }
 
 pub(super) fn is_tick_due(view: &impl View) -> bool {
     let (term, now_ms) = (view.term().0, view.now_ms());
     let interval_ms = (now_ms / TICK_PART).clamp(TICK_MS_MIN, TICK_MS_MAX);
-    let last = view.table(|table| table.timeline()?.reading);
+    let last = view.table(|table| table.volume().timeline()?.reading);
     last.is_none_or(|last| last.term != term || now_ms.saturating_sub(last.monotonic_ms) >= interval_ms)
         && is_waiting(view)
 }
@@ -45,5 +47,5 @@ pub(super) fn is_tick_due(view: &impl View) -> bool {
 /// The time by which mounts date their changes: the leader's, unless the table does not follow it.
 pub(super) fn time_for_mounts(view: &impl View) -> i64 {
     let now_ns = view.stamp_ns();
-    view.table(|table| if table.is_far_ahead_of(now_ns) { table.last_time_ns() } else { now_ns })
+    view.table(|table| if table.volume().is_far_ahead_of(now_ns) { table.last_time_ns() } else { now_ns })
 }

@@ -331,7 +331,7 @@ impl Collector {
                 let quiet_ms = (ordered_ms + self.patience.request_deadline_ms).max(last.map_or(0, |it| it.quiet_ms));
                 let last = last.filter(|last| !owes && !last.is_void(&now, now_ms));
                 let (owed_entries, slots) =
-                    (owed.unwrap_or_default().entries, view.table(|table| table.slots_of(disk)));
+                    (owed.unwrap_or_default().entries, view.table(|table| table.chunks().groups().slots_of(disk)));
                 self.visits.insert(member, Visit::begin(now, last, owed_entries, slots, (now_ms, quiet_ms)));
             }
         }
@@ -392,7 +392,7 @@ impl Collector {
 
 fn grounds(member: Member, view: &impl View) -> Grounds {
     let doubt = view.known(|known| known.doubt_of(member));
-    view.table(|table| Grounds { floor: table.floor(), slots: table.slots_version(member.1), doubt })
+    view.table(|table| Grounds { floor: table.floor(), slots: table.chunks().groups().slots_version(member.1), doubt })
 }
 
 /// The number of a status that this version does not know is not OK, which the generated accessor takes it for.

@@ -219,7 +219,8 @@ impl Healer {
         match self.grounds.take() {
             Some(former) if former == grounds => {}
             Some((version, heard, moves)) if heard == fingerprint && version <= grounds.0 => {
-                let mut groups = BTreeSet::from_iter(view.table(|table| table.groups_changed_after(version)));
+                let mut groups =
+                    BTreeSet::from_iter(view.table(|table| table.chunks().groups().groups_changed_after(version)));
                 if moves != grounds.2 {
                     groups.extend(moves.iter().chain(&grounds.2).map(|step| GroupId(step.group)));
                 }
@@ -233,7 +234,8 @@ impl Healer {
     fn examine_all(&mut self, view: &impl View) {
         let volume = view.volume();
         let health = |slot, member| view.known(|known| known.health_in(volume, slot, member));
-        let (wounds, groups_count) = view.table(|table| (table.wounds(health), table.capacity().groups_count));
+        let (wounds, groups_count) =
+            view.table(|table| (table.chunks().groups().wounds(health), table.capacity().groups_count));
         self.examined_count += groups_count;
         self.queue.groups_count = usize::try_from(groups_count).unwrap_or(usize::MAX);
         let mut former = std::mem::take(&mut self.repairs);
@@ -246,7 +248,7 @@ impl Healer {
         let health = |slot, member| view.known(|known| known.health_in(volume, slot, member));
         self.examined_count += 1;
         let former = self.repairs.extract_if((group, 0)..=(group, u8::MAX), |_, _| true).collect();
-        self.replace(former, view.table(|table| table.wounds_of(group, health)), view);
+        self.replace(former, view.table(|table| table.chunks().groups().wounds_of(group, health)), view);
     }
 
     /// Replaces the repairs of some groups. A slot that has not changed keeps its progress.
@@ -257,8 +259,9 @@ impl Healer {
                 Some(care) if care.is_of(&wound) => care,
                 former => Care::new(&wound, former, self.patience, self.sabotage),
             };
-            let (sources, parity_shards) =
-                view.table(|table| (table.sources_of(&wound, serves), table.parity_of(wound.slot.0)));
+            let (sources, parity_shards) = view.table(|table| {
+                (table.chunks().groups().sources_of(&wound, serves), table.chunks().groups().parity_of(wound.slot.0))
+            });
             let repair = Repair { wound, care, sources, parity_shards };
             self.queue.set(wound.slot, repair.ticket());
             self.repairs.insert(wound.slot, repair);

@@ -112,7 +112,7 @@ pub(crate) fn conclude(
     let is_executed = is_applied && response.code() != Code::Recalling;
     response.grants = view.leases(|leases| leases.conclude(proposed.claim, is_executed.then_some(&response)));
     let_go(view, &proposed.note);
-    response.is_inline_crowded = !response.commits.is_empty() && view.table(Table::is_inline_crowded);
+    response.is_inline_crowded = !response.commits.is_empty() && view.table(|table| table.chunks().is_inline_crowded());
     response.is_reclaiming = response.code() == Code::Quota && reclaim(view, proposed.command).is_some();
     response
 }

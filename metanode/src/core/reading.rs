@@ -105,17 +105,17 @@ pub(crate) fn scan(table: &Table, op: &Op, progress: &holdfast_table::CheckProgr
     match op {
         Op::CheckTable(_) => {
             response.detail = table.check_with(progress).err().map_or_else(String::new, |it| it.to_string());
-            response.inline_files_count = u32::try_from(table.inline_files_count()).ok();
+            response.inline_files_count = u32::try_from(table.chunks().inline_files_count()).ok();
         }
         Op::FindFiles(op) => {
             let chunks = op.chunks.iter().copied().map(ChunkId).collect();
             response.files = table.files_of(&chunks, (ChunkId(op.after_chunk), InodeId(op.after_inode)));
         }
-        Op::ListHolds(_) => response.holds = Some(table.hold_list(FULL_PERCENT)),
+        Op::ListHolds(_) => response.holds = Some(table.chunks().hold_list(FULL_PERCENT)),
         // One page may skip any number of freed chunks.
         Op::ListChunks(op) => {
             let max_count = usize::try_from(op.max_count).unwrap_or(usize::MAX);
-            (response.chunks, response.more_chunks) = table.live_chunks(ChunkId(op.after_chunk), max_count);
+            (response.chunks, response.more_chunks) = table.chunks().live_chunks(ChunkId(op.after_chunk), max_count);
             response.chunks_count = table.live_count();
         }
         _ => response.set_code(Code::Invalid),

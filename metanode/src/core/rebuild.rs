@@ -106,16 +106,19 @@ fn ranked_sources(
     let mut ranked = Vec::new();
     for shard in 0..chunk.slots.len() {
         // Only a slot's first disk is sure to have all of its shards.
-        for (index, member) in table.disks_of(chunk, shard).enumerate().filter(|(_, member)| Some(*member) != but) {
+        for (index, member) in
+            table.chunks().groups().disks_of(chunk, shard).enumerate().filter(|(_, member)| Some(*member) != but)
+        {
             ranked.push(((!serves(member), shard != lost, is_remote(member), index > 0), (shard, member)));
         }
     }
     ranked.sort_by_key(|(rank, _)| *rank);
     let equal_count = ranked.iter().take_while(|(rank, _)| *rank == ranked[0].0).count();
     let mut sources: Vec<(usize, Member)> = ranked.into_iter().map(|(_, source)| source).collect();
-    let orphaned: Vec<usize> = (0..chunk.slots.len()).filter(|shard| !table.has_member(chunk, *shard)).collect();
+    let orphaned: Vec<usize> =
+        (0..chunk.slots.len()).filter(|shard| !table.chunks().groups().has_member(chunk, *shard)).collect();
     if !orphaned.is_empty() {
-        let mut left: Vec<Member> = table.departed().filter(|member| serves(*member)).collect();
+        let mut left: Vec<Member> = table.chunks().groups().departed_disks().filter(|member| serves(*member)).collect();
         // They may be more than one order names: each time others come first.
         let turn = usize::try_from(view.now_ms() / 1000).unwrap_or(0) % left.len().max(1);
         left.rotate_left(turn);

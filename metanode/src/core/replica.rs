@@ -31,7 +31,7 @@ pub(super) fn redirect(
     limits: Limits,
 ) -> Result<Option<(ReadRequest, Shown)>, Code> {
     let session = SessionId(request.session);
-    if !table.is_replica_for(session) {
+    if !table.volume().is_replica_for(session) {
         return Ok(None);
     }
     let mut request = request.clone();

@@ -179,9 +179,10 @@ pub(crate) fn table_report(
     let stat = table.stat_fs();
     let capacity = table.capacity();
     let health = |member| known.health(member);
-    let lacks = table.lacks(|slot, member| known.health_in(volume, slot, member));
+    let lacks = table.chunks().groups().lacks(|slot, member| known.health_in(volume, slot, member));
     let leads = status.role == Role::Leader;
-    let census = if leads { table.census(|member| health(member).serves(), wanting) } else { Census::default() };
+    let census =
+        if leads { table.chunks().census(|member| health(member).serves(), wanting) } else { Census::default() };
     let counted = |(((wanted_shards, parity_shards), present_shards), chunks_count)| ChunkCount {
         parity_shards,
         wanted_shards,
@@ -189,7 +190,7 @@ pub(crate) fn table_report(
         chunks_count,
     };
     let leaving = |disk: DiskId| {
-        let (places_count, bytes) = table.needs(disk, health);
+        let (places_count, bytes) = table.chunks().groups().needs(disk, health);
         LeavingDisk { disk: disk.0, places_count, bytes }
     };
     TableReport {
@@ -200,7 +201,7 @@ pub(crate) fn table_report(
         applied: status.applied.0,
         used_bytes: stat.used_bytes,
         inodes_count: stat.inodes,
-        holds_count: table.holds_count(),
+        holds_count: table.chunks().holds_count(),
         retained_bytes: table.retained_bytes(),
         trash_count: table.trash().count(),
         trash_bytes: table.trash().size_bytes(),
@@ -215,8 +216,8 @@ pub(crate) fn table_report(
         replications: table.policy().replication_reports(),
         dedupe: table.dedupe_state().map(Box::new),
         storage_version: table.storage().version,
-        usage: table.usage(),
-        retired_below: table.retired_below(),
+        usage: table.chunks().usage(),
+        retired_below: table.chunks().groups().retired_below(),
         groups_count: capacity.groups_count,
         ready: table.configuration().is_some() && capacity.open_bytes > 0,
         feature_level: table.feature_level(),

@@ -109,7 +109,7 @@ impl Scheduler {
             let table = leases.table;
             let mut has_passed = |number| number <= table.barrier() && leases.lead(term) && leases.has_passed(number);
             let schedules = || table.snapshots().schedules();
-            let may_take = now_ms >= self.snapshots_after_ms && table.follows_schedules();
+            let may_take = now_ms >= self.snapshots_after_ms && table.volume().follows_schedules();
             let due: Vec<_> = schedules().filter(|it| may_take && table.is_due(it, now_ns)).collect();
             let mut planned = Vec::new();
             match self.awaited.take() {
@@ -126,7 +126,9 @@ impl Scheduler {
             for schedule in schedules() {
                 planned.extend(expired(table, schedule, now).take(STEPS_MAX).map(Change::DeleteSnapshot));
             }
-            planned.extend(table.unsettled_barrier().filter(|number| has_passed(*number)).map(Change::PassBarrier));
+            planned.extend(
+                table.volume().unsettled_barrier().filter(|number| has_passed(*number)).map(Change::PassBarrier),
+            );
             planned
         })
     }
@@ -164,12 +166,13 @@ fn expired<'a>(table: &'a Table, schedule: &'a Schedule, now: Present) -> impl I
         let seconds = |time_ns: i64| (time_ns / 1_000_000_000).unsigned_abs();
         let lifetime_s =
             period_s.saturating_mul(keep_count as u64).saturating_sub(seconds(snapshot.created_ns) % period_s);
-        table.timeline().is_none_or(|it| it.is_steady_since(snapshot.created_ns))
-            || seconds(table.age_ns(snapshot.created_ns, now)) >= lifetime_s.saturating_sub(period_s / DOWNTIME_PART)
+        table.volume().timeline().is_none_or(|it| it.is_steady_since(snapshot.created_ns))
+            || seconds(table.volume().age_ns(snapshot.created_ns, now))
+                >= lifetime_s.saturating_sub(period_s / DOWNTIME_PART)
     };
     let beyond = taken(table, schedule).take(excess).zip((0..excess).rev());
     beyond
         .take_while(move |(it, later_count)| *later_count >= extra_max || is_old(it))
         .map(|(it, _)| it.id)
-        .filter(move |id| !table.is_snapshot_held(*id, SessionId(0)))
+        .filter(move |id| !table.volume().is_snapshot_held(*id, SessionId(0)))
 }

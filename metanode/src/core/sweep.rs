@@ -226,7 +226,9 @@ impl Sweep {
     fn plan(&mut self, table: &Table, freed: &FreedChunk, batch: &mut Batch, now_ms: u64) {
         let chunk = ChunkId(freed.record.chunk);
         let shards = 0..u8::try_from(freed.record.slots.len()).unwrap_or(u8::MAX);
-        let disks = |shard: u8| table.disks_of(&freed.record, shard.into()).map(move |member| (shard, member));
+        let disks = |shard: u8| {
+            table.chunks().groups().disks_of(&freed.record, shard.into()).map(move |member| (shard, member))
+        };
         let members: Vec<(u8, Member)> = shards.flat_map(disks).collect();
         if !self.under_way.contains_key(&chunk) && self.under_way.len() >= PROGRESS_CHUNKS_MAX {
             self.under_way.pop_first();

@@ -164,7 +164,7 @@ impl Upkeep {
                 // No timer wakes a sleeping table when a hold expires.
                 && table.retained_bytes() == 0
                 && !table.has_maintenance()
-                && table.groups_to_switch().is_empty()
+                && table.chunks().groups().groups_to_switch().is_empty()
         };
         self.stage == Stage::Configure
             && view.table(is_quiet)
@@ -292,7 +292,7 @@ impl Upkeep {
 
     fn find_switches(&mut self, view: &impl View) -> Option<Step> {
         self.stage = Stage::Switch;
-        self.switches = view.table(|table| table.groups_to_switch()).into();
+        self.switches = view.table(|table| table.chunks().groups().groups_to_switch()).into();
         None
     }
 
@@ -350,8 +350,8 @@ impl Upkeep {
     fn expire_holds(&mut self, view: &impl View) -> Option<Step> {
         self.stage = Stage::FindOrphans;
         let (now, after) = (clock::present(view), self.retained_after);
-        let has_expired = view.table(|table| table.expired_holds(now).next().is_some());
-        let page: Vec<_> = view.table(|table| table.retained(after).take(RETAINED_PER_ROUND_MAX).collect());
+        let has_expired = view.table(|table| table.chunks().expired_holds(table.volume(), now).next().is_some());
+        let page: Vec<_> = view.table(|table| table.chunks().retained(after).take(RETAINED_PER_ROUND_MAX).collect());
         self.retained_after = page.get(RETAINED_PER_ROUND_MAX - 1).map_or(ChunkId::default(), |(chunk, _)| *chunk);
         let chunks: Vec<u64> = page.iter().filter(|(_, is_needed)| !is_needed).map(|(chunk, _)| chunk.0).collect();
         (has_expired || !chunks.is_empty()).then_some(Step::Propose(Op::ExpireHolds(ExpireHolds { chunks })))

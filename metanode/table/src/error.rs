@@ -2,7 +2,6 @@
 
 use holdfast_common::limits::FEATURE_LEVEL;
 use holdfast_proto::meta::{Code, MutateResponse, ReadResponse, Reason};
-use std::fmt::Debug;
 use std::io;
 
 /// An invariant does not hold, or a command is not understood: the replica must stop this table (R26).

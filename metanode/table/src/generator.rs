@@ -81,7 +81,7 @@ impl GeneratedFile {
 impl Table {
     /// Uses up the inode numbers below `next`, so that a test reaches the highest ones.
     pub fn skip_inodes(&mut self, next: InodeId) {
-        self.counters.next_inode = self.counters.next_inode.max(next.0);
+        self.namespace.take_inodes(next.0.saturating_sub(self.next_inode().0));
     }
 }
 
@@ -107,8 +107,7 @@ impl Generator {
 
     /// Adds clones of a file with one extent to a table without quotas, so that a real cluster can read them.
     pub fn with_clones(table: Table, original: InodeId, files_count: u64) -> Self {
-        let mut new =
-            Self { time_ns: table.counters.last_time_ns, table, files_count, interval_ns: 1, ..Self::default() };
+        let mut new = Self { time_ns: table.last_time_ns(), table, files_count, interval_ns: 1, ..Self::default() };
         new.begin();
         new.replicate(original, 0..files_count, 0);
         new
@@ -176,21 +175,21 @@ impl Generator {
     fn begin(&mut self) {
         let open = OpenSession { client_key: "generator".into(), ..OpenSession::default() };
         self.session = self.apply(Op::OpenSession(open)).session;
-        self.first_directory = self.table.counters.next_inode;
+        self.first_directory = self.table.next_inode().0;
         for _ in 0..self.directories_count() {
             self.make_directory();
         }
     }
 
     fn make_directory(&mut self) -> u64 {
-        let inode = self.table.counters.next_inode;
+        let inode = self.table.next_inode().0;
         self.apply(GeneratedFile { parent: InodeId::ROOT.0, inode }.create_as(Kind::Directory));
         inode
     }
 
     /// Inserts files like `original` without commands, which is several times faster. Each lies `step_bytes` further in its chunk.
     fn replicate(&mut self, original: InodeId, indices: Range<u64>, step_bytes: u32) {
-        let inode = self.table.inodes.get(&original).expect("the original exists");
+        let inode = self.table.namespace.inodes().get(&original).expect("the original exists");
         let (_, map) = self.table.read_map(original, FileOffset(0), inode.size_bytes, 0).expect("it is a file");
         let [Extent { file_offset, length_bytes, chunk, mut chunk_offset }] = map.extents[..] else {
             panic!("the original has {} extents", map.extents.len())
@@ -203,18 +202,13 @@ impl Generator {
             let name = NameProbe::new(parent, &file.name()).expect("the name is valid").to_key();
             chunk_offset += step_bytes;
             let extent = ExtentRecord { inode: id.0, file_offset, length_bytes, chunk, chunk_offset };
-            self.table.counters.next_inode += 1;
-            self.table.inodes.insert(id, inode.clone());
+            self.table.namespace.take_inodes(1);
+            self.table.namespace.insert_inode(id, inode.clone());
             self.table.extents.restore(&Record::Extent(extent)).expect("it is an extent");
             self.table.add_name(parent, name, id, Kind::File, self.time_ns).expect("the directory exists");
         }
         self.table.scratch = Scratch::default();
-        self.table.counters.mapped_pages += count * inode.mapped_pages;
-        let mut record = self.table.chunks.get(&ChunkId(chunk)).expect("the original is not inline");
-        let former_bytes = record.live_bytes;
-        record.live_bytes += count * u64::from(length_bytes);
-        self.table.count_fill(ChunkId(chunk), &record, former_bytes);
-        self.table.chunks.insert(ChunkId(chunk), record);
+        self.table.chunks.acquire(ChunkId(chunk), count * u64::from(length_bytes)).expect("the chunk exists");
     }
 
     /// As `cp -a` does: create, write, and set old times.

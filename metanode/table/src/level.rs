@@ -7,6 +7,7 @@ use crate::{Outcome, Table, broken};
 use holdfast_proto::leader_only;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
+use holdfast_proto::volume::Policy;
 use holdfast_proto::volume::manage::Change;
 
 pub use holdfast_common::limits::FEATURE_LEVEL;
@@ -85,7 +86,7 @@ pub(crate) const LIMITS_LEVEL: u32 = 20;
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {
     match change {
-        Change::SetPolicy(policy) => Table::names_trash_limits(policy),
+        Change::SetPolicy(policy) => names_trash_limits(policy),
         Change::ChargePurged(_) => true,
         Change::Restore(op) => op.requester.is_some(),
         _ => false,
@@ -116,7 +117,7 @@ impl Table {
     /// The level that selects the behavior of `apply`.
     #[must_use]
     pub fn feature_level(&self) -> u32 {
-        self.counters.feature_level
+        self.volume.feature_level()
     }
 
     /// Keeps a client's operation out of the log while a replica may not know it: that one would stop, or leave a field out.
@@ -176,7 +177,6 @@ impl Table {
         }
     }
 
-    /// Never lowers: a proposal of a former leader may come late.
     pub(crate) fn raise_feature_level(&mut self, op: &RaiseFeatureLevel) -> Outcome<MutateResponse> {
         if op.level > FEATURE_LEVEL {
             return Ok(broken(format!(
@@ -184,7 +184,21 @@ impl Table {
                 op.level
             ))?);
         }
-        self.counters.feature_level = self.counters.feature_level.max(op.level);
+        self.volume.raise_level(op.level);
         Ok(MutateResponse::default())
     }
+
+    /// Whether the feature level allows inline chunks.
+    pub fn takes_inline(&self) -> bool {
+        self.feature_level() >= INLINE_LEVEL
+    }
+
+    /// Whether it allows them in batches, and sealed.
+    pub fn takes_first_syncs(&self) -> bool {
+        self.feature_level() >= FIRST_SYNC_LEVEL
+    }
+}
+
+pub(crate) fn names_trash_limits(policy: &Policy) -> bool {
+    policy.has_trash_limits || policy.trash_limit_bytes > 0 || policy.trash_yields
 }

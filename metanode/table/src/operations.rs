@@ -8,14 +8,18 @@ pub(crate) mod commit;
 pub(crate) mod copy;
 pub(crate) mod extents;
 pub(crate) mod feed;
-pub(crate) mod kinds;
+pub(crate) mod journal;
 pub(crate) mod manage;
 pub(crate) mod moves;
 pub(crate) mod namespace;
+pub(crate) mod object_lock;
 pub(crate) mod quota;
 pub(crate) mod remap;
+pub(crate) mod removal;
 pub(crate) mod rename;
 pub(crate) mod repack;
+pub(crate) mod replica;
+pub(crate) mod sessions;
 pub(crate) mod snapshots;
 pub(crate) mod storage;
 pub(crate) mod transact;
@@ -32,12 +36,11 @@ use holdfast_proto::meta::{Code, Locking, MutateResponse};
 use holdfast_proto::volume::Manage;
 use holdfast_proto::volume::manage::Change;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 impl Table {
     /// Runs the operation; a refusal becomes its response.
     pub(crate) fn execute(&mut self, op: &Op, session: SessionId, now_ns: i64) -> Result<MutateResponse, Broken> {
-        let (ignores_quotas, effects) = (self.is_rolling_back(session), op.effects());
+        let (ignores_quotas, effects) = (self.volume.is_rolling_back(session), op.effects());
         let before = (self.is_limited(&effects) && !ignores_quotas).then(|| self.clone());
         self.scratch.ignores_quotas = ignores_quotas;
         let outcome = self.dispatch(op, &effects, session, now_ns);
@@ -56,8 +59,8 @@ impl Table {
             Ok(response) if is_tenure_refusal(op, &response) => Ok(response),
             Ok(response) => {
                 // A batch may have brought later times.
-                let brought_ns = if matches!(op, Op::Batch(_)) { self.counters.last_time_ns } else { now_ns };
-                self.counters.last_time_ns = brought_ns.max(now_ns);
+                let brought_ns = if matches!(op, Op::Batch(_)) { self.last_time_ns() } else { now_ns };
+                self.volume.set_last_time(brought_ns.max(now_ns));
                 Ok(response)
             }
             Err(Fault::Refused(code)) => Ok(refusal(code)),
@@ -75,6 +78,7 @@ impl Table {
         now_ns: i64,
     ) -> Outcome<MutateResponse> {
         self.check_guards(op, effects, session, false)?;
+        let level = self.feature_level();
         let response = match op {
             Op::Manage(op) | Op::Maintain(op) => self.manage(op, session, now_ns),
             Op::OpenSession(op) => self.open_session(op, now_ns),
@@ -103,21 +107,21 @@ impl Table {
             Op::Refuse(_) => Err(Code::NoSpace.into()),
             Op::ExpireSessions(op) => self.expire_sessions(op),
             Op::ReapOrphans(op) => self.reap_orphans(op, now_ns),
-            Op::AddGroups(op) => self.add_groups(op),
-            Op::VacateSlot(op) => self.vacate_slot(op),
-            Op::SetGroupState(op) => self.set_group_state(op),
-            Op::ForgetChunks(op) => self.forget_chunks(op),
-            Op::RaiseFloor(op) => self.raise_floor(op),
+            Op::AddGroups(op) => self.chunks.groups_mut().add_groups(op, level),
+            Op::VacateSlot(op) => self.chunks.groups_mut().vacate_slot(op, level),
+            Op::SetGroupState(op) => self.chunks.groups_mut().set_group_state(op, level),
+            Op::ForgetChunks(op) => self.chunks.forget_chunks(op, level),
+            Op::RaiseFloor(op) => self.chunks.raise_floor(op),
             Op::Configure(op) => self.configure(op, now_ns),
             Op::RaiseFeatureLevel(op) => self.raise_feature_level(op),
             Op::FreeDead(op) => self.free_dead(op, now_ns),
-            Op::Swept(op) => self.swept(op),
-            Op::AssignSlot(op) => self.assign_slot(op),
-            Op::FillSlot(op) => self.fill_slot(op),
-            Op::TakeChunks(_) => self.take_chunks(),
+            Op::Swept(op) => self.chunks.swept(op, level),
+            Op::AssignSlot(op) => self.chunks.groups_mut().assign_slot(op, level),
+            Op::FillSlot(op) => self.chunks.groups_mut().fill_slot(op, level),
+            Op::TakeChunks(_) => self.chunks.take_chunks(level),
             Op::Repack(op) => self.repack(op, now_ns),
-            Op::MoveDisk(op) => self.move_disk(op),
-            Op::ChangeHold(op) => self.change_hold(op, now_ns),
+            Op::MoveDisk(op) => self.chunks.groups_mut().move_disk(op, level),
+            Op::ChangeHold(op) => self.chunks.change_hold(op, now_ns, level),
             Op::ExpireHolds(op) => self.expire_holds(op, now_ns),
             Op::Import(_) => Ok(broken("an import has a session")?),
         }?;

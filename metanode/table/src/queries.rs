@@ -1,12 +1,15 @@
 //! Reads that span several owners. The caller has passed a read barrier.
 
 pub(crate) mod check;
+pub(crate) mod chunks;
 pub(crate) mod facts;
+pub(crate) mod import_loss;
 pub(crate) mod inspect;
 pub(crate) mod keys;
 pub(crate) mod memory;
 pub(crate) mod needs;
 pub(crate) mod personal;
+pub(crate) mod rates;
 pub(crate) mod read;
 pub(crate) mod reports;
 pub(crate) mod shown;

@@ -13,7 +13,6 @@ use holdfast_common::mode::without_suid_sgid;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, InodeFlags, InodeId, NodeId, Nonce};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, GroupSlot, GroupState, Kind, SessionOwner};
 use holdfast_proto::storage::Encoding;
-use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -298,3 +297,6 @@ pub(crate) fn root_directory(now_ns: i64) -> Inode {
         body: Body::Directory { parent: InodeId::ROOT, next_cookie: FIRST_COOKIE },
     }
 }
+
+/// The directory and the cookie of a name.
+pub(crate) type Link = (InodeId, u64);

@@ -123,7 +123,7 @@ impl Fixture {
     /// An operation that failed left everything as it was, save the remembered reply.
     pub(super) fn assert_same_but_replies(&self, before: &Table) {
         let mut now = self.table.clone();
-        now.sessions = before.sessions.clone();
+        *now.sessions.raw().sessions = (*before.sessions).clone();
         assert!(now == *before, "a refused operation changed the table");
     }
 

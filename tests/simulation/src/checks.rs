@@ -41,7 +41,7 @@ pub(crate) fn data_is_converted(world: &World) -> bool {
     let table = truth.log.table();
     let is_current = |layout| table.storage().current_layouts().any(|(current, _)| current == layout);
     !world.plan.packs
-        || table.usage().iter().all(|usage| is_current(usage.layout))
+        || table.chunks().usage().iter().all(|usage| is_current(usage.layout))
         || drain_blocks_conversion(world, &truth)
 }
 
@@ -98,7 +98,7 @@ fn torn_shard(world: &World) -> Option<String> {
     let key = |name: &ShardName| ShardKey { chunk: ChunkKey { volume, chunk: name.chunk }, shard: name.shard };
     table.disks().into_iter().find_map(|(node, disk)| {
         let role = world.role(node)?;
-        let torn = table.placed_on(disk).find(|name| !role.has_whole(&key(name), name.nonce))?;
+        let torn = table.chunks().placed_on(disk).find(|name| !role.has_whole(&key(name), name.nonce))?;
         Some(format!("{node} has shard {} of chunk {} no more", torn.shard, torn.chunk))
     })
 }

@@ -77,8 +77,8 @@ impl World {
 
     fn retained_count(&self) -> u64 {
         let report = self.rig.table.query(&Query { subject: Some(Subject::Summary(true)), ..Query::default() });
-        assert_eq!(report.unwrap().summary.unwrap().trash_count, self.rig.table.holds_count());
-        self.rig.table.holds_count()
+        assert_eq!(report.unwrap().summary.unwrap().trash_count, self.rig.table.chunks().holds_count());
+        self.rig.table.chunks().holds_count()
     }
 
     fn is_now(&self, time_ns: i64) -> bool {

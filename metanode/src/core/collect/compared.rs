@@ -16,7 +16,7 @@ const DAMAGE_BITS: u32 = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Grounds {
     pub(super) floor: ChunkId,
-    /// See [`holdfast_table::Table::slots_version`].
+    /// See [`holdfast_table::Groups::slots_version`].
     pub(super) slots: u64,
     /// The volume manager's word on the disk ([`crate::core::known::Known::doubt_of`]).
     pub(super) doubt: DiskDoubt,

@@ -198,9 +198,9 @@ impl Visit {
         let (mut whole, mut damaged_above, mut damaged_left) = (BTreeSet::new(), Vec::new(), Vec::new());
         for (name, damaged) in page.shards.iter().filter_map(|shard| Some((name_of(shard)?, shard.damaged))) {
             let is_below = name.chunk < floor;
-            match table.place(&name, disk.1) {
+            match table.chunks().place(&name, disk.1) {
                 Placed::Here if !damaged => drop(whole.insert(name)),
-                Placed::Here if !is_below => damaged_above.extend(table.live_shard(&name)),
+                Placed::Here if !is_below => damaged_above.extend(table.chunks().live_shard(&name)),
                 Placed::Here => {}
                 Placed::Anywhere => {
                     self.outcome.is_unfinished |= is_below;
@@ -211,12 +211,12 @@ impl Visit {
                 Placed::Nowhere => {}
             }
         }
-        let mut lost = table.lacked((disk.1, &self.slots), page.range, &whole, FINDINGS_PER_DISK_MAX);
+        let mut lost = table.chunks().lacked((disk.1, &self.slots), page.range, &whole, FINDINGS_PER_DISK_MAX);
         // In order of chunks: the next page begins behind the last one that is ordered.
         lost.extend(damaged_above);
         // Only members are compared: what a disk lacked when its slot began to leave, it lacks until the slot is filled.
         let is_covered = |chunk| chunk > page.range.0 && (page.is_last || chunk <= page.last);
-        let is_outdated = |chunk| is_covered(chunk) && !table.is_former(chunk, disk.1);
+        let is_outdated = |chunk| is_covered(chunk) && !table.chunks().is_former(chunk, disk.1);
         findings.note(disk.1, is_outdated, lost.iter().map(|(chunk, _)| ChunkId(chunk.chunk)).chain(damaged_left));
         self.is_early |= is_early;
         if is_early || is_left || !lost.is_empty() {
@@ -302,8 +302,9 @@ impl Visit {
             }
             Stage::Rebuild(Differences { lost, .. }) => {
                 let serves = |(node, disk): Member| view.known(|known| known.is_well(node, disk));
-                let is_bare =
-                    |(chunk, _): &Lost| view.table(|table| table.is_bare(ChunkId(chunk.chunk), serves, wanting));
+                let is_bare = |(chunk, _): &Lost| {
+                    view.table(|table| table.chunks().is_bare(ChunkId(chunk.chunk), serves, wanting))
+                };
                 let urgent = lost.iter().any(is_bare);
                 Question::Rebuild(RebuildShardsRequest { urgent, ..rebuild::order(disk, 0, lost, view, secret) })
             }

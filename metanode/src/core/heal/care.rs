@@ -164,7 +164,7 @@ impl Care {
             return self.ask_for_disk(wound, view);
         }
         let health = |member| view.known(|known| known.health(member));
-        if view.table(|table| table.is_dispensable(wound.slot.0, health)) {
+        if view.table(|table| table.chunks().groups().is_dispensable(wound.slot.0, health)) {
             return vacate(wound);
         }
         self.pause(view.now_ms());
@@ -216,7 +216,7 @@ impl Care {
             if self.pass.ended {
                 return self.finish(wound, next, view);
             }
-            self.pass.page = view.table(|table| table.chunks_of(wound.slot, self.pass.after, ORDER_MAX));
+            self.pass.page = view.table(|table| table.chunks().chunks_of(wound.slot, self.pass.after, ORDER_MAX));
             if !self.pass.page.chunks.is_empty() {
                 return orders::rebuild(wound, next, &self.pass.page.chunks, view, secret);
             }
@@ -295,7 +295,7 @@ impl Care {
         self.orders_undone = 0;
         // A chunk that was freed meanwhile is wanted by nobody.
         let lacks = |(chunk, result): (&ChunkRecord, &i32)| {
-            refused(result) && view.table(|table| table.is_live(ChunkId(chunk.chunk)))
+            refused(result) && view.table(|table| table.chunks().is_live(ChunkId(chunk.chunk)))
         };
         self.stuck = self.pass.page.chunks.iter().zip(&response.results).any(lacks);
         self.pass.lacks |= self.stuck;

@@ -63,7 +63,7 @@ pub(super) fn rebuild(
     };
     let lost: Vec<Lost> = chunks.iter().filter_map(in_slot).collect();
     let order = rebuild::order(next, wound.changed, &lost, view, secret);
-    let parity_shards = view.table(|table| table.parity_of(wound.slot.0));
+    let parity_shards = view.table(|table| table.chunks().groups().parity_of(wound.slot.0));
     let urgent = wound.cause == Cause::Lost && wound.unserved >= parity_shards;
     Want::Ask(Box::new(Question::Rebuild(next.0, RebuildShardsRequest { urgent, ..order })))
 }

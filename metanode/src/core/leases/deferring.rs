@@ -17,7 +17,7 @@ impl Lessor<'_> {
     pub(crate) fn acquire(&mut self, session: SessionId, op: &Acquire) -> Option<Grants> {
         let mut grants = self
             .begin_grants(session)
-            .filter(|_| self.table.may_defer(session) && !self.table.is_replica_for(session))?;
+            .filter(|_| self.table.may_defer(session) && !self.table.volume().is_replica_for(session))?;
         for place in op.places.iter().take(PLACES_MAX) {
             let mut grant = self.grant_deferring(session, InodeId(place.inode));
             if Rights::from_bits_truncate(grant.rights).contains(Rights::DEFER) && !place.name.is_empty() {

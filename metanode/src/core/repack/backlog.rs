@@ -69,7 +69,7 @@ impl Backlog {
                 *by_layout.entry(target.layout).or_default() += range.len() as u64;
             }
         }
-        let (has_full_parity, is_held) = (!is_exposed(table, &record), chunk < table.held_below());
+        let (has_full_parity, is_held) = (!is_exposed(table, &record), chunk < table.chunks().held_below());
         let (own, all_bytes) = (table.layout_of(record.group.into()), by_layout.values().sum::<u64>());
         self.pending_bytes += all_bytes;
         self.exposed_bytes += if has_full_parity { 0 } else { all_bytes };

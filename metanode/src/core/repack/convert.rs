@@ -244,7 +244,7 @@ impl Converter {
             self.baseline = Some(Baseline { due_ns: found.due_ns, ..baseline });
         }
         let pause_ms = (patience.raise_interval_ms / SURVEY_PART).max(now_ms.saturating_sub(begun_ms) * PAUSE_FACTOR);
-        view.table(|table| self.unreadable.0.retain(|chunk| table.is_live(*chunk)));
+        view.table(|table| self.unreadable.0.retain(|chunk| table.chunks().is_live(*chunk)));
         self.pauses.take_if(|_| found.pending_bytes == 0);
         (self.backlog, self.surveyed_version, self.next_survey_ms) = (found, self.version, now_ms + pause_ms);
     }

@@ -102,7 +102,7 @@ impl HiddenWaste {
 
     fn next_chunk(&mut self, table: &Table) -> Option<ChunkId> {
         self.unexamined.pop_first().or_else(|| self.reviewing.pop_first()).or_else(|| {
-            self.walked = table.fills(self.walked?).next().map(|(chunk, _)| chunk);
+            self.walked = table.chunks().fills(self.walked?).next().map(|(chunk, _)| chunk);
             self.walked
         })
     }

@@ -69,7 +69,7 @@ impl Spill {
         {
             batch.target = *target;
             // One that is gone was overwritten meanwhile.
-            let inline = table.inline_of(remnant.run.chunk);
+            let inline = table.chunks().inline_of(remnant.run.chunk);
             if inline
                 .is_some_and(|inline| !batch.push_inline(remnant, inline, key.as_ref(), file_bytes(&table, remnant)))
             {

@@ -125,7 +125,7 @@ impl Orderer {
         let grounds = view.table(|table| Grounds {
             files: table.files_digest(),
             young,
-            held_below: table.held_below(),
+            held_below: table.chunks().held_below(),
             is_all_cold: room_bytes < table.memory_bytes() / MEMORY_PART || table.sessions().is_empty(),
         });
         self.is_planned |= self.grounds.replace(grounds) != Some(grounds) && view.now_ms() >= self.pauses_until_ms;
@@ -215,7 +215,8 @@ impl Orderer {
         movable.retain(|it| {
             // Rewriting a chunk that is held for an export, or shared, would store its bytes twice.
             let chunk = it.run.chunk;
-            let record = table.readable(chunk).filter(|_| (table.held_below()..grounds.young).contains(&chunk));
+            let record =
+                table.readable(chunk).filter(|_| (table.chunks().held_below()..grounds.young).contains(&chunk));
             let is_shared = record.as_ref().and_then(|_| hidden.is_shared(chunk));
             may_improve |= is_shared.is_none();
             self.is_planned |= record.is_some() && is_shared.is_none();

@@ -82,7 +82,7 @@ impl Survey {
     /// Repacking a held chunk costs space until the hold ends. It must not wait for that, since the next export would hold the chunk again. But it
     /// stops before the retained chunks take more than what clients have left.
     pub(super) fn with_holds(self, table: &Table, left_bytes: u64) -> Self {
-        Self { held: (table.held_below(), left_bytes.saturating_sub(table.retained_bytes()) / 2), ..self }
+        Self { held: (table.chunks().held_below(), left_bytes.saturating_sub(table.retained_bytes()) / 2), ..self }
     }
 
     /// Bytes that all the sparse chunks would take anew.
@@ -92,7 +92,7 @@ impl Survey {
 
     /// Whether a pass could be worth it, by the table's totals.
     pub(super) fn is_promising(&self, table: &Table, layout: u32, whole: &Fill, stuck_bytes: u64) -> bool {
-        self.is_enough(self.gain_bytes + table.sparse_waste_bytes(layout, self.aims.full), whole, stuck_bytes)
+        self.is_enough(self.gain_bytes + table.chunks().sparse_waste_bytes(layout, self.aims.full), whole, stuck_bytes)
     }
 
     fn is_enough(&self, gain_bytes: u64, whole: &Fill, stuck_bytes: u64) -> bool {
@@ -101,9 +101,9 @@ impl Survey {
 
     /// Looks at the next sparse chunks of a layout. True at the end, or when a pass is full.
     pub(super) fn step(&mut self, table: &Table, layout: u32, wants: impl Fn(ChunkId) -> bool) -> bool {
-        for (looks, (grade, chunk)) in table.sparse_chunks(layout, self.aims.full, self.after).enumerate() {
+        for (looks, (grade, chunk)) in table.chunks().sparse_chunks(layout, self.aims.full, self.after).enumerate() {
             if self.count == CHUNKS_MAX {
-                self.gain_bytes = self.gain_bytes.max(table.sparse_waste_bytes(layout, self.aims.full));
+                self.gain_bytes = self.gain_bytes.max(table.chunks().sparse_waste_bytes(layout, self.aims.full));
                 return true;
             }
             if looks == LOOKS_MAX {

@@ -27,7 +27,7 @@ pub(super) fn groups_wanted(view: &impl View) -> Vec<(AllocateGroupsRequest, boo
     let given = view.known(|known| known.assignment(view.volume()).map_or(0, |assignment| assignment.groups_count));
     let disks_count = view.known(Known::disks_count);
     let of_layout = |table: &Table, layout| {
-        let capacity = table.capacity_of(layout);
+        let capacity = table.chunks().groups().capacity_of(layout);
         let target =
             open_groups_target(table.stat_fs().used_bytes, disks_count, table.storage().layout(layout)?.width());
         let for_bytes = SPARE_GROUP_BYTES.saturating_sub(capacity.open_bytes).div_ceil(GROUP_CAPACITY_BYTES);

@@ -232,5 +232,5 @@ fn an_expired_hold_is_removed_and_a_table_stays_awake_until_its_retained_chunks_
         let entry = crate::core::command::encode(&later, op, Default::default());
         rig.apply_encoded(&entry);
     }
-    assert!(!rig.table.is_live(ChunkId(old)) && upkeep.is_idle(&rig.view()));
+    assert!(!rig.table.chunks().is_live(ChunkId(old)) && upkeep.is_idle(&rig.view()));
 }

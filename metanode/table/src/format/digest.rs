@@ -6,42 +6,13 @@
 //! bijections of 64 bits: two records that differ in one number never have the same, others by accident in one of 2^64 cases.
 //! It guards against faults, not against somebody who makes collisions.
 
-use crate::level::{HEALING_LEVEL, HOLDS_LEVEL, OBJECTS_LEVEL, OWED_LEVEL};
-use crate::operations::repack::Taken;
+use crate::Table;
+use crate::level::{HEALING_LEVEL, HOLDS_LEVEL, INLINE_LEVEL, OBJECTS_LEVEL, OWED_LEVEL, OWNERS_LEVEL, RULES_LEVEL};
+use crate::state::chunks::Taken;
+use crate::state::volume::Configuration;
 use crate::tree::hasher::{Digest, Hasher};
-use crate::{Configuration, Counters, Table};
 
-impl Counters {
-    /// The totals that other parts keep have a fixed place among the counters.
-    fn feed(&self, allocated_pages: u64, reserved_bytes: u64, to: &mut Hasher) {
-        let Self {
-            next_inode,
-            next_chunk,
-            next_session,
-            next_group,
-            groups_version,
-            floor,
-            last_time_ns,
-            mapped_pages,
-            uncharged_pages: _,
-            feature_level,
-            taken,
-        } = self;
-        for number in [next_inode, next_chunk, next_session, next_group, groups_version, floor] {
-            to.word(*number);
-        }
-        last_time_ns.feed(to);
-        for number in [*mapped_pages, allocated_pages, reserved_bytes, (*feature_level).into()] {
-            to.word(number);
-        }
-        // Builds that know only lower levels do not feed them, and there are none.
-        if *taken != Taken::default() {
-            (taken.first, taken.unused).feed(to);
-        }
-    }
-}
-
-impl Digest for Option<Configuration> {
+impl Digest for Option<&Configuration> {
     fn feed(&self, to: &mut Hasher) {
         to.word(u64::from(self.is_some()));
         let Some(Configuration { volume, incarnation, data_shards, parity_shards, quota_bytes, name }) = self else {
@@ -59,89 +30,64 @@ impl Table {
     #[must_use]
     pub fn digest(&self) -> u64 {
         let Self {
-            configuration,
-            storage: _,
-            counters,
-            inodes,
-            dentries,
-            cookies,
+            volume,
+            namespace,
             extents,
             chunks,
-            chunks_by_group: _,
-            fills: _,
-            stripes: _,
-            inline,
-            inline_bytes: _,
-            freed,
-            xattrs,
-            orphans,
-            ancestry,
-            events,
             sessions,
-            client_keys,
-            groups,
-            group_changes,
-            owed,
-            departed,
-            holds,
-            locks,
-            governance,
-            quotas,
-            reservations,
-            trash,
             snapshots,
-            versions,
-            past_extents,
+            quotas,
+            trash,
+            locks,
+            events,
             journal: _,
             scratch: _,
             pieces_max: _,
             broken_rule: _,
         } = self;
-        let mut to = Hasher::new();
-        configuration.feed(&mut to);
-        counters.feed(extents.allocated_pages(), reservations.total_bytes(), &mut to);
-        inodes.feed(&mut to);
-        dentries.feed(&mut to);
-        cookies.feed(&mut to);
-        extents.feed(&mut to);
-        chunks.feed(&mut to);
-        freed.feed(&mut to);
-        xattrs.feed(&mut to);
-        orphans.feed(&mut to);
-        sessions.feed(&mut to);
-        client_keys.feed(&mut to);
-        groups.feed(&mut to);
-        group_changes.feed(&mut to);
-        // Builds that know only lower levels do not feed it.
-        if counters.feature_level >= OWED_LEVEL {
-            owed.feed(&mut to);
-        }
-        if counters.feature_level >= HEALING_LEVEL {
-            departed.feed(&mut to);
-        }
-        if self.takes_inline() {
-            inline.feed(&mut to);
-        }
-        if counters.feature_level >= HOLDS_LEVEL {
-            holds.feed(&mut to);
-        }
-        if self.has_owners() {
-            ancestry.feed(&mut to);
-        }
-        if counters.feature_level >= OBJECTS_LEVEL {
-            events.feed(&mut to);
-        }
-        if self.has_rules() {
-            governance.feed(&mut to);
-            quotas.feed(&mut to);
-            reservations.feed(&mut to);
-            trash.feed(&mut to);
-            snapshots.feed(&mut to);
-            versions.feed(&mut to);
-            past_extents.runs().feed(&mut to);
-        }
+        let (groups, level, mut to) = (chunks.groups(), volume.feature_level(), Hasher::new());
+        volume.configuration().feed(&mut to);
+        self.feed_counters(&mut to);
+        // Each part counts from the level that introduced it: earlier builds do not feed it.
+        let mut feed = |from_level, parts: &[&dyn Digest]| {
+            parts.iter().filter(|_| level >= from_level).for_each(|it| it.feed(&mut to))
+        };
+        feed(
+            0,
+            &[namespace.inodes(), namespace.dentries(), namespace.cookies(), extents, chunks.all(), chunks.freed()],
+        );
+        feed(
+            0,
+            &[
+                namespace.xattrs(),
+                namespace.orphans(),
+                &**sessions,
+                sessions.by_key(),
+                &**groups.index(),
+                groups.changes(),
+            ],
+        );
+        feed(OWED_LEVEL, &[chunks.owed()]);
+        feed(HEALING_LEVEL, &[groups.departed()]);
+        feed(INLINE_LEVEL, &[chunks.inline()]);
+        feed(HOLDS_LEVEL, &[chunks.holds()]);
+        feed(OWNERS_LEVEL, &[namespace.ancestry()]);
+        feed(OBJECTS_LEVEL, &[events.encoded()]);
+        feed(RULES_LEVEL, &[&**volume, quotas, sessions.reservations(), trash, snapshots]);
         locks.feed(&mut to);
         self.own_storage().into_iter().for_each(|storage| storage.feed(&mut to));
         to.finish()
+    }
+
+    fn feed_counters(&self, to: &mut Hasher) {
+        let (groups, taken) = (self.chunks.groups(), *self.chunks.taken());
+        let ids = [self.next_inode().0, self.next_chunk().0, self.sessions.next_id(), groups.next_group()];
+        let marks = [groups.version(), self.floor().0, self.last_time_ns().cast_unsigned()];
+        let totals =
+            [self.namespace.pages().0, self.extents.allocated_pages(), self.sessions.reservations().total_bytes()];
+        ids.into_iter().chain(marks).chain(totals).chain([self.feature_level().into()]).for_each(|it| to.word(it));
+        if taken != Taken::default() {
+            (taken.first, taken.unused).feed(to);
+        }
     }
 }

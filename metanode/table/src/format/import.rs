@@ -4,9 +4,8 @@
 mod settings;
 
 use crate::level::{LIMITS_LEVEL, PAGES_LEVEL};
-use crate::operations::repack::Taken;
 use crate::state::inventory::Inventory;
-use crate::{Broken, RestoreError, Table, broken};
+use crate::{Broken, RestoreError, Table};
 use bytes::{Buf, Bytes};
 use holdfast_common::{ChunkId, Incarnation};
 use holdfast_proto::control::Group;
@@ -31,24 +30,24 @@ impl Table {
         groups: &[Group],
         inventory: &Inventory,
     ) -> Result<(), Broken> {
-        match &mut self.configuration {
-            Some(configuration) if configuration.incarnation < incarnation => configuration.incarnation = incarnation,
-            _ => return broken(format!("it is of no incarnation before {incarnation}")),
-        }
+        self.volume.reincarnate(incarnation)?;
         self.sessions().into_iter().try_for_each(|session| self.end_session(session))?;
-        self.close_holds();
-        self.forget_reading();
+        self.chunks.close_holds();
+
         // A retained chunk that is gone would keep its slots from healing, and has no file that could be removed.
-        let gone: Vec<_> = self.holds.retained_chunks().filter(|chunk| !self.is_found(*chunk, inventory)).collect();
+        let gone: Vec<_> =
+            self.chunks.holds().retained_chunks().filter(|chunk| !self.chunks.is_found(*chunk, inventory)).collect();
         gone.into_iter().try_for_each(|chunk| self.stop_retaining(chunk, self.last_time_ns()))?;
-        // Disks remember ids and counts that were given out after the copy was made (R3). The floor also tells them which table may delete.
-        let (first, counters) = (incarnation.first_id(), &mut self.counters);
-        (counters.next_chunk, counters.floor, counters.groups_version) = (first, first, first);
-        counters.taken = Taken::default();
+        self.chunks.restart_at(incarnation.first_id());
         // A group that the copy does not know is asked for by the leader later.
         let told: BTreeMap<u64, _> = groups.iter().map(|group| (group.group, &group.members[..])).collect();
-        for (id, _) in self.groups.clone().iter() {
-            self.settle_members(*id, told.get(&id.0).copied().unwrap_or_default(), inventory)?;
+        for (id, _) in self.chunks.groups().index().clone().iter() {
+            self.chunks.settle_members(
+                *id,
+                told.get(&id.0).copied().unwrap_or_default(),
+                inventory,
+                self.volume.feature_level(),
+            )?;
         }
         Ok(())
     }
@@ -89,7 +88,7 @@ impl Table {
     /// Compare-and-swap on the digest: a piece that comes twice, late or altered changes nothing.
     pub(crate) fn import(&mut self, piece: &Import) -> Result<(), Code> {
         match self.digest() {
-            _ if self.configuration.is_some() => return Err(Code::Exists),
+            _ if self.configuration().is_some() => return Err(Code::Exists),
             digest if digest == piece.digest_after => return Ok(()),
             digest if digest != piece.digest_before => return Err(Code::Changed),
             _ => {}
@@ -110,23 +109,23 @@ impl Table {
         while records.has_remaining() {
             match SnapshotRecord::decode_length_delimited(&mut records)?.record {
                 Some(Record::Header(header)) => {
-                    let counted_by = std::sync::Arc::clone(&self.storage);
+                    let counted_by = self.storage().clone();
                     self.restore_header(&header)?;
-                    if self.storage != counted_by {
-                        self.fills = self.counted_fills();
+                    if *self.storage() != counted_by {
+                        self.chunks.count_fills();
                     }
                 }
                 Some(Record::Chunk(state)) => {
                     let id = ChunkId(state.chunk.as_ref().map_or(0, |it| it.chunk));
                     self.restore_record(Record::Chunk(state))?;
                     if let Some(chunk) = self.chunks.get(&id) {
-                        self.count_fill(id, &chunk, 0);
+                        self.chunks.count_fill(id, &chunk, 0);
                     }
                 }
                 Some(Record::Retained(retained)) => {
                     let id = ChunkId(retained.chunk);
-                    self.restore_retained(retained)?;
-                    self.count_retained(id, true);
+                    self.chunks.restore_retained(retained, self.volume.feature_level())?;
+                    self.chunks.count_retained(id, true);
                 }
                 Some(record) => self.restore_record(record)?,
                 None => return Err(RestoreError::Malformed("unknown record")),

@@ -5,6 +5,7 @@
 //! any user and group except 0. So it has all rights to the inodes of others, and to root's inodes those that some other user could have.
 
 use crate::records::Inode;
+use crate::state::view::View;
 use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::mode::{SET_GID, SUID_SGID};
@@ -26,14 +27,14 @@ type Check = Result<(), Denial>;
 /// A table as one credential may use it.
 #[derive(Clone, Copy)]
 pub struct Access<'a> {
-    table: &'a Table,
+    view: View<'a>,
     limits: Limits,
 }
 
 impl Table {
     /// The table as a credential with these limits may use it.
     pub fn access(&self, limits: Limits) -> Access<'_> {
-        Access { table: self, limits }
+        Access { view: self.view(), limits }
     }
 
     /// The table as a session may use it.
@@ -73,18 +74,19 @@ impl Access<'_> {
     pub fn reaches(self, inode: InodeId) -> bool {
         let scope = InodeId(self.limits.directory);
         if tag_of(inode) != 0 && !self.is_unlimited() {
-            return self.table.entrance_of(inode).is_some_and(|entrance| self.may_search(entrance))
-                || self.table.was_shown_within(inode, scope, self.limits.directory_btime_ns);
+            return self.view.entrance_of(inode).is_some_and(|entrance| self.may_search(entrance))
+                || self.view.was_shown_within(inode, scope, self.limits.directory_btime_ns);
         }
         let is_same = |directory: Inode| directory.btime_ns == self.limits.directory_btime_ns;
-        scope.0 == 0 || (self.table.ancestry.is_within(inode, scope) && self.table.directory(scope).is_ok_and(is_same))
+        scope.0 == 0
+            || (self.view.namespace.ancestry().is_within(inode, scope) && self.view.directory(scope).is_ok_and(is_same))
     }
 
     /// Whether a lease may bring the names or the extent map of an inode that it reaches.
     pub fn may_cache(self, inode: InodeId) -> bool {
         let is_listable = |inode: &Inode| unprivileged_bits(inode) & (READ | SEARCH) == READ | SEARCH;
         let is_visible = |inode: Inode| if inode.is_directory() { is_listable(&inode) } else { is_readable(&inode) };
-        !self.limits.root_squash || self.table.inode(inode).is_ok_and(is_visible)
+        !self.limits.root_squash || self.view.inode(inode).is_ok_and(is_visible)
     }
 
     /// Whether the credential may look up names in a directory.
@@ -97,7 +99,7 @@ impl Access<'_> {
         if self.is_unlimited() {
             return Ok(());
         }
-        let found = self.table.inode(InodeId(inode))?;
+        let found = self.view.inode(InodeId(inode))?;
         if !self.reaches(InodeId(inode)) {
             return Err(Denial::OUTSIDE);
         }
@@ -114,7 +116,7 @@ impl Access<'_> {
     }
 
     fn named(self, parent: u64, name: &Bytes) -> Option<Inode> {
-        self.table.inode(InodeId(self.table.entry(InodeId(parent), name).inode)).ok()
+        self.view.inode(InodeId(self.view.entry(InodeId(parent), name).inode)).ok()
     }
 
     fn check_removal(self, parent: u64, name: &Bytes) -> Check {
@@ -125,7 +127,7 @@ impl Access<'_> {
     }
 
     fn check_create(self, op: &CreateNode) -> Check {
-        let existing = self.table.entry(InodeId(op.parent), &op.name);
+        let existing = self.view.entry(InodeId(op.parent), &op.name);
         if existing.kind() == Kind::File && !op.exclusive && !op.unnamed {
             return self.need(op.parent, SEARCH).and_then(|()| self.check_write(existing.inode));
         }
@@ -189,13 +191,14 @@ impl Access<'_> {
             Op::SetAcl(op) => self.check(op.inode, |inode| inode.uid != 0 && !is_privileged(inode)),
             Op::Protect(op) => self.check(op.inode, |_| false),
             Op::SetStorage(op) => {
-                let mut existing = op.inodes.iter().filter(|inode| self.table.inodes.contains(&InodeId(**inode)));
+                let mut existing =
+                    op.inodes.iter().filter(|inode| self.view.namespace.inodes().contains(&InodeId(**inode)));
                 existing.try_for_each(|inode| self.check(*inode, |inode| inode.uid != 0))
             }
             Op::CopyRange(op) => self.check(op.from_inode, is_readable).and_then(|()| self.check_write(op.inode)),
             Op::NoteAccesses(op) => {
                 let mut existing =
-                    op.accesses.iter().filter(|access| self.table.inodes.contains(&InodeId(access.inode)));
+                    op.accesses.iter().filter(|access| self.view.namespace.inodes().contains(&InodeId(access.inode)));
                 existing.try_for_each(|access| self.check(access.inode, is_readable))
             }
             // Each file and each change is checked when its turn comes.
@@ -223,7 +226,7 @@ impl Access<'_> {
             // The former parent of a removed directory may have been moved out.
             Op::Lookup(op) if op.name == ".." && !self.is_root(InodeId(op.parent)) => {
                 self.need(op.parent, 0)?;
-                self.need(self.table.lookup(InodeId(op.parent), &op.name)?.inode, 0)
+                self.need(self.view.lookup(InodeId(op.parent), &op.name)?.inode, 0)
             }
             Op::Lookup(op) => self.need(op.parent, if op.name == ".." { 0 } else { SEARCH }),
             Op::GetAttr(op) => self.need(op.inode, 0),
@@ -266,7 +269,7 @@ impl Access<'_> {
     pub fn redact(self, op: &read_request::Op, response: &mut ReadResponse) {
         match op {
             read_request::Op::Lookup(op) if op.name == ".." && self.is_root(InodeId(op.parent)) => {
-                response.attr = self.table.get_attr(InodeId(op.parent)).ok();
+                response.attr = self.view.get_attr(InodeId(op.parent)).ok();
             }
             read_request::Op::Open(op) if !self.may_cache(InodeId(op.inode)) => response.map = None,
             _ => {}

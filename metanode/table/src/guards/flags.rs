@@ -1,17 +1,17 @@
 //! Immutable and append-only inodes (chattr(1)). The kernel leaves them to a FUSE file system.
 
-use crate::Table;
+use crate::state::view::View;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::meta::Code;
 
 /// Refuses what a flag forbids. Other errors are left to the operation.
-pub(super) fn check(table: &Table, effects: &[Effect<'_>]) -> Result<(), Code> {
-    let has = |id, flags| table.inodes.get(&InodeId(id)).is_some_and(|inode| inode.flags.intersects(flags));
+pub(super) fn check(view: View<'_>, effects: &[Effect<'_>]) -> Result<(), Code> {
+    let has = |id, flags| view.namespace.inodes().get(&InodeId(id)).is_some_and(|inode| inode.flags.intersects(flags));
     let may_grow = |id| !has(id, InodeFlags::IMMUTABLE);
     let may_change = |id| !has(id, InodeFlags::PROTECTION);
     let may_remove = |parent, name: &[u8]| {
-        table.lookup(InodeId(parent), name).ok().is_none_or(|named| may_change(parent) && may_change(named.inode))
+        view.lookup(InodeId(parent), name).ok().is_none_or(|named| may_change(parent) && may_change(named.inode))
     };
     let is_allowed = |effect: &Effect<'_>| match *effect {
         Effect::Inode(inode, how) => match how {

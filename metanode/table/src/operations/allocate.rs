@@ -19,7 +19,7 @@ const MAPPED_PAGES_MAX: u64 = (1 << 63) / PAGE;
 impl Table {
     pub(crate) fn fallocate(&mut self, op: &Fallocate, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
-        let inode = self.inode(id)?;
+        let inode = self.view().inode(id)?;
         let Ok(mode) = FallocateMode::try_from(op.mode) else {
             return Err(Code::NotSupported.into());
         };
@@ -72,12 +72,12 @@ impl Table {
 
     /// R29: within the quota, and with all that is allocated within what the disks had left when the leader looked.
     fn may_allocate(&self, more_pages: u64, available_bytes: Option<u64>) -> Result<(), Code> {
-        if !self.fits_quota(self.reservations.total_bytes(), more_pages) {
+        if !self.fits_quota(self.sessions.reservations().total_bytes(), more_pages) {
             return Err(Code::Quota);
         }
         let allocated_bytes = self.extents.allocated_pages().saturating_add(more_pages).saturating_mul(PAGE);
         let is_too_large = self.feature_level() >= LIMITS_LEVEL
-            && self.counters.mapped_pages.saturating_add(more_pages) > MAPPED_PAGES_MAX;
+            && self.namespace.pages().0.saturating_add(more_pages) > MAPPED_PAGES_MAX;
         if more_pages > 0 && (is_too_large || available_bytes.is_some_and(|bytes| allocated_bytes > bytes)) {
             return Err(Code::NoSpace);
         }

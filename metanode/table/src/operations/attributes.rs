@@ -11,11 +11,11 @@ use holdfast_proto::meta::{Code, Kind, MutateResponse, NoteAccesses, OwnerIds, P
 impl Table {
     pub(crate) fn protect(&mut self, op: &Protect, now_ns: i64) -> Outcome<MutateResponse> {
         let (id, wanted) = (InodeId(op.inode), InodeFlags::from_bits_retain(op.flags));
-        self.inode(id)?;
+        self.view().inode(id)?;
         if !InodeFlags::PROTECTION.contains(wanted) {
             return Err(Code::NotSupported.into());
         }
-        let ctime_ns = self.change_time(id, now_ns);
+        let ctime_ns = self.view().change_time(id, now_ns);
         let mut inode = self.known_mut(id)?;
         inode.flags = (inode.flags - InodeFlags::PROTECTION) | wanted;
         inode.ctime_ns = ctime_ns;
@@ -42,7 +42,7 @@ impl Table {
             self.set_mode(id, mode & 0o7777)?;
         }
         self.note_redating(id, op.atime_ns.into_iter().chain(op.mtime_ns).min());
-        let ctime_ns = self.change_time(id, now_ns);
+        let ctime_ns = self.view().change_time(id, now_ns);
         let mut inode = self.known_mut(id)?;
         inode.uid = op.uid.unwrap_or(inode.uid);
         inode.gid = op.gid.unwrap_or(inode.gid);
@@ -57,7 +57,7 @@ impl Table {
 
     /// A mount has judged its caller by this owner.
     pub(crate) fn inode_of_owner(&self, id: InodeId, owner: Option<OwnerIds>) -> Outcome<Inode> {
-        let inode = self.inode(id)?;
+        let inode = self.view().inode(id)?;
         if owner.is_none_or(|ids| (ids.uid, ids.gid) == (inode.uid, inode.gid)) {
             Ok(inode)
         } else {
@@ -71,7 +71,7 @@ impl Table {
         }
         for access in &op.accesses {
             self.note_redating(InodeId(access.inode), Some(access.atime_ns.min(now_ns)));
-            if let Some(mut inode) = self.inodes.get_mut(&InodeId(access.inode)) {
+            if let Some(mut inode) = self.namespace.inode_mut(InodeId(access.inode)) {
                 inode.atime_ns = access.atime_ns.min(now_ns);
             }
         }
@@ -80,7 +80,7 @@ impl Table {
 
     /// Sets the size of a file. Bytes cut off are gone: growing again shows zeros.
     fn truncate(&mut self, id: InodeId, size_bytes: u64, now_ns: i64) -> Outcome<()> {
-        let former_bytes = self.known(id)?.size_bytes;
+        let former_bytes = self.namespace.known(id)?.size_bytes;
         if size_bytes <= former_bytes {
             self.thin_allocated(id, size_bytes.div_ceil(PAGE)..u64::MAX)?;
         }

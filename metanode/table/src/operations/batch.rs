@@ -21,12 +21,12 @@ impl Table {
 
     /// Whether a session may have deferred changes. A new leader must wait for such a session.
     pub fn may_defer(&self, session: SessionId) -> bool {
-        self.session(session).is_ok_and(|session| session.inodes.end != 0)
+        self.sessions.known(session).is_ok_and(|session| session.inodes.end != 0)
     }
 
     /// Whether a session may give this number to a new inode.
     pub fn is_reserved_for(&self, session: SessionId, inode: InodeId) -> bool {
-        self.session(session).is_ok_and(|session| session.inodes.contains(&inode.0))
+        self.sessions.known(session).is_ok_and(|session| session.inodes.contains(&inode.0))
     }
 
     pub(crate) fn reserve_inodes(&mut self, op: &ReserveInodes, session: SessionId) -> Outcome<MutateResponse> {
@@ -34,9 +34,8 @@ impl Table {
             return Err(Code::Invalid.into());
         }
         self.check_inodes_left(op.count)?;
-        let first_inode = self.counters.next_inode;
-        self.counters.next_inode += u64::from(op.count);
-        self.session_mut(session)?.inodes = first_inode..self.counters.next_inode;
+        let first_inode = self.namespace.take_inodes(op.count.into());
+        self.sessions.set_inodes(session, first_inode..self.next_inode().0)?;
         Ok(MutateResponse { first_inode, ..MutateResponse::default() })
     }
 
@@ -64,7 +63,7 @@ impl Table {
         // A refused change has no effect, so only its predecessors need a rollback. The copy makes every write copy its pages.
         let before = (op.changes.len() > 1).then(|| self.clone());
         for change in &op.changes {
-            let time_ns = match self.timeline() {
+            let time_ns = match self.volume.timeline() {
                 Some(_) if change.time_ns.saturating_sub(now_ns) > CORRECTION_NS_MIN => now_ns.max(self.last_time_ns()),
                 _ => change.time_ns.min(now_ns.saturating_add(CLOCK_SKEW_NS_MAX)),
             };
@@ -74,7 +73,7 @@ impl Table {
                 }
                 return Err(fault);
             }
-            self.counters.last_time_ns = self.counters.last_time_ns.max(time_ns);
+            self.volume.set_last_time(self.last_time_ns().max(time_ns));
         }
         Ok(MutateResponse::default())
     }
@@ -85,10 +84,10 @@ impl Table {
         self.check_guards(op, &effects, session, true)?;
         let response = match op {
             Op::Create(op)
-                if op.exclusive && !op.unnamed && self.session(session)?.inodes.contains(&change.new_inode) =>
+                if op.exclusive && !op.unnamed && self.sessions.known(session)?.inodes.contains(&change.new_inode) =>
             {
                 let created = self.create_named(op, Some(InodeId(change.new_inode)), time_ns)?;
-                self.session_mut(session)?.inodes.start = change.new_inode + 1;
+                self.sessions.set_inodes(session, change.new_inode + 1..self.sessions.known(session)?.inodes.end)?;
                 Ok(created)
             }
             Op::Unlink(op) => self.unlink(op, time_ns),

@@ -3,18 +3,16 @@
 //! First every chunk record is judged; then each file, against the state the files before it left; last, chunks of the
 //! request that no file took go to the freed list, so that their shards are deleted.
 
+use crate::guards::modes::check_commit;
 use crate::level::{CONTENTION_LEVEL, STRICT_LEVEL};
-use crate::records::{Chunk, Group, Inode, Run};
+use crate::records::{Inode, Run};
 use crate::sabotage::Sabotage;
 use crate::state::chunks::inline::detached;
 use crate::state::extents::PAGE;
-use crate::{Broken, Fault, Outcome, Table};
-use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, SHARDS_MAX};
-use holdfast_common::{ChunkId, Epoch, GroupId, InodeId, Nonce, SessionId};
-use holdfast_erasure::geometry;
-use holdfast_proto::meta::{
-    ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, GroupState, Kind, MutateResponse,
-};
+use crate::{Fault, Outcome, Table};
+use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
+use holdfast_common::{ChunkId, InodeId, SessionId};
+use holdfast_proto::meta::{Code, Commit, CommitResult, Extent, FileCommit, Kind, MutateResponse};
 use std::collections::BTreeMap;
 
 /// Verdict on a chunk of a commit: its length if files may use it, or the refusal.
@@ -33,7 +31,12 @@ impl Table {
         let mut verdicts = Verdicts::new();
         let mut touched: Vec<ChunkId> = Vec::with_capacity(op.chunks.len());
         for record in &op.chunks {
-            let mut verdict = self.accept_chunk(record, Some(session), &mut touched)?;
+            let mut verdict = self.chunks.accept_chunk(
+                record,
+                Some((&mut self.sessions, session)),
+                &mut touched,
+                self.volume.feature_level(),
+            )?;
             if verdicts.contains_key(&record.chunk) {
                 verdict = Err(Code::Invalid);
             }
@@ -48,128 +51,19 @@ impl Table {
                 Err(Fault::Broken(broken)) => return Err(broken.into()),
             });
         }
-        self.free_emptied(&touched, now_ns)?;
+        self.chunks.free_emptied(&touched, now_ns)?;
         Ok(MutateResponse { commits, ..MutateResponse::default() })
     }
 
     /// Carries the attributes that the file has now: the client goes on under the present truncate generation (R9).
     fn refused_file(&self, id: InodeId, code: Code) -> CommitResult {
-        let attr = self.inodes.get(&id).filter(|_| self.feature_level() >= STRICT_LEVEL).map(|inode| inode.attr(id));
+        let attr = self
+            .namespace
+            .inodes()
+            .get(&id)
+            .filter(|_| self.feature_level() >= STRICT_LEVEL)
+            .map(|inode| inode.attr(id));
         CommitResult { code: code.into(), attr }
-    }
-
-    /// Judges a chunk record and enters a new one into the table, without live bytes yet. Without a session it is the leader's own.
-    pub(crate) fn accept_chunk(
-        &mut self,
-        record: &ChunkRecord,
-        session: Option<SessionId>,
-        touched: &mut Vec<ChunkId>,
-    ) -> Result<Result<u32, Code>, Broken> {
-        let group = self.groups.get(&GroupId(record.group));
-        let Some(group) =
-            group.filter(|group| Epoch(record.epoch) <= group.epoch && group.state != GroupState::GroupRetired)
-        else {
-            return Ok(Err(Code::RewriteChunk));
-        };
-        let Some(chunk) = self.well_formed(record, group) else {
-            return Ok(Err(Code::Invalid));
-        };
-        if record.chunk < self.counters.floor && !self.breaks(Sabotage::CommitsBelowFloorTaken) {
-            return Ok(Err(Code::RewriteChunk));
-        }
-        let id = ChunkId(record.chunk);
-        if let Some(known) = self.chunks.get(&id) {
-            // R1: the same attempt may be named by several commits while it lives; anything else is another chunk
-            // under a burnt id. What was freed may be half deleted.
-            let is_live = known.live_bytes > 0 || self.breaks(Sabotage::FreedChunksTakenAgain);
-            let same = is_live && known.record(id) == *record;
-            return Ok(if same { Ok(record.plain_bytes()) } else { Err(Code::RewriteChunk) });
-        }
-        let is_owned = match session {
-            Some(session) => self.session(session)?.owns_chunk(record.chunk),
-            None => self.counters.taken.has(id),
-        };
-        if !is_owned {
-            return Ok(Err(Code::RewriteChunk));
-        }
-        let current = self.names_current_members(&chunk);
-        match session {
-            Some(session) => self.session_mut(session)?.burn_chunk(record.chunk),
-            None => self.counters.taken.burn(id),
-        }
-        if let Some(mut group) = self.groups.get_mut(&chunk.group) {
-            group.used_bytes += u64::from(chunk.length_bytes);
-        }
-        self.chunks_by_group.insert((chunk.group, id), ());
-        self.chunks.insert(id, chunk);
-        // Also if it is refused: it is then freed at the end of the commit, and its shards are deleted.
-        touched.push(id);
-        Ok(if current { Ok(record.plain_bytes()) } else { Err(Code::RewriteChunk) })
-    }
-
-    /// The chunk of a record whose geometry is possible in this volume.
-    fn well_formed(&self, record: &ChunkRecord, group: &Group) -> Option<Chunk> {
-        let layout = self.storage.layout(group.layout)?;
-        let data_shards = u8::try_from(record.data_shards).ok()?;
-        let parity_shards = u8::try_from(record.parity_shards).ok()?;
-        let shards_count = usize::from(data_shards) + usize::from(parity_shards);
-        let mut seen = [false; SHARDS_MAX];
-        for &slot in &record.slots {
-            let slot = usize::from(slot);
-            if slot >= group.slots.len() || std::mem::replace(seen.get_mut(slot)?, true) {
-                return None;
-            }
-        }
-        let fits = (1..=layout.data_shards).contains(&record.data_shards)
-            && (layout.least_parity()..=layout.parity_shards).contains(&record.parity_shards)
-            && self.takes_encoding(record)
-            && record.slots.len() == shards_count
-            && self.is_stripe(record, data_shards);
-        fits.then(|| Chunk {
-            nonce: Nonce(record.nonce),
-            group: GroupId(record.group),
-            epoch: Epoch(record.epoch),
-            length_bytes: record.length_bytes,
-            shard_length_bytes: record.shard_length_bytes,
-            data_shards,
-            parity_shards,
-            slots: record.slots.as_ref().into(),
-            encoding: record.encoding.clone(),
-            live_bytes: 0,
-            freed_ns: 0,
-        })
-    }
-
-    /// A volume has either only encrypted chunks, or none. Encoded chunks require that older clients are refused.
-    fn takes_encoding(&self, record: &ChunkRecord) -> bool {
-        let Some(encoding) = &record.encoding else {
-            return !self.storage.is_encrypted
-                && record.length_bytes <= CHUNK_BYTES_MAX
-                && record.shard_length_bytes <= CHUNK_BYTES_MAX;
-        };
-        self.own_storage().is_some_and(|storage| storage.is_encrypted != encoding.salt.is_empty())
-            && holdfast_chunk::is_consistent(encoding, record.length_bytes)
-    }
-
-    /// From feature level 1 on exactly what readers accept; before, shards could be longer than they need be, or too many.
-    fn is_stripe(&self, record: &ChunkRecord, data_shards: u8) -> bool {
-        if self.feature_level() >= STRICT_LEVEL {
-            return holdfast_chunk::geometry(record).is_some();
-        }
-        record.length_bytes > 0 && geometry::holds(data_shards, record.length_bytes, record.shard_length_bytes).is_ok()
-    }
-
-    /// R12: none of its slots was vacated or filled again since the client chose them.
-    fn names_current_members(&self, chunk: &Chunk) -> bool {
-        self.groups.get(&chunk.group).is_some_and(|group| {
-            chunk.slots.iter().all(|&slot| {
-                group
-                    .slots
-                    .get(usize::from(slot))
-                    .is_some_and(|slot| slot.member.is_some() && slot.since_epoch <= chunk.epoch)
-                    || self.breaks(Sabotage::VacatedSlotsTaken)
-            })
-        })
     }
 
     fn commit_file(
@@ -182,8 +76,8 @@ impl Table {
     ) -> Outcome<CommitResult> {
         let id = InodeId(file.inode);
         self.access_of(session).check_write(id.0)?;
-        self.check_unlocked(id.0, session)?;
-        let inode = self.inode(id)?;
+        self.lock_guard().check_unlocked(id.0, session)?;
+        let inode = self.view().inode(id)?;
         if inode.kind != Kind::File {
             return Err(Code::Invalid.into());
         }
@@ -199,13 +93,16 @@ impl Table {
         let size_bytes = inode.size_bytes.max(file.size_at_least);
         match &file.inline {
             Some(inline) => {
-                let verdicts = Verdicts::from([(0, Ok(self.judge_inline(inline, &file.extents)?))]);
+                let verdicts = Verdicts::from([(
+                    0,
+                    Ok(self.chunks.judge_inline(inline, &file.extents, self.volume.feature_level())?),
+                )]);
                 check_extents(&file.extents, size_bytes, &verdicts)?;
             }
             None => check_extents(&file.extents, size_bytes, verdicts)?,
         }
         let ranges = file.extents.iter().map(|extent| (extent.file_offset, extent.file_offset + extent.length_bytes));
-        self.check_commit(session, file)?;
+        check_commit(self.view(), &self.extents, session, file)?;
         self.consume_quota(session, file)?;
         for extent in &file.extents {
             let length_bytes = u32::try_from(extent.length_bytes).map_err(|_| Code::Invalid)?;
@@ -214,7 +111,7 @@ impl Table {
                 self.edit_map(id, touched, |map| map.defer(span.clone()))?;
             }
             let chunk = match &file.inline {
-                Some(inline) => self.add_inline(id, span, detached(inline)),
+                Some(inline) => self.chunks.add_inline(id, span, detached(inline)),
                 None => ChunkId(extent.chunk),
             };
             let run = Run { length_bytes, chunk_offset: extent.chunk_offset, chunk };
@@ -224,7 +121,7 @@ impl Table {
             self.edit_map(id, &mut Vec::new(), |map| map.deallocate(from / PAGE..to.div_ceil(PAGE)))?;
         }
         self.kill_capability(id);
-        let is_misdated = self.change_time(id, now_ns) > now_ns;
+        let is_misdated = self.view().change_time(id, now_ns) > now_ns;
         let mut inode = self.known_mut(id)?;
         // The lowest time marks writes that preceded a utimes(2).
         if is_misdated && file.mtime_ns != i64::MIN {

@@ -22,13 +22,13 @@ impl Table {
         let stop = self.count_saved(id, |_| op.offset..op.offset.saturating_add(op.length_bytes)).and_then(|it| it.1);
         let (runs, covered_bytes) = self.plan_copy(op, stop.map_or(u64::MAX, |stop| stop - op.offset))?;
         if covered_bytes == 0 {
-            return Ok(with_attr(self.known(id)?.attr(id)));
+            return Ok(with_attr(self.namespace.known(id)?.attr(id)));
         }
         let end = op.offset + covered_bytes;
         self.unmap(id, op.offset, end, now_ns)?;
         for (offset, mut run) in runs {
-            if let Some(inline) = self.inline_of(run.chunk).cloned() {
-                run.chunk = self.add_inline(id, offset..run.end(offset), inline);
+            if let Some(inline) = self.chunks.inline_of(run.chunk).cloned() {
+                run.chunk = self.chunks.add_inline(id, offset..run.end(offset), inline);
             }
             // The range is empty now: nothing more is taken away.
             self.edit_map(id, &mut Vec::new(), |map| map.map(offset, run, &mut 0))?;
@@ -48,14 +48,14 @@ impl Table {
     /// Checks everything. Answers the new extents by their offsets in the target, and the length of their range.
     fn plan_copy(&self, op: &CopyRange, max_bytes: u64) -> Outcome<(Vec<(u64, Run)>, u64)> {
         let (id, from) = (InodeId(op.inode), InodeId(op.from_inode));
-        let source = self.inode(from)?;
+        let source = self.view().inode(from)?;
         // A snapshot holds no data outside its directory.
-        if tag_of(from) != 0 && self.entrance_of(from).is_none() {
+        if tag_of(from) != 0 && self.view().entrance_of(from).is_none() {
             return Err(Code::Stale.into());
         }
         may_have_size(source.kind, 0)?;
         let wanted_bytes = op.length_bytes.min(source.size_bytes.saturating_sub(op.from_offset));
-        may_have_size(self.inode(id)?.kind, op.offset.saturating_add(wanted_bytes))?;
+        may_have_size(self.view().inode(id)?.kind, op.offset.saturating_add(wanted_bytes))?;
         if wanted_bytes == 0 {
             return Ok((Vec::new(), 0));
         }
@@ -66,10 +66,10 @@ impl Table {
         let end = op.from_offset + wanted_bytes.min(max_bytes);
         let steps_max = if self.feature_level() >= HISTORY_LEVEL { STEPS_MAX } else { usize::MAX };
         let (visible, mut reached) = self.visible_runs(from, (op.from_offset, end), EXTENTS_MAX, steps_max);
-        let (mut runs, mut room_bytes) = (Vec::new(), self.inline_room_bytes());
+        let (mut runs, mut room_bytes) = (Vec::new(), self.chunks.inline_room_bytes());
         for (offset, run) in visible {
             let (start, run) = run.part(offset, op.from_offset, end)?;
-            let Some(left_bytes) = room_bytes.checked_sub(self.inline_of(run.chunk).map_or(0, weight)) else {
+            let Some(left_bytes) = room_bytes.checked_sub(self.chunks.inline_of(run.chunk).map_or(0, weight)) else {
                 reached = start;
                 break;
             };
@@ -81,7 +81,7 @@ impl Table {
             self.extents.newly_mapped_pages(id, ranges, self.pieces_budget()).saturating_sub(self.uncharged_room(id));
         if more_pages > 0
             && !self.scratch.ignores_quotas
-            && !self.fits_quota(self.reservations.total_bytes(), more_pages)
+            && !self.fits_quota(self.sessions.reservations().total_bytes(), more_pages)
         {
             return Err(Code::Quota.into());
         }

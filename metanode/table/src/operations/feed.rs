@@ -2,6 +2,7 @@
 
 use crate::Table;
 use crate::level::LIMITS_LEVEL;
+use crate::state::view::View;
 use crate::state::view::paths::{PATH_BYTES_MAX, is_upload};
 use bytes::Bytes;
 use holdfast_common::InodeId;
@@ -14,16 +15,17 @@ impl Table {
         if !self.policy().has_feed {
             return;
         }
-        for change in changes_of(self, effects, response, time_ns) {
+        for change in changes_of(self.view(), effects, response, time_ns) {
             if !is_upload(&change.path) || !change.old_path.is_empty() {
                 let change = Some(change).filter(|it| it.path.len().max(it.old_path.len()) <= PATH_BYTES_MAX);
-                self.append_event(Event { time_ns, change, ..Event::default() });
+                self.events.append(Event { time_ns, change, ..Event::default() });
             }
         }
     }
 
-    pub(crate) fn end_feed(&mut self) {
-        self.append_event(Event { time_ns: self.last_time_ns(), ..Event::default() });
+    /// The retained events after a sequence number, oldest first.
+    pub fn events_after(&self, sequence: u64) -> impl Iterator<Item = Event> {
+        self.events.after(sequence)
     }
 }
 
@@ -33,11 +35,11 @@ fn change(kind: ChangeKind, attr: Option<Attr>, path: Option<Bytes>) -> Option<C
     Some(Change { kind: kind.into(), path: path?, inode: attr?.inode, is_directory, ..Change::default() })
 }
 
-fn created(table: &Table, parent: u64, name: &Bytes) -> Option<Change> {
-    change(ChangeKind::Create, table.lookup(InodeId(parent), name).ok(), table.recorded_path_in(parent, name))
+fn created(view: View<'_>, parent: u64, name: &Bytes) -> Option<Change> {
+    change(ChangeKind::Create, view.lookup(InodeId(parent), name).ok(), view.recorded_path_in(parent, name))
 }
 
-fn changes_of(table: &Table, effects: &[Effect<'_>], response: &MutateResponse, time_ns: i64) -> Vec<Change> {
+fn changes_of(view: View<'_>, effects: &[Effect<'_>], response: &MutateResponse, time_ns: i64) -> Vec<Change> {
     let (mut changes, mut commits) = (Vec::new(), response.commits.iter());
     for effect in effects {
         match *effect {
@@ -50,21 +52,21 @@ fn changes_of(table: &Table, effects: &[Effect<'_>], response: &MutateResponse, 
                     Use::Copy(_) | Use::Commit(_) => continue,
                     Use::Read | Use::Placement | Use::Indirect | Use::Link | Use::Lock | Use::Storage => continue,
                 };
-                changes.extend(change(kind, table.get_attr(InodeId(inode)).ok(), table.recorded_path(InodeId(inode))));
+                changes.extend(change(kind, view.get_attr(InodeId(inode)).ok(), view.recorded_path(InodeId(inode))));
             }
             Effect::Create(op) => {
                 let is_new = !op.unnamed && response.attr.is_some_and(|it| it.btime_ns == time_ns);
                 // A replica may have given a directory its former birth time.
-                if is_new || (op.kind() == Kind::Directory && table.feature_level() >= LIMITS_LEVEL) {
-                    changes.extend(created(table, op.parent, &op.name));
+                if is_new || (op.kind() == Kind::Directory && view.volume.feature_level() >= LIMITS_LEVEL) {
+                    changes.extend(created(view, op.parent, &op.name));
                 }
             }
-            Effect::AddName(parent, name) => changes.extend(created(table, parent, name)),
-            Effect::Restore(op) => changes.extend(created(table, op.parent, &op.name)),
+            Effect::AddName(parent, name) => changes.extend(created(view, parent, name)),
+            Effect::Restore(op) => changes.extend(created(view, op.parent, &op.name)),
             Effect::RemoveName(parent, name) => {
-                changes.extend(change(ChangeKind::Delete, response.other_attr, table.recorded_path_in(parent, name)));
+                changes.extend(change(ChangeKind::Delete, response.other_attr, view.recorded_path_in(parent, name)));
             }
-            Effect::Rename(op) => changes.extend(renamed(table, op, response).into_iter().flatten()),
+            Effect::Rename(op) => changes.extend(renamed(view, op, response).into_iter().flatten()),
             // Each step has had its own event.
             Effect::Transaction(_) | Effect::Removal(_) | Effect::Batch => {}
             Effect::Purge(_) | Effect::AccessTimes(_) | Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) => {}
@@ -74,16 +76,16 @@ fn changes_of(table: &Table, effects: &[Effect<'_>], response: &MutateResponse, 
     changes
 }
 
-fn renamed(table: &Table, op: &Rename, response: &MutateResponse) -> [Option<Change>; 2] {
+fn renamed(view: View<'_>, op: &Rename, response: &MutateResponse) -> [Option<Change>; 2] {
     // Between two names of one file, a rename changes nothing.
-    if response.attr.is_none_or(|it| it.inode == table.entry(InodeId(op.parent), &op.name).inode) {
+    if response.attr.is_none_or(|it| it.inode == view.entry(InodeId(op.parent), &op.name).inode) {
         return [None, None];
     }
-    let (old, new) = (table.recorded_path_in(op.parent, &op.name), table.recorded_path_in(op.new_parent, &op.new_name));
+    let (old, new) = (view.recorded_path_in(op.parent, &op.name), view.recorded_path_in(op.new_parent, &op.new_name));
     let moved = |attr, from: &Option<Bytes>, to: &Option<Bytes>| {
         Some(Change { old_path: from.clone()?, ..change(ChangeKind::Rename, attr, to.clone())? })
     };
     // A whiteout takes the old name.
-    let other = if op.exchange { moved(response.other_attr, &new, &old) } else { created(table, op.parent, &op.name) };
+    let other = if op.exchange { moved(response.other_attr, &new, &old) } else { created(view, op.parent, &op.name) };
     [moved(response.attr, &old, &new), other]
 }

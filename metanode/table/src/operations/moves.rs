@@ -15,16 +15,18 @@ const NO_VERSION: [u8; 8] = [u8::MAX; 8];
 impl Table {
     /// The directory `.s3`, if the bucket has lifecycle rules.
     fn store_with_lifecycle(&self) -> Option<InodeId> {
-        let store = self.dentry(InodeId::ROOT, b".s3").filter(|_| self.feature_level() >= ESCAPING_LEVEL)?;
-        (!self.directory_record(&store).ok()?.settings?.lifecycle.is_empty()).then_some(store.inode)
+        let store = self.view().dentry(InodeId::ROOT, b".s3").filter(|_| self.feature_level() >= ESCAPING_LEVEL)?;
+        (!self.view().directory_record(&store).ok()?.settings?.lifecycle.is_empty()).then_some(store.inode)
     }
 
     /// After a rename. A version keeps its key when it moves into or out of `.s3`.
     pub(crate) fn note_rename(&mut self, op: &Rename, now_ns: i64) {
         let Some(store) = self.store_with_lifecycle() else { return };
         let places = [(InodeId(op.parent), &op.name), (InodeId(op.new_parent), &op.new_name)];
-        let [former, new] = places.map(|(parent, name)| self.dentry(parent, name).map(|it| it.inode));
-        if former != new && places.iter().all(|(parent, _)| matches!(self.is_inside(*parent, store), Ok(false))) {
+        let [former, new] = places.map(|(parent, name)| self.view().dentry(parent, name).map(|it| it.inode));
+        if former != new
+            && places.iter().all(|(parent, _)| matches!(self.namespace.is_inside(*parent, store), Ok(false)))
+        {
             former.into_iter().chain(new).for_each(|id| self.set_move_time(id, now_ns));
         }
     }
@@ -42,7 +44,7 @@ impl Table {
         if let (Ok(probe), Some(record)) = (NameProbe::new(id, RECORD_XATTR), Record::with_move_time(record, now_ns))
             && version.len() + record.len() <= XATTR_VALUE_BYTES_MAX
         {
-            self.put_xattr(probe.to_key(), [&version[..], &record[..]].concat().into());
+            self.namespace.put_xattr(&mut self.snapshots, probe.to_key(), [&version[..], &record[..]].concat().into());
         }
     }
 }

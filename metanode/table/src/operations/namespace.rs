@@ -1,9 +1,10 @@
 //! Names: create, link, unlink, and the dentry plumbing under them and rename.
 
 use crate::level::LIMITS_LEVEL;
-use crate::records::item::{Item, Part};
+use crate::records::item::Part;
 use crate::records::key::{NameKey, NameProbe, dentry_probe};
 use crate::records::{Body, Dentry, Inode, root_directory};
+use crate::state::namespace::missing_inode;
 use crate::tree::Unpacked;
 use crate::{Broken, Outcome, Table, broken};
 use holdfast_common::limits::{DIRECTORY_BYTES, FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
@@ -12,7 +13,6 @@ use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Attr, Code, CreateNode, Kind, Link, MutateResponse, Unlink};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::{Account, AccountKind, Remover};
-use std::ops::Bound;
 
 /// Why a name was removed.
 #[derive(Clone, Copy)]
@@ -26,7 +26,7 @@ impl Table {
         if op.unnamed {
             return self.create_unnamed(op, now_ns);
         }
-        if let Some(former) = self.former_directory(op) {
+        if let Some(former) = self.view().former_directory(op) {
             return self.recreate_directory(op, former, now_ns);
         }
         self.create_named(op, None, now_ns)
@@ -41,12 +41,12 @@ impl Table {
     ) -> Outcome<MutateResponse> {
         let parent = InodeId(op.parent);
         let probe = dentry_probe(parent, &op.name)?;
-        if let Some(existing) = self.dentries.get(&probe) {
+        if let Some(existing) = self.namespace.dentries().get(&probe) {
             return self.open_existing(op, existing);
         }
         let id = self.add_inode(op, reserved, now_ns)?;
         self.add_name(parent, probe.to_key(), id, op.kind(), now_ns)?;
-        Ok(with_attr(self.known(id)?.attr(id)))
+        Ok(with_attr(self.namespace.known(id)?.attr(id)))
     }
 
     /// O_TMPFILE: an orphan from the start, so that it goes with its opener.
@@ -61,7 +61,7 @@ impl Table {
 
     /// Makes an inode with what its directory passes on.
     fn add_inode(&mut self, op: &CreateNode, reserved: Option<InodeId>, now_ns: i64) -> Outcome<InodeId> {
-        let parent = self.directory(InodeId(op.parent))?;
+        let parent = self.view().directory(InodeId(op.parent))?;
         if parent.nlink == 0 {
             return Err(Code::NotFound.into());
         }
@@ -77,17 +77,17 @@ impl Table {
         if tag_of(reserved.unwrap_or(self.next_inode())) != 0 {
             return Err(Code::NoSpace.into());
         }
-        let id = reserved.unwrap_or(InodeId(self.counters.next_inode));
-        self.counters.next_inode += u64::from(reserved.is_none());
+        let id = reserved.unwrap_or(self.next_inode());
+        self.namespace.take_inodes(reserved.is_none().into());
         self.before_change(id);
-        self.inodes.insert(id, inode);
+        self.namespace.insert_inode(id, inode);
         self.inherit_acl(id, op)?;
         Ok(id)
     }
 
     /// Refuses an operation before it changes anything, if it needs more inode numbers than are left.
     pub(crate) fn check_inodes_left(&self, count: u32) -> Result<(), Code> {
-        let last = InodeId(self.counters.next_inode.saturating_add(count.into()) - 1);
+        let last = InodeId(self.next_inode().0.saturating_add(count.into()) - 1);
         if tag_of(last) != 0 && self.feature_level() >= LIMITS_LEVEL { Err(Code::NoSpace) } else { Ok(()) }
     }
 
@@ -97,7 +97,7 @@ impl Table {
             return Err(Code::Exists.into());
         }
         match existing.kind {
-            Kind::File => Ok(with_attr(self.known(existing.inode)?.attr(existing.inode))),
+            Kind::File => Ok(with_attr(self.namespace.known(existing.inode)?.attr(existing.inode))),
             Kind::Directory => Err(Code::IsDirectory.into()),
             Kind::Unknown | Kind::Symlink | Kind::Fifo | Kind::Socket | Kind::CharDevice | Kind::BlockDevice => {
                 Err(Code::Exists.into())
@@ -108,11 +108,11 @@ impl Table {
     pub(crate) fn link(&mut self, op: &Link, now_ns: i64) -> Outcome<MutateResponse> {
         let (id, parent_id) = (InodeId(op.inode), InodeId(op.parent));
         let probe = dentry_probe(parent_id, &op.name)?;
-        let parent = self.directory(parent_id)?;
-        if self.dentries.contains(&probe) {
+        let parent = self.view().directory(parent_id)?;
+        if self.namespace.dentries().contains(&probe) {
             return Err(Code::Exists.into());
         }
-        let inode = self.inode(id)?;
+        let inode = self.view().inode(id)?;
         if inode.is_directory() {
             return Err(Code::NotPermitted.into());
         }
@@ -124,7 +124,7 @@ impl Table {
         }
         let kind = inode.kind;
         self.charge_again(id)?;
-        let ctime_ns = self.change_time(id, now_ns);
+        let ctime_ns = self.view().change_time(id, now_ns);
         let mut inode = self.known_mut(id)?;
         inode.nlink += 1;
         inode.flags -= InodeFlags::LINKABLE;
@@ -134,8 +134,7 @@ impl Table {
         if attr.nlink > 1 {
             self.note_link(id, now_ns);
         }
-        self.orphans.remove(&id);
-        self.ancestry.remove_orphan(id);
+        self.namespace.clear_orphan(id);
         self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;
         Ok(with_attr(attr))
     }
@@ -143,15 +142,15 @@ impl Table {
     pub(crate) fn unlink(&mut self, op: &Unlink, now_ns: i64) -> Outcome<MutateResponse> {
         let parent_id = InodeId(op.parent);
         let probe = dentry_probe(parent_id, &op.name)?;
-        self.directory(parent_id)?;
-        let dentry = self.dentries.get(&probe).ok_or(Code::NotFound)?;
+        self.view().directory(parent_id)?;
+        let dentry = self.namespace.dentries().get(&probe).ok_or(Code::NotFound)?;
         if op.directory && dentry.kind == Kind::Directory {
             self.detach_snapshots(dentry.inode);
         }
         match (op.directory, dentry.kind == Kind::Directory) {
             (true, false) => return Err(Code::NotDirectory.into()),
             (false, true) => return Err(Code::IsDirectory.into()),
-            (true, true) if !self.is_removable(dentry.inode) => return Err(Code::NotEmpty.into()),
+            (true, true) if !self.view().is_removable(dentry.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
         self.remove_name(parent_id, &probe, now_ns)?;
@@ -162,21 +161,21 @@ impl Table {
 
     /// Takes one name's link away; the last one makes an orphan, unless the trash has it: only the leader knows who has it open.
     pub(crate) fn drop_link(&mut self, id: InodeId, parent: InodeId, now_ns: i64) -> Result<Attr, Broken> {
-        let ctime_ns = self.change_time(id, now_ns);
+        let ctime_ns = self.view().change_time(id, now_ns);
         let mut inode = self.known_mut(id)?;
         inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         inode.ctime_ns = ctime_ns;
         let attr = inode.attr(id);
         drop(inode);
         if attr.nlink == 0 {
-            self.release_lock(id);
+            self.locks.release(id, &mut self.namespace);
             if !self.trash.has(id) {
-                self.orphans.insert(id, ());
+                self.namespace.set_orphan(id, true);
             }
-            self.ancestry.add_orphan(id, parent);
+            self.namespace.ancestry_mut().add_orphan(id, parent);
         }
         // A round may be undone, which brings the directory back.
-        if self.quotas.limits_directory(id) && !self.is_current_replica() {
+        if self.quotas.limits_directory(id) && !self.volume.is_current_replica() {
             self.remove_quota(Account { kind: AccountKind::Directory.into(), id: id.0 });
         }
         Ok(attr)
@@ -202,24 +201,18 @@ impl Table {
         }
         directory.touch(now_ns);
         drop(directory);
-        self.before_naming(parent, key.name(), cookie, inode);
-        self.cookies.insert((parent, cookie), key.clone());
-        self.dentries.insert(key, Dentry { inode, kind, cookie });
-        self.ancestry.add_link(inode, (parent, cookie));
+        self.note_footprint(inode);
+        self.namespace.add_name(&mut self.snapshots, key, Dentry { inode, kind, cookie });
         self.charge_again(inode)
     }
 
     /// Removes a dentry that is there, not its inode.
     pub(crate) fn remove_name(&mut self, parent: InodeId, probe: &NameProbe, now_ns: i64) -> Result<Dentry, Broken> {
-        let Some(dentry) = self.dentries.get(probe) else {
+        let Some(dentry) = self.namespace.dentries().get(probe) else {
             return broken(format!("a checked entry of directory {parent} is not there"));
         };
-        self.before_naming(parent, probe.name(), dentry.cookie, dentry.inode);
-        self.dentries.remove(probe);
-        self.cookies.remove(&(parent, dentry.cookie));
-        self.versions.removed(&self.snapshots, parent, Part::Name, probe.name());
-        self.versions.removed(&self.snapshots, parent, Part::Cookie, &dentry.cookie.to_be_bytes());
-        self.remove_link(dentry, parent);
+        self.note_footprint(dentry.inode);
+        self.namespace.remove_name(&mut self.snapshots, parent, probe, dentry);
         let mut directory = self.known_mut(parent)?;
         if dentry.kind == Kind::Directory {
             directory.nlink -= 1;
@@ -228,75 +221,21 @@ impl Table {
         Ok(dentry)
     }
 
-    pub(crate) fn remove_link(&mut self, Dentry { inode, cookie, .. }: Dentry, parent: InodeId) {
-        self.ancestry.remove_link(inode, (parent, cookie));
-        self.versions.removed(&self.snapshots, inode, Part::Link, &Item::link_key((parent, cookie)));
-    }
-
     /// Lets quotas, the trash and snapshots note an inode that is about to change.
-    fn before_change(&mut self, id: InodeId) {
+    pub(crate) fn before_change(&mut self, id: InodeId) {
         if self.trash.has(id) {
             self.scratch.trashed.insert(id);
         }
         if !self.scratch.is_relocating {
             self.note_footprint(id);
-            self.preserve(id, Part::Inode, &[]);
+            self.namespace.preserve(&mut self.snapshots, id, Part::Inode, &[]);
         }
-    }
-
-    /// The same for a name that an inode is about to gain or lose.
-    pub(crate) fn before_naming(&mut self, parent: InodeId, name: &[u8], cookie: u64, inode: InodeId) {
-        self.note_footprint(inode);
-        self.preserve(parent, Part::Name, name);
-        self.preserve(parent, Part::Cookie, &cookie.to_be_bytes());
-        self.preserve(inode, Part::Link, &Item::link_key((parent, cookie)));
-    }
-
-    pub(crate) fn is_removable(&self, directory: InodeId) -> bool {
-        self.is_empty_directory(directory)
-            && self.inode(directory).is_ok_and(|it| !it.flags.contains(InodeFlags::SNAPSHOTS))
-    }
-
-    /// Of a live directory, or of one in a snapshot.
-    pub(crate) fn dentry(&self, parent: InodeId, name: &[u8]) -> Option<Dentry> {
-        if tag_of(parent) == 0 {
-            self.dentries.get(&NameProbe::new(parent, name).ok()?)
-        } else {
-            self.past().dentry(parent, name)
-        }
-    }
-
-    pub(crate) fn is_empty_directory(&self, directory: InodeId) -> bool {
-        if tag_of(directory) != 0 {
-            return self.read_directory(directory, 0, 1, false).is_ok_and(|page| page.entries.is_empty());
-        }
-        let from = (directory, 0);
-        self.cookies
-            .range(Bound::Included(&from), Bound::Unbounded)
-            .next()
-            .is_none_or(|((parent, _), _)| parent != directory)
-    }
-
-    /// An inode that a request names. It may be in a snapshot; `check_mode` keeps changes away from those.
-    pub(crate) fn inode(&self, id: InodeId) -> Result<Inode, Code> {
-        if tag_of(id) == 0 { self.inodes.get(&id) } else { self.past().inode(id) }.ok_or(Code::Stale)
-    }
-
-    /// A directory that a request names.
-    pub(crate) fn directory(&self, id: InodeId) -> Result<Inode, Code> {
-        let inode = self.inode(id)?;
-        if inode.is_directory() { Ok(inode) } else { Err(Code::NotDirectory) }
-    }
-
-    /// An inode that the table itself names.
-    pub(crate) fn known(&self, id: InodeId) -> Result<Inode, Broken> {
-        self.inodes.get(&id).ok_or_else(|| Broken(format!("inode {id} is not there")))
     }
 
     pub(crate) fn known_mut(&mut self, id: InodeId) -> Result<Unpacked<'_, Inode>, Broken> {
         self.before_change(id);
         self.note_redating(id, None);
-        self.inodes.get_mut(&id).ok_or_else(|| Broken(format!("inode {id} is not there")))
+        self.namespace.inode_mut(id).ok_or_else(|| missing_inode(id))
     }
 }
 

@@ -19,7 +19,7 @@ const PAGE_EXTENTS_MAX: usize = if cfg!(test) { 3 } else { 4096 };
 impl Table {
     /// `None` if the volume never had a run or a schedule.
     pub fn dedupe_state(&self) -> Option<State> {
-        let mut state = self.governance.dedupe.clone()?;
+        let mut state = self.volume.dedupe.clone()?;
         if state.running().is_some_and(|run| !self.has_session(SessionId(run.session))) {
             let progress = state.run.as_mut()?.progress.get_or_insert_default();
             (progress.phase, progress.error) = (Phase::Failed.into(), "interrupted".to_owned());
@@ -64,7 +64,7 @@ impl Table {
                 }
             }
         }
-        self.governance.dedupe = Some(state);
+        self.volume.set_dedupe(state);
         Ok(MutateResponse::default())
     }
 
@@ -86,7 +86,7 @@ impl Table {
                 self.note_lender(live(InodeId(lender)));
             }
         }
-        self.free_emptied(&emptied, now_ns)?;
+        self.chunks.free_emptied(&emptied, now_ns)?;
         let number = self.extents_count().saturating_sub(former_count) as u64;
         Ok(MutateResponse { covered_bytes, number, ..MutateResponse::default() })
     }
@@ -98,8 +98,8 @@ impl Table {
         let is_as_safe =
             self.layout_of(from.group) == self.layout_of(to.group) && to.parity_shards >= from.parity_shards;
         let record = to.record(id);
-        let is_whole = (0..record.slots.len()).all(|shard| self.has_member(&record, shard));
-        (is_as_safe && is_whole && self.fill(id)?.live_bytes > 0).then_some(record)
+        let is_whole = (0..record.slots.len()).all(|shard| self.chunks.groups().has_member(&record, shard));
+        (is_as_safe && is_whole && self.chunks.fill(id)?.live_bytes > 0).then_some(record)
     }
 
     /// Omits inline data and files with dead intervals, which cannot be redirected. A page may be empty.

@@ -1,6 +1,7 @@
 //! Rename as Linux has it: replacing, NOREPLACE, EXCHANGE, WHITEOUT, never a directory into itself.
 
 use super::namespace::{Cause, with_attr};
+use crate::guards::crossing::crossed_quotas;
 use crate::records::key::{NameProbe, dentry_probe};
 use crate::records::{Body, Dentry};
 use crate::sabotage::Sabotage;
@@ -19,7 +20,7 @@ impl Table {
         if op.whiteout.is_some() {
             self.check_inodes_left(1)?;
         }
-        let crossed = self.crossed_quotas(op);
+        let crossed = crossed_quotas(self.view(), &self.quotas, op);
         let response = self.move_name(op, now_ns)?;
         self.note_rename(op, now_ns);
         crossed.into_iter().for_each(|directory| self.recount_quota(directory));
@@ -39,10 +40,10 @@ impl Table {
         }
         let from = Place { parent: InodeId(op.parent), probe: dentry_probe(InodeId(op.parent), &op.name)? };
         let to = Place { parent: InodeId(op.new_parent), probe: dentry_probe(InodeId(op.new_parent), &op.new_name)? };
-        self.directory(from.parent)?;
-        let new_parent_dead = self.directory(to.parent)?.nlink == 0;
-        let source = self.dentries.get(&from.probe).ok_or(Code::NotFound)?;
-        let target = self.dentries.get(&to.probe);
+        self.view().directory(from.parent)?;
+        let new_parent_dead = self.view().directory(to.parent)?.nlink == 0;
+        let source = self.namespace.dentries().get(&from.probe).ok_or(Code::NotFound)?;
+        let target = self.namespace.dentries().get(&to.probe);
         if new_parent_dead {
             return Err(Code::NotFound.into());
         }
@@ -51,7 +52,7 @@ impl Table {
             None if op.exchange => return Err(Code::NotFound.into()),
             Some(_) | None => {}
         }
-        if source.kind == Kind::Directory && self.is_inside(to.parent, source.inode)? {
+        if source.kind == Kind::Directory && self.namespace.is_inside(to.parent, source.inode)? {
             return Err(Code::Invalid.into());
         }
         match target {
@@ -76,16 +77,16 @@ impl Table {
         now_ns: i64,
     ) -> Outcome<MutateResponse> {
         // As Linux does it: a target that is an ancestor of the source is not empty, whatever the source is.
-        if target.kind == Kind::Directory && self.is_inside(from.parent, target.inode)? {
+        if target.kind == Kind::Directory && self.namespace.is_inside(from.parent, target.inode)? {
             return Err(Code::NotEmpty.into());
         }
         if source.inode == target.inode {
-            return Ok(with_attr(self.known(source.inode)?.attr(source.inode)));
+            return Ok(with_attr(self.namespace.known(source.inode)?.attr(source.inode)));
         }
         match (source.kind == Kind::Directory, target.kind == Kind::Directory) {
             (true, false) => return Err(Code::NotDirectory.into()),
             (false, true) => return Err(Code::IsDirectory.into()),
-            (true, true) if !self.is_removable(target.inode) => return Err(Code::NotEmpty.into()),
+            (true, true) if !self.view().is_removable(target.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
         self.remove_name(from.parent, &from.probe, now_ns)?;
@@ -104,11 +105,11 @@ impl Table {
         (source, target): (Dentry, Dentry),
         now_ns: i64,
     ) -> Outcome<MutateResponse> {
-        if target.kind == Kind::Directory && self.is_inside(from.parent, target.inode)? {
+        if target.kind == Kind::Directory && self.namespace.is_inside(from.parent, target.inode)? {
             return Err(Code::Invalid.into());
         }
         if source.inode == target.inode {
-            let attr = self.known(source.inode)?.attr(source.inode);
+            let attr = self.namespace.known(source.inode)?.attr(source.inode);
             return Ok(MutateResponse { other_attr: Some(attr), ..with_attr(attr) });
         }
         self.redirect(from, target, now_ns)?;
@@ -125,15 +126,12 @@ impl Table {
 
     /// Lets a name that is there lead elsewhere; it keeps its cookie.
     fn redirect(&mut self, place: &Place, to: Dentry, now_ns: i64) -> Result<(), Broken> {
-        let Some(dentry) = self.dentries.get(&place.probe) else {
+        let Some(dentry) = self.namespace.dentries().get(&place.probe) else {
             return broken(format!("a checked entry of directory {} is not there", place.parent));
         };
-        for inode in [dentry.inode, to.inode] {
-            self.before_naming(place.parent, place.probe.name(), dentry.cookie, inode);
-        }
-        self.remove_link(dentry, place.parent);
-        self.ancestry.add_link(to.inode, (place.parent, dentry.cookie));
-        self.dentries.insert(place.probe.to_key(), Dentry { cookie: dentry.cookie, ..to });
+        self.note_footprint(dentry.inode);
+        self.note_footprint(to.inode);
+        self.namespace.redirect(&mut self.snapshots, place.probe.to_key(), dentry, to);
         self.known_mut(place.parent)?.touch(now_ns);
         Ok(())
     }
@@ -146,30 +144,12 @@ impl Table {
 
     /// The inode has its new place; a directory's `..` follows.
     fn moved(&mut self, id: InodeId, new_parent: InodeId, now_ns: i64) -> Outcome<MutateResponse> {
-        let ctime_ns = self.change_time(id, now_ns);
+        let ctime_ns = self.view().change_time(id, now_ns);
         let mut inode = self.known_mut(id)?;
         inode.ctime_ns = ctime_ns;
         if let Body::Directory { parent, .. } = &mut inode.body {
             *parent = new_parent;
         }
         Ok(with_attr(inode.attr(id)))
-    }
-
-    /// Whether `directory` is `ancestor` or below it.
-    pub(crate) fn is_inside(&self, mut directory: InodeId, ancestor: InodeId) -> Result<bool, Broken> {
-        for _ in 0..=self.inodes.len() {
-            if directory == ancestor {
-                return Ok(true);
-            }
-            match self.known(directory)?.body {
-                // The root is its own parent. A removed directory is inside nothing.
-                Body::Directory { parent, .. } if parent != directory && self.inodes.contains(&parent) => {
-                    directory = parent;
-                }
-                Body::Directory { .. } => return Ok(false),
-                Body::Plain | Body::Symlink(_) => return broken(format!("parent {directory} is not a directory")),
-            }
-        }
-        broken(format!("the parents of directory {directory} form a ring"))
     }
 }

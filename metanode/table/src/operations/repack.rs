@@ -3,40 +3,14 @@
 use crate::level::REPACKING_LEVEL;
 use crate::records::{HOLE, Run};
 use crate::sabotage::Sabotage;
+use crate::state::chunks::inline::InlineChunk;
 use crate::state::extents::{Fragmented, intersecting};
-use crate::{Broken, Counters, Outcome, Table};
+use crate::{Broken, Outcome, Table};
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Code, CommitResult, Move, MutateResponse, Repack};
-use holdfast_proto::snapshots::tag_of;
-use std::fmt::Debug;
+use holdfast_proto::snapshots::{tag_of, tagged};
 use std::ops::{Bound, Range};
-
-/// Chunk ids that the leader takes at a time.
-pub const TAKEN_CHUNKS: u64 = 64;
-
-/// Chunk ids that the leader took last: `first + i` is unused if bit i is set. An id leaves when its chunk enters the table, so that a late
-/// entry can never bring back what was freed and forgotten (R1).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Taken {
-    pub(crate) first: u64,
-    pub(crate) unused: u64,
-}
-
-impl Taken {
-    fn bit(self, chunk: ChunkId) -> u64 {
-        let index = chunk.0.checked_sub(self.first).filter(|index| *index < TAKEN_CHUNKS);
-        index.map_or(0, |index| 1 << index) & self.unused
-    }
-
-    pub(crate) fn has(self, chunk: ChunkId) -> bool {
-        self.bit(chunk) != 0
-    }
-
-    pub(crate) fn burn(&mut self, chunk: ChunkId) {
-        self.unused &= !self.bit(chunk);
-    }
-}
 
 /// An extent that leads to a chunk.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,17 +24,6 @@ pub struct Remnant {
 }
 
 impl Table {
-    /// Ids that were taken before are burnt: orders of a former leader come to nothing.
-    pub(crate) fn take_chunks(&mut self) -> Outcome<MutateResponse> {
-        if self.feature_level() < REPACKING_LEVEL {
-            return Err(Code::Invalid.into());
-        }
-        let Counters { next_chunk, taken, .. } = &mut self.counters;
-        *taken = Taken { first: *next_chunk, unused: u64::MAX };
-        *next_chunk += TAKEN_CHUNKS;
-        Ok(MutateResponse { first_chunk: taken.first, ..MutateResponse::default() })
-    }
-
     /// Content, size and times of the files stay: not even their data version rises.
     pub(crate) fn repack(&mut self, op: &Repack, now_ns: i64) -> Outcome<MutateResponse> {
         let record = op.chunk.as_ref().ok_or(Code::Invalid)?;
@@ -69,14 +32,14 @@ impl Table {
         }
         self.scratch.is_relocating = true;
         let mut touched = Vec::new();
-        let verdict = self.accept_chunk(record, None, &mut touched)?;
+        let verdict = self.chunks.accept_chunk(record, None, &mut touched, self.volume.feature_level())?;
         let (mut budget, mut covered_bytes) = (self.pieces_budget(), 0);
         if verdict.is_ok() {
             for step in &op.moves {
                 covered_bytes += self.pass_over(step, record, (&mut budget, &mut touched), now_ns)?;
             }
         }
-        self.free_emptied(&touched, now_ns)?;
+        self.chunks.free_emptied(&touched, now_ns)?;
         let code = verdict.err().unwrap_or(Code::Ok).into();
         let commits = vec![CommitResult { code, attr: None }];
         Ok(MutateResponse { commits, covered_bytes, ..MutateResponse::default() })
@@ -99,7 +62,7 @@ impl Table {
             return Ok(0);
         }
         let is_past = tag_of(inode) != 0;
-        let runs = if is_past { self.past_extents.runs() } else { self.extents.base() };
+        let runs = if is_past { self.snapshots.past_extents().runs() } else { self.extents.base() };
         let pieces: Vec<(u64, Run)> = intersecting(runs, inode, step.file_offset, end).take(*budget).collect();
         *budget -= pieces.len();
         let mut passed = 0;
@@ -111,10 +74,10 @@ impl Table {
             if !is_there && !self.breaks(Sabotage::RepackedUnseen) {
                 continue;
             }
-            self.retain_if_held(part.chunk, now_ns)?;
+            self.chunks.retain_if_held(part.chunk, &self.volume, now_ns)?;
             let moved = Run { chunk: ChunkId(chunk.chunk), chunk_offset: step.chunk_offset + skipped, ..part };
             if is_past {
-                self.past_extents.relocate(inode, (offset, run), start, moved)?;
+                self.snapshots.relocate(inode, (offset, run), start, moved)?;
                 self.release(part.chunk, part.length_bytes.into(), touched)?;
                 self.refer(moved)?;
             } else {
@@ -128,7 +91,7 @@ impl Table {
     /// Time of the last change.
     #[must_use]
     pub fn last_time_ns(&self) -> i64 {
-        self.counters.last_time_ns
+        self.volume.last_time_ns()
     }
 
     /// Extents from a place on, in the order of files. Those that snapshots hold come last, under tagged numbers.
@@ -138,20 +101,20 @@ impl Table {
             .extents
             .base()
             .range(Bound::Included(&from), Bound::Unbounded)
-            .chain(self.past_extents.runs().range(Bound::Included(&from), Bound::Unbounded));
+            .chain(self.snapshots.past_extents().runs().range(Bound::Included(&from), Bound::Unbounded));
         extents.map(|((inode, file_offset), run)| Remnant { inode, file_offset, run })
     }
 
     /// Those of them that have bytes in a range of one file.
     pub fn remnants_in(&self, inode: InodeId, bytes: Range<u64>) -> impl Iterator<Item = Remnant> {
-        let runs = if tag_of(inode) == 0 { self.extents.base() } else { self.past_extents.runs() };
+        let runs = if tag_of(inode) == 0 { self.extents.base() } else { self.snapshots.past_extents().runs() };
         let data = intersecting(runs, inode, bytes.start, bytes.end).filter(|(_, run)| run.chunk != HOLE);
         data.map(move |(file_offset, run)| Remnant { inode, file_offset, run })
     }
 
     /// Those of them that lie in a chunk, in a stable order. `after` is the place of the last one that was read, or zeros.
     pub fn references(&self, chunk: ChunkId, after: (InodeId, u64)) -> impl Iterator<Item = Remnant> {
-        let past = self.past_extents.runs().referring_to(chunk, after);
+        let past = self.snapshots.past_extents().runs().referring_to(chunk, after);
         let all = self.extents.base().referring_to(chunk, after).chain(past);
         all.map(|((inode, file_offset), run)| Remnant { inode, file_offset, run })
     }
@@ -161,8 +124,32 @@ impl Table {
         self.extents.base().fragmented(after)
     }
 
-    /// A chunk that may be read by its record. Those from before feature level 1 may have shards that no reader accepts.
-    pub fn readable(&self, chunk: ChunkId) -> Option<ChunkRecord> {
-        self.chunk_record(chunk).filter(|record| holdfast_chunk::geometry(record).is_some())
+    /// The extents that lead to inline chunks, in the order of files. Those of a file of which something waits to be freed are left out.
+    pub fn inline_remnants(&self) -> Vec<Remnant> {
+        let mut remnants = Vec::new();
+        for (id, InlineChunk { inode, span, live_bytes, .. }) in
+            self.chunks.inline().iter().filter(|(_, chunk)| self.extents.is_settled(chunk.inode))
+        {
+            // Inline data is recent, so the search ends long before the oldest layer.
+            let past = self
+                .snapshots
+                .past_extents()
+                .newest_layers(*inode)
+                .map(|id| (self.snapshots.past_extents().runs(), tagged(id, *inode)));
+            let mut found_bytes = 0;
+            for (runs, inode) in std::iter::once((self.extents.base(), *inode)).chain(past) {
+                for (file_offset, run) in
+                    intersecting(runs, inode, span.start, span.end).filter(|(_, run)| run.chunk == *id)
+                {
+                    found_bytes += u64::from(run.length_bytes);
+                    remnants.push(Remnant { inode, file_offset, run });
+                }
+                if found_bytes >= *live_bytes {
+                    break;
+                }
+            }
+        }
+        remnants.sort_unstable_by_key(|remnant| (remnant.inode, remnant.file_offset));
+        remnants
     }
 }

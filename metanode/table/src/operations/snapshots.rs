@@ -1,16 +1,14 @@
-//! Snapshots, and the former values that they read ([decision 28](../../../../docs/internals/decisions/0028-snapshots.md)).
+//! Takes and deletes snapshots, saves the extents that they need, and merges deleted ones.
 
+pub(crate) mod holds;
 mod rounds;
 
 use crate::level::HISTORY_LEVEL;
-use crate::records::item::{Item, Part};
 use crate::records::{HOLE, Run};
 use crate::sabotage::Sabotage;
 use crate::state::extents::ExtentMaps;
 use crate::state::snapshots::catalog::Catalog;
-use crate::state::view::Past;
 use crate::{Broken, Denial, Outcome, Table};
-use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::{Schedule, Snapshot};
@@ -25,92 +23,52 @@ impl Table {
         &self.snapshots
     }
 
-    pub(crate) fn past(&self) -> Past<'_> {
-        let Self { snapshots, versions, past_extents, inodes, dentries, cookies, xattrs, ancestry, governance, .. } =
-            self;
-        Past { snapshots, versions, past_extents, inodes, dentries, cookies, xattrs, ancestry, governance }
-    }
-
     pub(crate) fn take_snapshot(&mut self, wanted: &Snapshot, now_ns: i64) -> Outcome<u64> {
-        let directory = self.live_directory(wanted.directory)?;
-        let spare_ids = self.spare_ids_for(wanted);
-        let wanted = Snapshot {
-            created_ns: now_ns,
-            next_inode: self.counters.next_inode,
-            spare_ids,
-            serial: 0,
-            ..wanted.clone()
-        };
-        let first_id = self.governance.last_snapshot.saturating_add(u64::from(spare_ids) + 1);
+        let directory = self.view().live_directory(wanted.directory)?;
+        let spare_ids = self.volume.spare_ids_for(wanted);
+        let wanted =
+            Snapshot { created_ns: now_ns, next_inode: self.next_inode().0, spare_ids, serial: 0, ..wanted.clone() };
+        let first_id = self.volume.last_snapshot.saturating_add(u64::from(spare_ids) + 1);
         let level = self.feature_level();
-        let id = self.snapshots.add(wanted, first_id..u64::MAX, self.extents.dead().0.len() > 0, level)?;
-        self.governance.last_snapshot = id;
+        let id =
+            self.snapshots.catalog_mut().add(wanted, first_id..u64::MAX, self.extents.dead().0.len() > 0, level)?;
+        self.volume.set_last_snapshot(id);
         self.mark_directory(directory, now_ns);
         Ok(id)
     }
 
     pub(crate) fn delete_snapshot(&mut self, id: u64, session: SessionId, now_ns: i64) -> Outcome<()> {
-        let is_free = !self.is_snapshot_held(id, session);
+        let is_free = !self.volume.is_snapshot_held(id, session);
         Denial::unless(is_free, Code::NotEmpty, "the snapshot is held; see 'holdfast snapshot list'")?;
         let shown = self.replica().map(|it| it.shown);
-        self.snapshots.delete(id, shown).map(|directory| self.mark_directory(directory, now_ns))?;
-        self.drop_snapshot_holds(|it| it.snapshot == id);
+        self.snapshots.catalog_mut().delete(id, shown).map(|directory| self.mark_directory(directory, now_ns))?;
+        self.volume.drop_snapshot_holds(|it| it.snapshot == id);
         Ok(())
     }
 
     pub(crate) fn set_schedule(&mut self, schedule: &Schedule, now_ns: i64) -> Outcome<()> {
-        let (directory, level) = (self.live_directory(schedule.directory)?, self.feature_level());
-        self.snapshots.set_schedule(schedule, level).map(|()| self.mark_directory(directory, now_ns))
+        let (directory, level) = (self.view().live_directory(schedule.directory)?, self.feature_level());
+        self.snapshots.catalog_mut().set_schedule(schedule, level).map(|()| self.mark_directory(directory, now_ns))
     }
 
     /// A schedule sets the flag too, because the leader's own entries do not wait for recalls.
     fn mark_directory(&mut self, directory: InodeId, now_ns: i64) {
         let has_any = self.snapshots.in_directory(directory).next().is_some()
             || self.snapshots.schedules().any(|it| it.directory == directory.0);
-        if let Some(mut inode) = self.inodes.get_mut(&directory) {
+        if let Some(mut inode) = self.namespace.inode_mut(directory) {
             let is_marked = has_any && inode.nlink > 0;
             inode.flags.set(InodeFlags::SNAPSHOTS, is_marked);
         }
-        self.governance.snapshots_changed_ns = self.time_after(now_ns, || Some(self.governance.snapshots_changed_ns));
+        self.volume.note_snapshots_changed(now_ns);
     }
 
-    /// Must precede every change of an item.
-    pub(crate) fn preserve(&mut self, inode: InodeId, part: Part, key: &[u8]) {
-        let Some(latest) = self.snapshots.latest_with(inode, u64::MAX) else { return };
-        let item = Item::new(inode, part, key);
-        if self.versions.saved(&item, latest).is_none() {
-            let value = self.past().live_value(&item);
-            self.versions.save(item, latest, value);
-        }
-    }
-
-    /// Records that a live file, or a former state of it, has shared its data.
-    pub(crate) fn note_lender(&mut self, inode: InodeId) {
-        if self.records_lenders()
-            && let Some(latest) = self.snapshots.latest_with(inode, u64::MAX)
-        {
-            self.versions.save(Item::new(inode, Part::Lent, &[]), latest, Some(Bytes::new()));
-        }
-    }
-
-    /// [`Past::keeper`], cached for the many extents of one file.
+    /// [`View::keeper`](crate::state::view::View::keeper), cached for the many extents of one file.
     fn keeper(&mut self, inode: InodeId, id: u64) -> Option<u64> {
         self.snapshots.latest_with(inode, id)?;
         if self.scratch.keeper.is_none_or(|(asked, _)| asked != (inode, id)) {
-            self.scratch.keeper = Some(((inode, id), self.past().keeper(inode, id)));
+            self.scratch.keeper = Some(((inode, id), self.view().keeper(inode, id)));
         }
         self.scratch.keeper?.1
-    }
-
-    /// The newest of several deleted layers that follow the keeper's. A write saves its former data there, to avoid searching them all.
-    /// Older layers hide what it saves needlessly, and the merge drops that.
-    fn unmerged_layer(&self, inode: InodeId, keeper: u64) -> Option<u64> {
-        self.snapshots.oldest_deleted().filter(|_| self.feature_level() >= HISTORY_LEVEL)?;
-        let newest = self.past_extents.newest_layers(inode);
-        let mut deleted = newest.take_while(|id| *id > keeper && self.snapshots.get(*id).is_none());
-        // The last one that remains must not grow while it is merged.
-        let id = deleted.next()?;
-        deleted.next().map(|_| id)
     }
 
     /// A change passes the saved pieces of its range, and fills the gaps between them. This charges them to the entry.
@@ -135,22 +93,25 @@ impl Table {
             return None;
         }
         let keeper = self.keeper(inode, u64::MAX)?;
-        let id = self.unmerged_layer(inode, keeper).unwrap_or(keeper);
+        let id = self.snapshots.unmerged_layer(inode, keeper, self.volume.feature_level()).unwrap_or(keeper);
         // Twice the pages of a mount's largest flush job.
         let left = (2 * self.pieces_max.0).saturating_sub(self.scratch.saved_count);
         let bytes = Some(bytes(&self.extents)).filter(|it| !it.is_empty())?;
-        Some(self.past_extents.count(inode, id, &bytes, left.max(1)))
+        Some(self.snapshots.past_extents().count(inode, id, &bytes, left.max(1)))
     }
 
     /// Saves what the snapshots before `end` have read through this extent.
     pub(crate) fn save_run(&mut self, inode: InodeId, end: u64, offset: u64, run: Run) -> Result<(), Broken> {
         let Some(id) = self.keeper(inode, end) else { return Ok(()) };
-        let id = if end == u64::MAX { self.unmerged_layer(inode, id).unwrap_or(id) } else { id };
+        let id = if end == u64::MAX {
+            self.snapshots.unmerged_layer(inode, id, self.volume.feature_level()).unwrap_or(id)
+        } else {
+            id
+        };
         let chunk = if self.breaks(Sabotage::PastExtentsDropped) { HOLE } else { run.chunk };
-        let saved_bytes = self.past_extents.save(inode, id..end, offset, Run { chunk, ..run })?;
+        let saved_bytes = self.snapshots.save(inode, id..end, offset, Run { chunk, ..run })?;
         if saved_bytes > 0 {
-            self.snapshots.count_held(id, saved_bytes.into());
-            self.acquire(chunk, saved_bytes.into())?;
+            self.chunks.acquire(chunk, saved_bytes.into())?;
         }
         Ok(())
     }
@@ -160,22 +121,23 @@ impl Table {
         let Some(id) = self.snapshots.oldest_deleted() else { return Ok(()) };
         let (mut budget, mut emptied) = (MERGED_MAX.min(self.pieces_budget()), Vec::new());
         while budget > 0
-            && let Some(extent @ (inode, offset, _)) = self.past_extents.first_of(id)
+            && let Some(extent @ (inode, offset, _)) = self.snapshots.past_extents().first_of(id)
         {
             let heir = self.keeper(inode, id).unwrap_or(0);
-            let run = self.past_extents.take_front(extent, (id, heir), &mut budget)?;
+            let run = self.snapshots.take_front(extent, (id, heir), &mut budget)?;
             self.save_run(inode, id, offset, run)?;
             if run.chunk != HOLE {
-                self.snapshots.count_held(id, -i64::from(run.length_bytes));
                 self.release(run.chunk, run.length_bytes.into(), &mut emptied)?;
             }
         }
-        self.free_emptied(&emptied, now_ns)?;
-        let mut versions = std::mem::take(&mut self.versions);
-        if versions.merge(&self.snapshots, id, budget, |item| self.past().live_value(item).is_some()) < budget {
-            self.snapshots.forget(id);
-        }
-        self.versions = versions;
+        self.chunks.free_emptied(&emptied, now_ns)?;
+        self.snapshots.merge(id, budget, |item| self.namespace.live_value(item).is_some());
         Ok(())
+    }
+
+    pub(crate) fn note_lender(&mut self, inode: InodeId) {
+        if self.volume.records_lenders() {
+            self.snapshots.note_lender(inode);
+        }
     }
 }

@@ -5,9 +5,8 @@ use crate::level::OBJECTS_LEVEL;
 use crate::state::events::EVENT_BYTES_MAX;
 use crate::{Outcome, Table};
 use holdfast_common::{InodeId, SessionId};
-use holdfast_proto::RECORD_XATTR;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, Event, KeyEntry, MutateResponse, NameGuard, StateGuard, Transact};
+use holdfast_proto::meta::{Code, Event, MutateResponse, NameGuard, StateGuard, Transact};
 use prost::Message as _;
 
 /// A key has up to 512 components, and a new directory takes two steps.
@@ -22,7 +21,8 @@ impl Table {
         }
         let has_name = |guard: &NameGuard| self.entry(InodeId(guard.parent), &guard.name).inode == guard.inode;
         let has_state = |guard: &StateGuard| {
-            self.inode(InodeId(guard.inode))
+            self.view()
+                .inode(InodeId(guard.inode))
                 .is_ok_and(|it| (it.ctime_ns, it.data_version) == (guard.ctime_ns, guard.data_version))
         };
         if !op.names.iter().all(has_name) || !op.states.iter().all(has_state) {
@@ -31,7 +31,7 @@ impl Table {
         let before = self.clone();
         self.apply_steps(op, session, now_ns).inspect_err(|_| *self = before)?;
         op.event.iter().for_each(|it| {
-            self.append_event(Event { time_ns: now_ns, object: Some((**it).clone()), ..Event::default() })
+            self.events.append(Event { time_ns: now_ns, object: Some((**it).clone()), ..Event::default() })
         });
         Ok(MutateResponse::default())
     }
@@ -44,39 +44,24 @@ impl Table {
         for step in &transaction.steps {
             let mut op = step.op(created).ok_or(Code::Invalid)?;
             match &mut op {
-                Op::Create(_) => created = self.counters.next_inode,
+                Op::Create(_) => created = self.next_inode().0,
                 Op::SetXattr(record) => {
                     // A sender of an earlier release copies records without asking for their locks.
-                    locked.extend(self.is_receiver(session).then_some(record.inode));
-                    let version = self.inode(InodeId(record.inode))?.data_version;
+                    locked.extend(self.volume.is_receiver(session).then_some(record.inode));
+                    let version = self.view().inode(InodeId(record.inode))?.data_version;
                     record.value = [&version.to_le_bytes()[..], &record.value].concat().into();
                 }
                 _ => {}
             }
             self.dispatch(&op, &op.effects(), session, now_ns)?;
         }
-        if locked.iter().any(|inode| self.declared_lock(InodeId(*inode)).is_some()) {
-            self.check_unfenced()?;
+        if locked.iter().any(|inode| self.view().declared_lock(InodeId(*inode)).is_some()) {
+            self.lock_guard().check_unfenced()?;
         }
         let sender_ms = transaction.locking.as_ref().and_then(|it| it.time_ms);
         locked.into_iter().for_each(|inode| self.enforce_lock(InodeId(inode), sender_ms, now_ns));
-        let fits = self.charged_pages() <= charged_pages || self.fits_quota(self.reservations.total_bytes(), 0);
+        let fits =
+            self.charged_pages() <= charged_pages || self.fits_quota(self.sessions.reservations().total_bytes(), 0);
         if fits { Ok(()) } else { Err(Code::Quota.into()) }
-    }
-
-    /// An inode with its record.
-    pub(crate) fn key_entry(&self, id: InodeId) -> Result<KeyEntry, Code> {
-        let (inode, stored) = (self.inode(id)?, self.get_xattr(id, RECORD_XATTR).unwrap_or_default());
-        let (version, record) = stored
-            .split_first_chunk()
-            .map_or((None, &[][..]), |(version, record)| (Some(u64::from_le_bytes(*version)), record));
-        Ok(KeyEntry {
-            key: String::new(),
-            attr: Some(inode.attr(id)),
-            record: stored.slice_ref(record),
-            is_retained: self.ancestry.is_pinned(id),
-            is_modified: !inode.is_directory() && version != Some(inode.data_version),
-            is_empty: inode.is_directory() && self.is_empty_directory(id) && !self.quotas.limits_directory(id),
-        })
     }
 }

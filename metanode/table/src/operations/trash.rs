@@ -32,11 +32,10 @@ impl Table {
     ) {
         if self.policy().trash_s > 0
             && self.replica().is_none()
-            && let Some(path) = self.recorded_path_in(parent.0, name).filter(|path| is_kept(path))
+            && let Some(path) = self.view().recorded_path_in(parent.0, name).filter(|path| is_kept(path))
         {
-            let removed_ns = self.retention_time(removed_ns);
-            let id = self.governance.last_trashed.saturating_add(1);
-            self.governance.last_trashed = id;
+            let removed_ns = self.volume.retention_time(removed_ns);
+            let id = self.volume.take_trash_id();
             let (remover, was_replaced) = match cause {
                 _ if self.feature_level() < TRASH_LEVEL => (None, false),
                 Cause::Unlink(remover) => (remover.cloned(), false),
@@ -61,25 +60,18 @@ impl Table {
     /// `None` if the record is impossible.
     pub(crate) fn add_trashed(&mut self, trashed: Trashed) -> Option<()> {
         let inode = InodeId(trashed.inode);
-        if !self.inodes.contains(&inode) || trashed.id > self.governance.last_trashed {
+        if !self.namespace.inodes().contains(&inode) || trashed.id > self.volume.last_trashed {
             return None;
         }
         self.trash.insert(trashed)?;
-        self.orphans.remove(&inode);
+        self.namespace.set_orphan(inode, false);
         self.recount_trashed(inode);
         Some(())
     }
 
     /// Must follow every change of an inode that has, or had, an entry.
     pub(crate) fn recount_trashed(&mut self, inode: InodeId) {
-        self.trash.recount(inode, self.inodes.get(&inode));
-    }
-
-    pub(crate) fn trash_adds_up(&self) -> bool {
-        self.trash.ledger.matches(self.trash.entries_from(0).filter_map(|entry| {
-            let inode = InodeId(entry.inode);
-            Some((inode, self.trash.charge_of(inode, self.inodes.get(&inode)).filter(|it| it.id == entry.id)?))
-        }))
+        self.trash.recount(inode, self.namespace.inodes().get(&inode));
     }
 
     /// The removed names that can be restored.
@@ -90,17 +82,18 @@ impl Table {
     /// The id of the latest entry that the trash has had.
     #[must_use]
     pub fn last_trashed(&self) -> u64 {
-        self.governance.last_trashed
+        self.volume.last_trashed
     }
 
     pub(crate) fn restore_name(&mut self, op: &Restore, now_ns: i64) -> Outcome<MutateResponse> {
         op.requester.iter().try_for_each(|by| self.check_own_restore(by, op))?;
-        let (id, directory) = (self.trash.inode_of(op.id).ok_or(Code::NotFound)?, self.live_directory(op.parent)?);
-        let (probe, mut inode) = (dentry_probe(directory, &op.name)?, self.known(id)?);
-        if self.dentries.contains(&probe) {
+        let (id, directory) =
+            (self.trash.inode_of(op.id).ok_or(Code::NotFound)?, self.view().live_directory(op.parent)?);
+        let (probe, mut inode) = (dentry_probe(directory, &op.name)?, self.namespace.known(id)?);
+        if self.namespace.dentries().contains(&probe) {
             return Err(Code::Exists.into());
         }
-        if self.known(directory)?.flags.contains(InodeFlags::IMMUTABLE)
+        if self.namespace.known(directory)?.flags.contains(InodeFlags::IMMUTABLE)
             || inode.flags.intersects(InodeFlags::PROTECTION)
         {
             return Err(Code::NotPermitted.into());
@@ -113,10 +106,10 @@ impl Table {
             Body::Plain | Body::Symlink(_) if inode.nlink < LINKS_MAX => inode.nlink += 1,
             _ => return Err(Code::TooManyLinks.into()),
         }
-        inode.ctime_ns = self.change_time(id, now_ns);
+        inode.ctime_ns = self.view().change_time(id, now_ns);
         self.known_mut(id)?.clone_from(&inode);
         self.trash.remove(op.id);
-        self.ancestry.remove_orphan(id);
+        self.namespace.clear_orphan(id);
         self.add_name(directory, probe.to_key(), id, inode.kind, now_ns)?;
         self.enforce_lock(id, None, now_ns);
         Ok(with_attr(inode.attr(id)))
@@ -129,15 +122,15 @@ impl Table {
         for &id in &op.ids {
             let Some(inode) = self.trash.inode_of(id) else { continue };
             self.note_footprint(inode);
-            let (uid, removed_ns) = (self.known(inode)?.uid, self.trash.remove(id).unwrap_or(i64::MIN));
-            self.governance.purged_ns = self.governance.purged_ns.max(removed_ns);
+            let (uid, removed_ns) = (self.namespace.known(inode)?.uid, self.trash.remove(id).unwrap_or(i64::MIN));
+            self.volume.note_purged(removed_ns);
             self.recount_trashed(inode);
             if self.feature_level() >= TRASH_LEVEL {
                 self.trash.mark_successor(id, uid, removed_ns);
             }
-            if self.known(inode)?.nlink == 0 && !self.trash.has(inode) {
+            if self.namespace.known(inode)?.nlink == 0 && !self.trash.has(inode) {
                 self.known_mut(inode)?.flags |= InodeFlags::PURGED;
-                self.orphans.insert(inode, ());
+                self.namespace.set_orphan(inode, true);
             }
         }
         Ok(())

@@ -1,15 +1,11 @@
 //! Extended attributes, with the limits Linux has.
 
 use crate::level::{LIMITS_LEVEL, STRICT_LEVEL};
-use crate::records::item::Part;
-use crate::records::key::{NameKey, NameProbe};
+use crate::records::key::NameProbe;
 use crate::{Outcome, Table};
-use bytes::Bytes;
 use holdfast_common::limits::{CAPABILITY_XATTR, XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use holdfast_common::{AclKind, InodeId};
 use holdfast_proto::meta::{Code, MutateResponse, RemoveXattr, SetXattr};
-use holdfast_proto::snapshots::tag_of;
-use std::ops::Bound;
 
 /// Most bytes of values on one inode: sixteen of the largest. Keeps one inode's share of memory bounded (D12).
 const XATTR_TOTAL_BYTES_MAX: usize = 16 * XATTR_VALUE_BYTES_MAX;
@@ -27,7 +23,7 @@ impl Table {
     pub(crate) fn set_xattr(&mut self, op: &SetXattr, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
         let probe = NameProbe::new(id, &op.name)?;
-        self.inode(id)?;
+        self.view().inode(id)?;
         self.refuse_acl(&op.name)?;
         if self.feature_level() >= STRICT_LEVEL && !may_be_set(&op.name) {
             return Err(Code::Invalid.into());
@@ -35,21 +31,21 @@ impl Table {
         if op.value.len() > XATTR_VALUE_BYTES_MAX {
             return Err(Code::TooBig.into());
         }
-        let former = self.xattrs.get(&probe).map(|value| value.len());
+        let former = self.namespace.xattrs().get(&probe).map(|value| value.len());
         match former {
             Some(_) if op.create => return Err(Code::Exists.into()),
             None if op.replace => return Err(Code::NoData.into()),
             Some(_) | None => {}
         }
-        let others = self.xattrs_of(id).filter(|(key, _)| key.name() != op.name);
+        let others = self.namespace.xattrs_of(id).filter(|(key, _)| key.name() != op.name);
         let others = others.map(|(key, length)| self.xattr_charge(key.name(), length));
         let add = |(list, values), (name_bytes, value_bytes)| (list + name_bytes, values + value_bytes);
         let (list_bytes, value_bytes) = others.fold(self.xattr_charge(&op.name, op.value.len()), add);
         if list_bytes > XATTR_LIST_BYTES_MAX || value_bytes > XATTR_TOTAL_BYTES_MAX {
             return Err(Code::NoSpace.into());
         }
-        self.put_xattr(probe.to_key(), op.value.clone());
-        self.known_mut(id)?.ctime_ns = self.change_time(id, now_ns);
+        self.namespace.put_xattr(&mut self.snapshots, probe.to_key(), op.value.clone());
+        self.known_mut(id)?.ctime_ns = self.view().change_time(id, now_ns);
         Ok(MutateResponse::default())
     }
 
@@ -66,55 +62,18 @@ impl Table {
     pub(crate) fn remove_xattr(&mut self, op: &RemoveXattr, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
         let probe = NameProbe::new(id, &op.name)?;
-        self.inode(id)?;
+        self.view().inode(id)?;
         self.refuse_acl(&op.name)?;
-        if self.take_xattr(id, probe.name()).is_none() {
+        if self.namespace.take_xattr(&mut self.snapshots, id, probe.name()).is_none() {
             return Err(Code::NoData.into());
         }
-        self.known_mut(id)?.ctime_ns = self.change_time(id, now_ns);
+        self.known_mut(id)?.ctime_ns = self.view().change_time(id, now_ns);
         Ok(MutateResponse::default())
     }
 
     /// A file whose content changes loses its capabilities, whoever changes it, as FUSE_HANDLE_KILLPRIV_V2 demands. This
     /// also covers a capability that another mount set after the writer's kernel had looked for one.
     pub(crate) fn kill_capability(&mut self, id: InodeId) {
-        self.take_xattr(id, CAPABILITY_XATTR);
-    }
-
-    pub(crate) fn put_xattr(&mut self, key: NameKey, value: Bytes) {
-        self.preserve(key.inode(), Part::Xattr, key.name());
-        self.xattrs.insert(key, value);
-    }
-
-    pub(crate) fn take_xattr(&mut self, id: InodeId, name: &[u8]) -> Option<Bytes> {
-        let probe = NameProbe::new(id, name).ok().filter(|probe| self.xattrs.contains(probe))?;
-        self.preserve(id, Part::Xattr, name);
-        self.versions.removed(&self.snapshots, id, Part::Xattr, name);
-        self.xattrs.remove(&probe)
-    }
-
-    /// An object's record is not listed: `cp -a` would try to copy it.
-    pub(crate) fn listed_xattrs(&self, id: InodeId) -> impl Iterator<Item = NameKey> {
-        let past = (tag_of(id) != 0).then(|| self.past().items(id, Part::Xattr, &[])).into_iter().flatten();
-        let past =
-            past.filter_map(move |(name, value)| value.and(NameProbe::new(id, &name).ok())).map(|probe| probe.to_key());
-        self.xattrs_of(id).map(|(key, _)| key).chain(past).filter(|key| key.name() != holdfast_proto::RECORD_XATTR)
-    }
-
-    /// The inode is going.
-    pub(crate) fn drop_xattrs(&mut self, id: InodeId) {
-        let keys: Vec<NameKey> = self.xattrs_of(id).map(|(key, _)| key).collect();
-        for key in keys {
-            self.take_xattr(id, key.name());
-        }
-    }
-
-    /// The names of an inode's attributes, with the lengths of their values.
-    pub(crate) fn xattrs_of(&self, id: InodeId) -> impl Iterator<Item = (NameKey, usize)> {
-        let probe = NameProbe::before_names(id);
-        self.xattrs
-            .range(Bound::Excluded(&probe), Bound::Unbounded)
-            .lengths()
-            .take_while(move |(key, _)| key.inode() == id)
+        self.namespace.take_xattr(&mut self.snapshots, id, CAPABILITY_XATTR);
     }
 }

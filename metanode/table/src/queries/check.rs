@@ -3,32 +3,18 @@
 //! The table may fill most of the memory, so trees are compared by lookups, merges and fingerprints, and are not built again.
 
 use crate::Table;
-use crate::level::{HEALING_LEVEL, OWED_LEVEL};
-use crate::operations::repack::{TAKEN_CHUNKS, Taken};
-use crate::records::{Body, Run};
-use crate::state::chunks::census::Stripes;
-use crate::state::chunks::inline::{INLINE_ROOM_BYTES, weight};
+use crate::records::{Body, HOLE};
+use crate::state::check::{Check, CheckError, CheckProgress, STEPS_COUNT, ensure};
 use crate::state::extents::{Layer, PAGE};
-use crate::state::progress::{CheckProgress, STEPS_COUNT};
+use crate::state::namespace::ancestry::Ancestry;
+use crate::state::volume::holds::owner_of;
 use crate::tree::hasher::fingerprint;
 use holdfast_common::limits::{FILE_BYTES_MAX, FIRST_COOKIE, SESSION_IN_FLIGHT_MAX};
-use holdfast_common::{ChunkId, GroupId, InodeId};
+use holdfast_common::{ChunkId, InodeFlags, InodeId};
 use holdfast_proto::meta::Kind;
+use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of};
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included};
-use std::ops::Range;
-
-/// An invariant that does not hold.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct CheckError(String);
-
-type Check = Result<(), CheckError>;
-
-fn ensure(holds: bool, what: impl FnOnce() -> String) -> Check {
-    if holds { Ok(()) } else { Err(CheckError(what())) }
-}
 
 /// Gives the total of an inode's amounts. Both the amounts and the calls must ascend by inode.
 fn totals(amounts: impl Iterator<Item = (InodeId, u64)>) -> impl FnMut(InodeId) -> u64 {
@@ -52,13 +38,15 @@ const STEPS: [Step; STEPS_COUNT] = [
     Table::check_inodes,
     Table::check_extents,
     Table::check_live_bytes,
-    Table::check_chunks,
+    |table, progress| table.chunks.check_chunks(progress),
     |table, _| table.check_bookkeeping(),
     Table::check_quotas,
     |table, _| ensure(table.snapshots_are_consistent(), || "the records of snapshots do not match".into()),
     Table::check_trash,
     |table, _| ensure(table.extents.base().is_indexed(), || "the indexes of extents do not match them".into()),
-    |table, _| ensure(table.groups.is_indexed(), || "the indexes of block groups do not match them".into()),
+    |table, _| {
+        ensure(table.chunks.groups().index().is_indexed(), || "the indexes of block groups do not match them".into())
+    },
     |table, _| table.check_sums(),
 ];
 
@@ -76,10 +64,10 @@ impl Table {
     /// # Errors
     /// Also if it is cancelled.
     pub fn check_with(&self, progress: &CheckProgress) -> Result<(), CheckError> {
-        if self.configuration.is_none() {
-            return ensure(self.inodes.len() == 0, || "an unconfigured table has inodes".into());
+        if self.configuration().is_none() {
+            return ensure(self.namespace.inodes().len() == 0, || "an unconfigured table has inodes".into());
         }
-        ensure(self.inodes.contains(&InodeId::ROOT), || "there is no root".into())?;
+        ensure(self.namespace.inodes().contains(&InodeId::ROOT), || "there is no root".into())?;
         for step in STEPS.iter().skip(progress.steps().0 as usize) {
             let outcome = step(self, progress);
             ensure(!progress.is_cancelled(), || "the check was cancelled".into()).and(outcome)?;
@@ -89,11 +77,11 @@ impl Table {
     }
 
     fn check_bookkeeping(&self) -> Check {
-        self.check_inline()?;
+        self.chunks.check_inline()?;
         self.check_sessions()?;
-        self.check_taken()?;
-        self.check_owed()?;
-        ensure(self.holds_are_consistent(), || "export holds do not match their totals".into())
+        self.chunks.check_taken(&self.sessions)?;
+        self.chunks.check_owed(self.volume.feature_level())?;
+        ensure(self.chunks.holds_are_consistent(), || "export holds do not match their totals".into())
     }
 
     fn check_quotas(&self, progress: &CheckProgress) -> Check {
@@ -102,48 +90,34 @@ impl Table {
     }
 
     fn check_trash(&self, progress: &CheckProgress) -> Check {
-        let are_known = progress.scan(self.trash.entries_from(0)).all(|it| self.inodes.contains(&InodeId(it.inode)));
+        let are_known =
+            progress.scan(self.trash.entries_from(0)).all(|it| self.namespace.inodes().contains(&InodeId(it.inode)));
         ensure(are_known, || "the trash names a missing inode".into())?;
-        ensure(self.trash_adds_up(), || "the size of the trash differs from a recount".into())
-    }
-
-    fn check_owed(&self) -> Check {
-        ensure(self.departed.len() == 0 || self.feature_level() >= HEALING_LEVEL, || {
-            "disks left slots at a level that does not remember them".into()
-        })?;
-        ensure(self.owed.len() == 0 || self.feature_level() >= OWED_LEVEL, || {
-            "disks owe at a level that knows no debts".into()
-        })?;
-        ensure(self.counters.floor <= self.counters.next_chunk, || "the floor is above what was given".into())?;
-        for (disk, owed) in self.owed.iter() {
-            let was_given = (1..self.counters.next_chunk).contains(&owed.chunk.0);
-            ensure(was_given && disk.0 != 0 && owed.entries > 0, || format!("disk {disk} cannot owe {owed:?}"))?;
-        }
-        Ok(())
+        ensure(self.trash.adds_up(&self.namespace), || "the size of the trash differs from a recount".into())
     }
 
     /// The digest says what the trees hold.
     pub(crate) fn check_sums(&self) -> Check {
         let sums = [
-            ("inodes", self.inodes.sum_is_right()),
-            ("dentries", self.dentries.sum_is_right()),
-            ("cookies", self.cookies.sum_is_right()),
+            ("inodes", self.namespace.inodes().sum_is_right()),
+            ("dentries", self.namespace.dentries().sum_is_right()),
+            ("cookies", self.namespace.cookies().sum_is_right()),
             ("extents", self.extents.base().sum_is_right()),
             ("dead intervals", self.extents.dead().0.sum_is_right()),
             ("fresh extents", self.extents.layer(Layer::Fresh).sum_is_right()),
             ("allocated pages", self.extents.allocated().0.sum_is_right()),
-            ("chunks", self.chunks.sum_is_right()),
-            ("inline chunks", self.inline.sum_is_right()),
-            ("freed", self.freed.sum_is_right()),
-            ("xattrs", self.xattrs.sum_is_right()),
-            ("orphans", self.orphans.sum_is_right()),
+            ("chunks", self.chunks.all().sum_is_right()),
+            ("inline chunks", self.chunks.inline().sum_is_right()),
+            ("freed", self.chunks.freed().sum_is_right()),
+            ("xattrs", self.namespace.xattrs().sum_is_right()),
+            ("orphans", self.namespace.orphans().sum_is_right()),
             ("sessions", self.sessions.sum_is_right()),
-            ("client keys", self.client_keys.sum_is_right()),
-            ("groups", self.groups.sum_is_right()),
-            ("group changes", self.group_changes.sum_is_right()),
-            ("owed", self.owed.sum_is_right()),
-            ("departed", self.departed.sum_is_right()),
-            ("chunks by group", self.chunks_by_group.sum_is_right()),
+            ("client keys", self.sessions.by_key().sum_is_right()),
+            ("groups", self.chunks.groups().index().sum_is_right()),
+            ("group changes", self.chunks.groups().changes().sum_is_right()),
+            ("owed", self.chunks.owed().sum_is_right()),
+            ("departed", self.chunks.groups().departed().sum_is_right()),
+            ("chunks by group", self.chunks.by_group().sum_is_right()),
             ("replies", self.sessions.iter().all(|(_, session)| session.replies.sum_is_right())),
         ];
         let wrong = sums.iter().find(|(_, right)| !right);
@@ -151,11 +125,13 @@ impl Table {
     }
 
     fn check_cookies(&self, progress: &CheckProgress) -> Check {
-        ensure(self.cookies.len() == self.dentries.len(), || "dentries and cookies differ in number".into())?;
-        for (key, dentry) in progress.scan(self.dentries.iter()) {
-            let back = self.cookies.get(&(key.inode(), dentry.cookie));
+        ensure(self.namespace.cookies().len() == self.namespace.dentries().len(), || {
+            "dentries and cookies differ in number".into()
+        })?;
+        for (key, dentry) in progress.scan(self.namespace.dentries().iter()) {
+            let back = self.namespace.cookies().get(&(key.inode(), dentry.cookie));
             ensure(back.as_ref() == Some(&key), || format!("{key:?} is not under its cookie {}", dentry.cookie))?;
-            let parent = self.inodes.get(&key.inode()).map(|inode| inode.body);
+            let parent = self.namespace.inodes().get(&key.inode()).map(|inode| inode.body);
             let next = match parent {
                 Some(Body::Directory { next_cookie, .. }) => next_cookie,
                 _ => return Err(CheckError(format!("{key:?} is in no directory"))),
@@ -166,8 +142,8 @@ impl Table {
     }
 
     fn check_links(&self, progress: &CheckProgress) -> Check {
-        for (key, dentry) in progress.scan(self.dentries.iter()) {
-            let inode = self.inodes.get(&dentry.inode);
+        for (key, dentry) in progress.scan(self.namespace.dentries().iter()) {
+            let inode = self.namespace.inodes().get(&dentry.inode);
             ensure(inode.as_ref().is_some_and(|inode| inode.kind == dentry.kind), || {
                 format!("{key:?} leads to no such inode")
             })?;
@@ -177,33 +153,35 @@ impl Table {
                 })?;
             }
         }
-        let subdirectories = self.dentries.iter().filter(|(_, dentry)| dentry.kind == Kind::Directory);
+        let subdirectories = self.namespace.dentries().iter().filter(|(_, dentry)| dentry.kind == Kind::Directory);
         let mut directories_in = totals(subdirectories.map(|(key, _)| (key.inode(), 1)));
-        let mut names_of = totals(self.ancestry.named().map(|inode| (inode, 1)));
-        for (id, inode) in progress.scan(self.inodes.iter()) {
+        let mut names_of = totals(self.namespace.ancestry().named().map(|inode| (inode, 1)));
+        for (id, inode) in progress.scan(self.namespace.inodes().iter()) {
             let names = names_of(id) + u64::from(id == InodeId::ROOT);
             let nlink = match inode.kind {
                 Kind::Directory if names == 1 => 2 + directories_in(id),
                 Kind::Directory => {
-                    ensure(names == 0 && self.is_empty_directory(id), || format!("directory {id} has {names} names"))?;
+                    ensure(names == 0 && self.view().is_empty_directory(id), || {
+                        format!("directory {id} has {names} names")
+                    })?;
                     0
                 }
                 _ => names,
             };
             ensure(u64::from(inode.nlink) == nlink, || format!("inode {id} says nlink {}, has {nlink}", inode.nlink))?;
-            ensure(self.orphans.contains(&id) == (nlink == 0 && !self.trash.has(id)), || {
+            ensure(self.namespace.orphans().contains(&id) == (nlink == 0 && !self.trash.has(id)), || {
                 format!("inode {id} with nlink {nlink} as an orphan")
             })?;
         }
-        let orphan = self.orphans.iter().find(|(id, ())| !self.inodes.contains(id));
+        let orphan = self.namespace.orphans().iter().find(|(id, ())| !self.namespace.inodes().contains(id));
         ensure(orphan.is_none(), || format!("orphan {orphan:?} is not an inode"))
     }
 
     fn check_inodes(&self, progress: &CheckProgress) -> Check {
         let mut pages = 0;
-        for (id, inode) in progress.scan(self.inodes.iter()) {
-            ensure(id.0 < self.counters.next_inode, || format!("inode {id} was never given"))?;
-            ensure(self.acls_fit(id, &inode), || format!("inode {id} contradicts its ACLs"))?;
+        for (id, inode) in progress.scan(self.namespace.inodes().iter()) {
+            ensure(id.0 < self.next_inode().0, || format!("inode {id} was never given"))?;
+            ensure(self.view().acls_fit(id, &inode), || format!("inode {id} contradicts its ACLs"))?;
             let body_fits = match (&inode.body, inode.kind) {
                 (Body::Directory { .. }, kind) => kind == Kind::Directory,
                 (Body::Symlink(target), kind) => kind == Kind::Symlink && inode.size_bytes == target.len() as u64,
@@ -213,10 +191,10 @@ impl Table {
             ensure(inode.size_bytes <= FILE_BYTES_MAX, || format!("inode {id} is too large"))?;
             pages += inode.mapped_pages;
         }
-        ensure(pages == self.counters.mapped_pages, || "mapped pages do not add up".into())?;
-        let uncharged_pages: u64 = self.inodes.iter().map(|(_, inode)| inode.uncharged_pages()).sum();
-        ensure(uncharged_pages == self.counters.uncharged_pages, || "uncharged pages do not add up".into())?;
-        let xattr = self.xattrs.iter().find(|(key, _)| !self.inodes.contains(&key.inode()));
+        ensure(pages == self.namespace.pages().0, || "mapped pages do not add up".into())?;
+        let uncharged_pages: u64 = self.namespace.inodes().iter().map(|(_, inode)| inode.uncharged_pages()).sum();
+        ensure(uncharged_pages == self.namespace.pages().1, || "uncharged pages do not add up".into())?;
+        let xattr = self.namespace.xattrs().iter().find(|(key, _)| !self.namespace.inodes().contains(&key.inode()));
         ensure(xattr.is_none(), || format!("{xattr:?} belongs to no inode"))
     }
 
@@ -225,7 +203,7 @@ impl Table {
             self.check_layer(layer, progress)?;
         }
         self.check_dead()?;
-        for (id, inode) in progress.scan(self.inodes.iter()) {
+        for (id, inode) in progress.scan(self.namespace.inodes().iter()) {
             let end = self.extents.live(id, 0, u64::MAX).last().map_or(0, |(offset, run)| run.end(offset));
             ensure(end == 0 || (inode.kind == Kind::File && end <= inode.size_bytes), || {
                 format!("inode {id} has bytes at {end}")
@@ -234,7 +212,7 @@ impl Table {
         self.check_allocated()?;
         let (mut base, mut fresh) = (totals(self.pages_in(Layer::Base)), totals(self.pages_in(Layer::Fresh)));
         let mut allocated = totals(self.extents.allocated().0.iter().map(|((id, start), end)| (id, end - start)));
-        let mut inodes = progress.scan(self.inodes.iter());
+        let mut inodes = progress.scan(self.namespace.inodes().iter());
         let wrong = inodes.find(|(id, inode)| base(*id) + fresh(*id) + allocated(*id) != inode.mapped_pages);
         ensure(wrong.is_none(), || format!("mapped pages of {wrong:?} are wrong"))
     }
@@ -243,8 +221,8 @@ impl Table {
         let mut last = (InodeId(0), 0);
         for ((id, offset), run) in progress.scan(self.extents.layer(layer).iter()) {
             ensure(last <= (id, offset), || format!("extents of inode {id} overlap at {offset}"))?;
-            ensure(self.inodes.contains(&id), || format!("extents of inode {id}, which is not there"))?;
-            ensure(self.lies_in_chunk(id, offset, run), || {
+            ensure(self.namespace.inodes().contains(&id), || format!("extents of inode {id}, which is not there"))?;
+            ensure(self.chunks.lies_in_chunk(id, offset, run), || {
                 format!("inode {id} at {offset} lies outside chunk {}", run.chunk)
             })?;
             ensure(run.length_bytes > 0, || format!("inode {id} has an empty extent at {offset}"))?;
@@ -263,15 +241,6 @@ impl Table {
         })
     }
 
-    pub(crate) fn lies_in_chunk(&self, id: InodeId, offset: u64, run: Run) -> bool {
-        let inline = self.inline.get(&run.chunk);
-        let inline =
-            inline.filter(|chunk| chunk.inode == id && chunk.span.start <= offset && run.end(offset) <= chunk.span.end);
-        let chunk_bytes = self.chunks.get(&run.chunk).map(|chunk| chunk.plain_bytes() as usize);
-        let chunk_bytes = chunk_bytes.or(inline.map(|chunk| chunk.inline.plain_bytes()));
-        chunk_bytes.is_some_and(|bytes| run.chunk_offset as usize + run.length_bytes as usize <= bytes)
-    }
-
     /// Dead intervals are apart and not adjacent, and each fresh extent lies in one.
     fn check_dead(&self) -> Check {
         let mut last = (InodeId(0), 0);
@@ -279,7 +248,9 @@ impl Table {
             ensure(from < to && (last.0 != id || last.1 < from), || {
                 format!("dead intervals of inode {id} are not apart at {from}")
             })?;
-            ensure(self.inodes.contains(&id), || format!("inode {id} is not there and has dead intervals"))?;
+            ensure(self.namespace.inodes().contains(&id), || {
+                format!("inode {id} is not there and has dead intervals")
+            })?;
             last = (id, to);
         }
         let outside = self.extents.layer(Layer::Fresh).iter().find(|&((id, offset), run)| {
@@ -296,7 +267,7 @@ impl Table {
             ensure(start < end && (last.0 != id || last.1 < start), || {
                 format!("allocated pages of inode {id} are not apart at page {start}")
             })?;
-            let file = self.inodes.get(&id).is_some_and(|inode| inode.kind == Kind::File);
+            let file = self.namespace.inodes().get(&id).is_some_and(|inode| inode.kind == Kind::File);
             ensure(file, || format!("inode {id} has allocated pages but is not a file"))?;
             let touching = self.extents.live(id, start * PAGE, end * PAGE).next();
             ensure(touching.is_none(), || format!("inode {id} has an extent in allocated pages: {touching:?}"))?;
@@ -308,15 +279,15 @@ impl Table {
 
     /// The bytes of its chunk that each extent names, and one for each chunk that export holds retain.
     fn named_bytes(&self) -> impl Iterator<Item = (ChunkId, u64)> {
-        let runs = self.extents.all().chain(self.past_extents.data_from(Default::default()));
-        let retained = self.holds.retained_chunks().map(|chunk| (chunk, 1));
+        let runs = self.extents.all().chain(self.snapshots.past_extents().data_from(Default::default()));
+        let retained = self.chunks.holds().retained_chunks().map(|chunk| (chunk, 1));
         runs.map(|(_, run)| (run.chunk, u64::from(run.length_bytes))).chain(retained)
     }
 
     fn check_live_bytes(&self, progress: &CheckProgress) -> Check {
         let stated = || {
-            let inline = self.inline.iter().map(|(id, chunk)| (*id, chunk.live_bytes));
-            progress.scan(self.chunks.iter().map(|(id, chunk)| (id, chunk.live_bytes)).chain(inline))
+            let inline = self.chunks.inline().iter().map(|(id, chunk)| (*id, chunk.live_bytes));
+            progress.scan(self.chunks.all().iter().map(|(id, chunk)| (id, chunk.live_bytes)).chain(inline))
         };
         if fingerprint(stated()) == fingerprint(progress.scan(self.named_bytes())) {
             return Ok(());
@@ -336,96 +307,79 @@ impl Table {
         }
     }
 
-    fn check_inline(&self) -> Check {
-        for (id, chunk) in self.inline.iter() {
-            ensure(chunk.live_bytes > 0, || format!("inline chunk {id} has no live bytes"))?;
-            let is_own = id.0 < self.counters.next_chunk && !self.chunks.contains(id);
-            ensure(is_own, || format!("inline chunk {id} was never given, or has shards too"))?;
-            ensure(chunk.inline.verified().is_some(), || format!("inline chunk {id} is damaged"))?;
-        }
-        let bytes: u64 = self.inline.iter().map(|(_, chunk)| weight(&chunk.inline)).sum();
-        ensure(bytes == self.inline_bytes && bytes <= INLINE_ROOM_BYTES, || format!("inline chunks take {bytes} bytes"))
-    }
-
-    fn check_chunks(&self, progress: &CheckProgress) -> Check {
-        let mut used: BTreeMap<GroupId, u64> = BTreeMap::new();
-        let (mut freed, mut stripes) = (0, Stripes::default());
-        for (id, chunk) in progress.scan(self.chunks.iter()) {
-            let bytes = chunk.live_bytes;
-            ensure(id.0 < self.counters.next_chunk, || format!("chunk {id} was never given"))?;
-            let on_list = self.freed.contains(&(chunk.freed_ns, id));
-            ensure(on_list == (bytes == 0), || format!("chunk {id} with {bytes} live bytes, freed: {on_list}"))?;
-            freed += usize::from(on_list);
-            if bytes > 0 {
-                stripes.count(&chunk, true);
-            }
-            let is_listed = self.chunks_by_group.contains(&(chunk.group, id));
-            ensure(is_listed, || format!("chunk {id} is not listed in its group"))?;
-            *used.entry(chunk.group).or_default() += u64::from(chunk.length_bytes);
-        }
-        ensure(self.fills_add_up(), || "the space of live chunks differs from a recount".into())?;
-        ensure(stripes == self.stripes, || "live chunks are counted wrongly".into())?;
-        ensure(freed == self.freed.len(), || "the freed list names chunks that are not there".into())?;
-        ensure(self.chunks_by_group.len() == self.chunks.len(), || "groups list chunks that are not there".into())?;
-        for (id, group) in self.groups.iter() {
-            let bytes = used.remove(id).unwrap_or(0);
-            ensure(group.used_bytes == bytes, || format!("group {id} says {}, has {bytes}", group.used_bytes))?;
-            ensure(id.0 < self.counters.next_group, || format!("group {id} is above the next"))?;
-            ensure(self.storage.layout(group.layout).is_some(), || format!("group {id} has an unknown layout"))?;
-            let is_listed = self.group_changes.contains(&(group.changed, *id));
-            ensure(is_listed && group.changed <= self.counters.groups_version, || {
-                format!("group {id} is not under its last change {}", group.changed)
-            })?;
-        }
-        ensure(self.group_changes.len() == self.groups.len(), || "groups and their changes differ in number".into())?;
-        ensure(used.is_empty(), || format!("chunks in unknown groups: {used:?}"))
-    }
-
-    /// Chunk ids that the leader took are nobody else's.
-    fn check_taken(&self) -> Check {
-        let taken = self.counters.taken;
-        if taken == Taken::default() {
-            return Ok(());
-        }
-        let all = taken.first..taken.first.saturating_add(TAKEN_CHUNKS);
-        ensure(all.end <= self.counters.next_chunk, || "the leader took chunk ids that were never given".into())?;
-        for id in all.clone().map(ChunkId).filter(|id| taken.has(*id)) {
-            ensure(!self.chunks.contains(&id), || format!("chunk {id} is used, and the leader may use it still"))?;
-        }
-        let of_session = |range: &Range<u64>| range.start < all.end && all.start < range.end;
-        let shared = self.sessions.iter().find(|(_, session)| session.chunk_ranges.iter().any(of_session));
-        ensure(shared.is_none(), || format!("session {:?} has chunk ids of the leader", shared.map(|(id, _)| id)))
-    }
-
     fn check_sessions(&self) -> Check {
-        let mut reserved: u64 = self.reservations.records().map(|it| it.bytes).sum();
+        let mut reserved: u64 = self.sessions.reservations().records().map(|it| it.bytes).sum();
         let mut next_free = 0;
         let mut ranges: Vec<_> = Vec::new();
         for (id, session) in self.sessions.iter() {
-            ensure(id.0 < self.counters.next_session, || format!("session {id} was never given"))?;
-            let by_key = self.client_keys.get(&session.client_key);
+            ensure(id.0 < self.sessions.next_id(), || format!("session {id} was never given"))?;
+            let by_key = self.sessions.by_key().get(&session.client_key);
             ensure(by_key == Some(id), || format!("session {id} is not under its client key"))?;
             ensure(session.replies.len() <= SESSION_IN_FLIGHT_MAX + 1, || {
                 format!("session {id} keeps too many replies")
             })?;
             let lowest = session.replies.first().map_or(u64::MAX, |(sequence, _)| *sequence);
             ensure(lowest >= session.acknowledged_below, || format!("session {id} keeps acknowledged replies"))?;
-            ensure(session.inodes.end <= self.counters.next_inode, || {
+            ensure(session.inodes.end <= self.next_inode().0, || {
                 format!("session {id} has inode numbers that were never given")
             })?;
             reserved += session.reserved_bytes;
             ranges.extend(session.chunk_ranges.iter().cloned());
         }
-        ensure(self.client_keys.len() == self.sessions.len(), || "client keys and sessions differ in number".into())?;
-        ensure(reserved == self.reservations.total_bytes(), || "reservations do not add up".into())?;
+        ensure(self.sessions.by_key().len() == self.sessions.len(), || {
+            "client keys and sessions differ in number".into()
+        })?;
+        ensure(reserved == self.sessions.reservations().total_bytes(), || "reservations do not add up".into())?;
         ranges.sort_by_key(|range| range.start);
         for range in ranges {
             ensure(range.start >= next_free && range.start < range.end, || format!("chunk range {range:?} overlaps"))?;
             next_free = range.end;
-            ensure(range.end <= self.counters.next_chunk, || format!("chunk range {range:?} was never given"))?;
-            let known = self.chunks.range(Included(&ChunkId(range.start)), Excluded(&ChunkId(range.end))).next();
+            ensure(range.end <= self.next_chunk().0, || format!("chunk range {range:?} was never given"))?;
+            let known = self.chunks.all().range(Included(&ChunkId(range.start)), Excluded(&ChunkId(range.end))).next();
             ensure(known.is_none(), || format!("chunk {known:?} is used and still reserved"))?;
         }
         Ok(())
+    }
+
+    pub(crate) fn snapshot_holds_are_consistent(&self) -> bool {
+        self.volume.snapshot_holds.iter().all(|it| {
+            self.snapshots.get(it.snapshot).is_some() && owner_of(it).is_none_or(|owner| self.has_session(owner))
+        })
+    }
+
+    pub(crate) fn snapshots_are_consistent(&self) -> bool {
+        if !self.snapshots.is_indexed() {
+            return false;
+        }
+        let (mut held, mut last) = (BTreeMap::<u64, u64>::new(), (InodeId(0), 0));
+        let are_extents_valid = self.snapshots.past_extents().runs().iter().all(|((layer, offset), run)| {
+            *held.entry(tag_of(layer)).or_default() += if run.chunk == HOLE { 0 } else { run.length_bytes.into() };
+            std::mem::replace(&mut last, (layer, run.end(offset))) <= (layer, offset)
+                && (run.chunk == HOLE || self.chunks.lies_in_chunk(live(layer), offset, run))
+        });
+        let is_marked = |id| {
+            self.namespace
+                .inodes()
+                .get(&InodeId(id))
+                .is_some_and(|it| it.flags.contains(InodeFlags::SNAPSHOTS) && it.nlink > 0)
+        };
+        are_extents_valid
+            && self.snapshot_holds_are_consistent()
+            && self.snapshots.schedules().all(|it| is_marked(it.directory) || self.replica().is_some())
+            && self.snapshots.starting_at(0).all(|it| {
+                it.held_bytes == held.get(&(it.id & INDEX_TAG)).copied().unwrap_or(0)
+                    && it.id <= self.volume.last_snapshot
+                    && (it.is_deleted || it.is_detached() != is_marked(it.directory))
+            })
+    }
+
+    pub(crate) fn ancestry_is_consistent(&self) -> bool {
+        let mut derived = Ancestry::default();
+        self.quotas.directories().for_each(|directory| derived.count_scope(directory, 1));
+        self.sessions
+            .iter()
+            .filter_map(|(_, session)| session.owner.as_ref())
+            .for_each(|owner| derived.count_session(owner, 1));
+        self.namespace.ancestry_matches(&derived, self.locks.records().map(|it| InodeId(it.inode)))
     }
 }

@@ -16,8 +16,8 @@ const ENCODED_MAP_BYTES_MAX: usize = 768;
 impl Table {
     /// A grant without rights and names.
     pub fn facts(&self, id: InodeId) -> Option<Grant> {
-        let inode = self.inode(id).ok()?;
-        let has_xattrs = self.listed_xattrs(id).next().is_some();
+        let inode = self.view().inode(id).ok()?;
+        let has_xattrs = self.view().listed_xattrs(id).next().is_some();
         let mut grant = Grant { attr: Some(inode.attr(id)), has_xattrs, ..Grant::default() };
         if let Body::Directory { parent, next_cookie, .. } = inode.body {
             (grant.parent, grant.next_cookie) = (parent.0, next_cookie);
@@ -35,22 +35,16 @@ impl Table {
 
     /// The entry of a name; its inode is 0 if there is none.
     pub fn entry(&self, parent: InodeId, name: &Bytes) -> DirectoryEntry {
-        let absent = DirectoryEntry { name: name.clone(), ..DirectoryEntry::default() };
-        match self.dentry(parent, name) {
-            Some(dentry) => {
-                DirectoryEntry { inode: dentry.inode.0, kind: dentry.kind.into(), cookie: dentry.cookie, ..absent }
-            }
-            None => absent,
-        }
+        self.view().entry(parent, name)
     }
 
     /// `None` if the inode does not exist.
     pub fn kind_of(&self, id: InodeId) -> Option<Kind> {
-        self.inode(id).ok().map(|inode| inode.kind)
+        self.view().inode(id).ok().map(|inode| inode.kind)
     }
 
     /// Number of the next inode that is made.
     pub fn next_inode(&self) -> InodeId {
-        InodeId(self.counters.next_inode)
+        self.namespace.next_inode()
     }
 }

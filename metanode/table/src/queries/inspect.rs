@@ -4,40 +4,19 @@ use crate::Table;
 use crate::state::extents::Layer;
 use crate::state::view::paths::absolute;
 use holdfast_common::{ChunkId, InodeId};
-use holdfast_proto::meta::{ChunkFile, ChunkRecord};
+use holdfast_proto::meta::ChunkFile;
 use holdfast_proto::snapshots::tag_of;
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
-/// Chunks of one page.
-const CHUNKS_PAGE_MAX: usize = 1024;
 /// Files of one page, and about how many bytes they may have: a frame's header holds 1 MiB.
 const FILES_PAGE_MAX: usize = 8192;
 const FILES_PAGE_BYTES_MAX: usize = 512 << 10;
 
 impl Table {
-    /// Live chunks behind one, ascending, and whether others follow.
-    pub fn live_chunks(&self, after: ChunkId, max_count: usize) -> (Vec<ChunkRecord>, bool) {
-        let behind = self.chunks.range(Bound::Excluded(&after), Bound::Unbounded);
-        let mut live = behind.filter(|(_, chunk)| chunk.live_bytes > 0).map(|(id, chunk)| chunk.record(id));
-        let page = live.by_ref().take(max_count.clamp(1, CHUNKS_PAGE_MAX)).collect();
-        (page, live.next().is_some())
-    }
-
-    /// Count of live chunks.
-    pub fn live_count(&self) -> u64 {
-        (self.chunks.len() - self.freed.len()) as u64
-    }
-
-    /// Count of files that have inline chunks.
-    pub fn inline_files_count(&self) -> usize {
-        self.inline.iter().map(|(_, chunk)| chunk.inode).collect::<BTreeSet<_>>().len()
-    }
-
     /// A page of the files that have bytes in these chunks, each with one of its paths.
     pub fn files_of(&self, chunks: &BTreeSet<ChunkId>, after: (ChunkId, InodeId)) -> Vec<ChunkFile> {
         let mut found = BTreeSet::new();
-        let trees = [self.extents.base(), self.extents.layer(Layer::Fresh), self.past_extents.runs()];
+        let trees = [self.extents.base(), self.extents.layer(Layer::Fresh), self.snapshots.past_extents().runs()];
         for chunk in chunks.range(after.0..).copied() {
             let extents = trees.into_iter().flat_map(|runs| runs.referring_to(chunk, (InodeId(0), 0)));
             for pair in extents.map(|((inode, _), _)| (chunk, inode)).filter(|pair| *pair > after) {
@@ -60,9 +39,10 @@ impl Table {
             chunk: chunk.0,
             inode: inode.0,
             path: self
+                .view()
                 .path_of(inode)
                 .filter(|_| tag_of(inode) == 0)
-                .or_else(|| self.path_of_past(inode))
+                .or_else(|| self.view().path_of_past(inode))
                 .map(absolute)
                 .unwrap_or_default(),
         };

@@ -8,11 +8,12 @@ mod escaped;
 use crate::Table;
 use crate::records::Dentry;
 use crate::records::key::{NameKey, NameProbe};
+use crate::state::quotas::Quotas;
+use crate::state::view::View;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::escaping;
 use holdfast_proto::meta::{Code, KeyEntry, KeyPage, Kind, ListKeys, Resolve};
-use holdfast_proto::object::Record;
 use prost::Message as _;
 use std::iter::Peekable;
 use std::ops::Bound::{Included, Unbounded};
@@ -50,72 +51,66 @@ impl<I: Iterator<Item = (NameKey, Dentry)>> Iterator for Children<I> {
     }
 }
 
-impl Table {
+/// Reads files as objects.
+#[derive(Clone, Copy)]
+struct Keys<'a> {
+    view: View<'a>,
+    quotas: &'a Quotas,
+}
+
+impl<'a> Keys<'a> {
+    /// A directory with a quota does not count as empty.
+    fn key_entry(self, id: InodeId) -> Result<KeyEntry, Code> {
+        self.view.key_entry(id).map(|it| KeyEntry { is_empty: it.is_empty && !self.quotas.limits_directory(id), ..it })
+    }
+
     /// Begins at the first entry whose key, or a key below it, may be at least `from`.
-    fn children<'a>(
-        &'a self,
-        directory: InodeId,
-        from: &[u8],
-    ) -> Children<impl Iterator<Item = (NameKey, Dentry)> + use<'a>> {
+    fn children(self, directory: InodeId, from: &[u8]) -> Children<impl Iterator<Item = (NameKey, Dentry)> + use<'a>> {
         let head = &from[..from.iter().position(|byte| *byte == b'/').map_or(from.len(), |slash| slash + 1)];
         let passed = (1..head.len()).filter(|length| head[*length] <= b'/').filter_map(|length| {
-            let dentry = self.dentry(directory, &head[..length])?;
+            let dentry = self.view.dentry(directory, &head[..length])?;
             (dentry.kind == Kind::Directory).then(|| ([&head[..length], b"/"].concat(), dentry))
         });
         let start = NameProbe::new(directory, &head[..head.len().min(NAME_BYTES_MAX)])
             .unwrap_or_else(|_| NameProbe::before_names(directory));
         let mut names = self
-            .dentries
+            .view
+            .namespace
+            .dentries()
             .range(Included(&start), Unbounded)
             .take_while(move |(key, _)| key.inode() == directory)
-            .chain(self.past().names(directory, start.name()))
+            .chain(self.view.names(directory, start.name()))
             .peekable();
         // The probe may have been cut.
         names.next_if(|(key, _)| key.name() < head);
         Children { directory, names, deferred: passed.collect() }
     }
 
-    /// The entries along a path, up to the first missing name.
-    pub fn resolve(&self, op: &Resolve) -> Result<KeyPage, Code> {
-        let mut page = KeyPage { entries: vec![self.key_entry(InodeId(op.inode))?], ..KeyPage::default() };
-        page.entries.extend(self.entries_along(InodeId(op.inode), &op.names));
-        if (1..=KEY_BYTES_MAX).contains(&op.key.len()) {
-            self.resolve_escaped(&op.key, &mut page);
-        }
-        Some(page).filter(|page| page.encoded_len() <= PAGE_BYTES_MAX).ok_or(Code::TooBig)
-    }
-
-    fn entries_along<N: AsRef<[u8]>>(&self, mut inode: InodeId, names: &[N]) -> Vec<KeyEntry> {
+    fn entries_along<N: AsRef<[u8]>>(self, mut inode: InodeId, names: &[N]) -> Vec<KeyEntry> {
         let descend = |name: &N| {
-            inode = self.dentry(inode, name.as_ref())?.inode;
+            inode = self.view.dentry(inode, name.as_ref())?.inode;
             self.key_entry(inode).ok()
         };
         names.iter().map_while(descend).collect()
     }
 
     /// Whether listings of objects omit it.
-    fn is_internal(&self, name: &[u8], dentry: &Dentry) -> Result<bool, Code> {
+    fn is_internal(self, name: &[u8], dentry: &Dentry) -> Result<bool, Code> {
         let name = name.strip_suffix(b"/").unwrap_or(name);
-        Ok(name == escaping::DIRECTORY.as_bytes() || self.directory_record(dentry)?.is_private(name))
-    }
-
-    pub(crate) fn directory_record(&self, dentry: &Dentry) -> Result<Record, Code> {
-        Ok(if dentry.kind == Kind::Directory {
-            Record::read(self.key_entry(dentry.inode)?.record)
-        } else {
-            Record::default()
-        })
+        Ok(name == escaping::DIRECTORY.as_bytes() || self.view.directory_record(dentry)?.is_private(name))
     }
 
     /// Whether the tree has only implicit directories, which were kept for their settings. Adds those that it reads to `searched`.
-    fn is_vacant(&self, dentry: &Dentry, searched: &mut Vec<InodeId>) -> bool {
-        if searched.len() == VACANT_MAX || !self.directory_record(dentry).is_ok_and(|it| it.is_implicit) {
+    fn is_vacant(self, dentry: &Dentry, searched: &mut Vec<InodeId>) -> bool {
+        if searched.len() == VACANT_MAX || !self.view.directory_record(dentry).is_ok_and(|it| it.is_implicit) {
             return false;
         }
         searched.push(dentry.inode);
         // By cookie, because the order of names also passes all that a snapshot lacks.
         let mut cookie = 0;
-        while let Some(child) = self.read_directory(dentry.inode, cookie, 1, false).unwrap_or_default().entries.pop() {
+        while let Some(child) =
+            self.view.read_directory(dentry.inode, cookie, 1, false).unwrap_or_default().entries.pop()
+        {
             cookie = child.cookie;
             if !self.is_vacant(&Dentry { inode: InodeId(child.inode), kind: child.kind(), cookie }, searched) {
                 return false;
@@ -124,17 +119,10 @@ impl Table {
         true
     }
 
-    /// A page, and the directories that were read for it.
-    pub fn list_keys(&self, op: &ListKeys) -> Result<(KeyPage, Vec<InodeId>), Code> {
-        let mut sources = Vec::from_iter(self.escaped_source(op, &[], InodeId(op.inode)));
-        let (page, mut read) = self.list_plain(op, &mut sources)?;
-        Ok((if sources.is_empty() { page } else { self.merge_escaped(op, page, &sources, &mut read)? }, read))
-    }
-
     /// Lists the keys that are paths, and adds the sources of the directories that it enters.
-    fn list_plain(&self, op: &ListKeys, sources: &mut Vec<escaped::Source>) -> Result<(KeyPage, Vec<InodeId>), Code> {
+    fn list_plain(self, op: &ListKeys, sources: &mut Vec<escaped::Source>) -> Result<(KeyPage, Vec<InodeId>), Code> {
         let (top, prefix) = (InodeId(op.inode), op.prefix.as_bytes());
-        self.directory(top)?;
+        self.view.directory(top)?;
         let mut from = prefix.max(&op.from[..]).to_vec();
         let (mut page, mut read, mut page_bytes, mut examined) = (KeyPage::default(), vec![top], 0, 0);
         let mut open = vec![(Vec::new(), self.children(top, &from))];
@@ -207,4 +195,27 @@ impl Table {
 fn common_prefix<'a>(key: &'a str, op: &ListKeys) -> Option<&'a str> {
     let position = key.strip_prefix(&op.prefix)?.find(&op.delimiter).filter(|_| !op.delimiter.is_empty())?;
     Some(&key[..op.prefix.len() + position + op.delimiter.len()])
+}
+
+impl Table {
+    /// The entries along a path, up to the first missing name.
+    pub fn resolve(&self, op: &Resolve) -> Result<KeyPage, Code> {
+        let mut page = KeyPage { entries: vec![self.keys().key_entry(InodeId(op.inode))?], ..KeyPage::default() };
+        page.entries.extend(self.keys().entries_along(InodeId(op.inode), &op.names));
+        if (1..=KEY_BYTES_MAX).contains(&op.key.len()) {
+            self.keys().resolve_escaped(&op.key, &mut page);
+        }
+        Some(page).filter(|page| page.encoded_len() <= PAGE_BYTES_MAX).ok_or(Code::TooBig)
+    }
+
+    /// A page, and the directories that were read for it.
+    pub fn list_keys(&self, op: &ListKeys) -> Result<(KeyPage, Vec<InodeId>), Code> {
+        let mut sources = Vec::from_iter(self.keys().escaped_source(op, &[], InodeId(op.inode)));
+        let (page, mut read) = self.keys().list_plain(op, &mut sources)?;
+        Ok((if sources.is_empty() { page } else { self.keys().merge_escaped(op, page, &sources, &mut read)? }, read))
+    }
+
+    fn keys(&self) -> Keys<'_> {
+        Keys { view: self.view(), quotas: &self.quotas }
+    }
 }

@@ -1,9 +1,8 @@
 //! How much memory a table takes, and which operations a metanode still proposes when its tables take too much.
 
 use crate::Table;
-use crate::operations::kinds::{frees, is_leader_only};
+use crate::kinds::{frees, is_leader_only};
 use holdfast_proto::meta::mutation::Op;
-use std::fmt::Debug;
 
 /// Resident memory for 100 bytes of packed records: spare room in leaves, branches, and the allocator's headers and holes.
 /// The example `large_table` prints the estimate beside the measurement.
@@ -16,13 +15,12 @@ impl Table {
     /// and after a restart, and falls as soon as records are deleted.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        let files = self.inodes.bytes() + self.orphans.bytes() + self.xattrs.bytes() + self.locks.bytes();
-        let names = self.dentries.bytes() + self.cookies.bytes() + self.ancestry.bytes() + self.events.bytes();
-        let chunks = self.chunks.bytes() + self.chunks_by_group.bytes() + self.freed.bytes() + self.fills.bytes();
-        let past = self.trash.bytes() + self.versions.bytes() + self.past_extents.bytes();
-        let packed_bytes = (files + names + self.extents.bytes() + chunks + past) as u64;
-        let plain_count = (self.sessions.len() + self.groups.len() + self.quotas.len()) as u64 + self.snapshots.count();
-        packed_bytes * RESIDENT_PERCENT / 100 + plain_count * PLAIN_RECORD_BYTES + self.inline_bytes
+        let past = self.trash.bytes() + self.snapshots.versions().bytes() + self.snapshots.past_extents().bytes();
+        let files = self.namespace.bytes() + self.locks.bytes() + self.events.encoded().bytes();
+        let packed_bytes = (files + self.extents.bytes() + self.chunks.bytes() + past) as u64;
+        let plain_count = (self.sessions.len() + self.chunks.groups().index().len() + self.quotas.len()) as u64
+            + self.snapshots.count();
+        packed_bytes * RESIDENT_PERCENT / 100 + plain_count * PLAIN_RECORD_BYTES + self.chunks.inline_bytes()
     }
 }
 

@@ -1,13 +1,18 @@
 //! The leases that an operation needs on inodes and names.
 
 use crate::Table;
+use crate::records::key::dentry_probe;
+use crate::state::namespace::ancestry::Ancestry;
+use crate::state::trash::Trash;
+use crate::state::view::View;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::snapshots::{DIRECTORY_NAME, live};
-use std::fmt::Debug;
+use holdfast_proto::volume::{Removal, RemovedName};
+use std::collections::BTreeSet;
 
 /// Use that an operation makes of an inode.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,26 +52,27 @@ impl Need {
 /// Needs of an operation, by the inodes that its names lead to now.
 pub fn needs_of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
     let mut needs = Vec::new();
-    op.effects().into_iter().for_each(|effect| add_needs(effect, table, &mut needs));
+    op.effects().into_iter().for_each(|effect| add_needs(effect, table.view(), &table.trash, &mut needs));
     needs.into_iter().filter(|(inode, _)| *inode != 0).map(|(inode, need)| (InodeId(inode), need)).collect()
 }
 
-fn add_needs(effect: Effect<'_>, table: &Table, needs: &mut Vec<(u64, Need)>) {
+fn add_needs(effect: Effect<'_>, view: View<'_>, trash: &Trash, needs: &mut Vec<(u64, Need)>) {
     let name = |parent: u64, name: &Bytes| (parent, Need::Name(name.clone()));
-    let named = |parent: u64, name: &Bytes| (table.entry(InodeId(parent), name).inode, Need::Attributes);
+    let named = |parent: u64, name: &Bytes| (view.entry(InodeId(parent), name).inode, Need::Attributes);
+    let ancestry = view.namespace.ancestry();
     let index = |directory: u64| (directory, Need::Name(DIRECTORY_NAME.into()));
-    let trashed = |id| table.trash.inode_of(id).unwrap_or_default();
+    let trashed = |id| trash.inode_of(id).unwrap_or_default();
     match effect {
         Effect::Inode(inode, how) => {
             if matches!(how, Use::Lock) {
-                needs.extend(table.ancestry.parents_of(InodeId(inode)).flat_map(|parent| pinned_from(parent, table)));
+                needs.extend(ancestry.parents_of(InodeId(inode)).flat_map(|parent| pinned_from(parent, ancestry)));
             }
             needs.push((inode, Need::of(how)));
         }
         Effect::Create(op) if op.unnamed => {}
         Effect::Create(op) => {
             needs.push(name(op.parent, &op.name));
-            match table.former_directory(op) {
+            match view.former_directory(op) {
                 Some(former) => needs.push((live(former).0, Need::Attributes)),
                 None if op.exclusive => {}
                 None => needs.push(named(op.parent, &op.name)),
@@ -81,27 +87,45 @@ fn add_needs(effect: Effect<'_>, table: &Table, needs: &mut Vec<(u64, Need)>) {
         }
         Effect::Restore(op) => {
             needs.extend([name(op.parent, &op.name), (trashed(op.id).0, Need::Attributes)]);
-            if table.declared_lock(trashed(op.id)).is_some() {
-                needs.extend(pinned_from(InodeId(op.parent), table));
+            if view.declared_lock(trashed(op.id)).is_some() {
+                needs.extend(pinned_from(InodeId(op.parent), ancestry));
             }
         }
         Effect::Purge(id) => needs.push((trashed(id).0, Need::Touch)),
         Effect::AccessTimes(accesses) => needs.extend(accesses.iter().map(|access| (access.inode, Need::Touch))),
         Effect::SnapshotIndex(directory) => needs.push(index(directory)),
-        Effect::UnlistSnapshot(id) => {
-            needs.extend(table.snapshots.starting_at(id).next().map(|it| index(it.directory)))
-        }
+        Effect::UnlistSnapshot(id) => needs.extend(view.snapshots.starting_at(id).next().map(|it| index(it.directory))),
         Effect::Transaction(op) => {
             for step in op.ops() {
-                step.effects().into_iter().for_each(|effect| add_needs(effect, table, needs));
+                step.effects().into_iter().for_each(|effect| add_needs(effect, view, trash, needs));
             }
         }
-        Effect::Removal(op) => needs.extend(table.needs_of_removal(op)),
+        Effect::Removal(op) => needs.extend(needs_of_removal(ancestry, op)),
         Effect::TakeSnapshot | Effect::SetPolicy(_) | Effect::Administer | Effect::Batch => {}
     }
 }
 
 /// The directories that a new lock pins. No mount may have deferred their renaming.
-fn pinned_from(directory: InodeId, table: &Table) -> impl Iterator<Item = (u64, Need)> {
-    table.ancestry.upward(directory).take_while(|it| !table.ancestry.is_pinned(*it)).map(|it| (it.0, Need::Look))
+fn pinned_from(directory: InodeId, ancestry: &Ancestry) -> impl Iterator<Item = (u64, Need)> {
+    ancestry.upward(directory).take_while(|it| !ancestry.is_pinned(*it)).map(|it| (it.0, Need::Look))
+}
+
+/// Includes the directories up to the top: another mount may have deferred a rename or a change of mode there.
+fn needs_of_removal(ancestry: &Ancestry, op: &Removal) -> Vec<(u64, Need)> {
+    let (top, mut seen, mut needs) = (op.requester.as_ref().map_or(0, |by| by.top), BTreeSet::new(), Vec::new());
+    // A user chooses the names, and the reply's grant would make the mount cache `..` as absent.
+    let is_valid = |it: &&RemovedName| dentry_probe(InodeId(it.parent), &it.name).is_ok();
+    for it in op.names.iter().take(Removal::NAMES_MAX).filter(is_valid) {
+        needs.extend([(it.parent, Need::Name(it.name.clone())), (it.inode, Need::Attributes)]);
+        seen.insert(it.parent);
+    }
+    for parent in seen.clone().into_iter().filter(|it| *it != top) {
+        for above in ancestry.upward(InodeId(parent)).skip(1).take_while(|it| seen.insert(it.0)) {
+            needs.push((above.0, Need::Look));
+            if above.0 == top {
+                break;
+            }
+        }
+    }
+    needs
 }

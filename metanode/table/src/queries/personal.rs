@@ -4,7 +4,11 @@
 
 use crate::guards::access::{SEARCH, WRITE};
 use crate::level::TRASH_LEVEL;
-use crate::state::view::paths::{Link, PATH_BYTES_MAX};
+use crate::records::Link;
+use crate::state::quotas::Quotas;
+use crate::state::trash::Trash;
+use crate::state::view::View;
+use crate::state::view::paths::PATH_BYTES_MAX;
 use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::{AclKind, InodeId};
@@ -26,7 +30,9 @@ fn last_name(path: &Bytes) -> Bytes {
 
 /// The tree below a requester's top directory.
 struct Reach<'a> {
-    table: &'a Table,
+    view: View<'a>,
+    trash: &'a Trash,
+    quotas: &'a Quotas,
     by: &'a Requester,
     steps: usize,
 }
@@ -34,13 +40,13 @@ struct Reach<'a> {
 impl Reach<'_> {
     /// The names from a directory up to the top, if the user may search every directory on the way.
     fn names_above(&mut self, mut directory: InodeId) -> Option<Vec<Bytes>> {
-        let (table, mut names, mut length) = (self.table, Vec::new(), 0);
-        while length <= PATH_BYTES_MAX && table.permits(self.by, directory, SEARCH) {
+        let (view, mut names, mut length) = (self.view, Vec::new(), 0);
+        while length <= PATH_BYTES_MAX && view.permits(self.by, directory, SEARCH) {
             if directory.0 == self.by.top {
                 return Some(names);
             }
-            let (parent, name) = match table.ancestry.links(directory, Link::default()).next() {
-                Some(link) => (link.0, Bytes::copy_from_slice(table.cookies.get(&link)?.name())),
+            let (parent, name) = match view.namespace.ancestry().links(directory, Link::default()).next() {
+                Some(link) => (link.0, Bytes::copy_from_slice(view.namespace.cookies().get(&link)?.name())),
                 None => self.latest_entry(directory).map(|it| (InodeId(it.parent), last_name(&it.path)))?,
             };
             (directory, length) = (parent, length + name.len() + 1);
@@ -51,18 +57,18 @@ impl Reach<'_> {
     }
 
     fn latest_entry(&self, inode: InodeId) -> Option<Trashed> {
-        self.table.trash.get(self.table.trash.latest_of(inode)?)
+        self.trash.get(self.trash.latest_of(inode)?)
     }
 
     /// The path of an entry from the top, if it is the user's.
     fn path_of(&mut self, entry: &Trashed) -> Option<Bytes> {
         self.steps += 1;
         let id = InodeId(entry.inode);
-        let inode = self.table.inodes.get(&id).filter(|it| it.uid == self.by.uid)?;
+        let inode = self.view.namespace.inodes().get(&id).filter(|it| it.uid == self.by.uid)?;
         let mut names = self.names_above(InodeId(entry.parent))?;
         // A file that lived on under another name may have received data that was never below the top.
         let has_stayed = if inode.nlink > 0 {
-            self.table.ancestry.is_within(id, InodeId(self.by.top))
+            self.view.namespace.ancestry().is_within(id, InodeId(self.by.top))
         } else {
             let last_parent = self.latest_entry(id)?.parent;
             last_parent == entry.parent || self.names_above(InodeId(last_parent)).is_some()
@@ -73,14 +79,14 @@ impl Reach<'_> {
     }
 
     fn page(&mut self, from: u64) -> Report {
-        let (table, mut report, mut bytes) = (self.table, Report::default(), 0);
-        for trashed in table.trash.entries_from(from) {
+        let (view, mut report, mut bytes) = (self.view, Report::default(), 0);
+        for trashed in self.trash.entries_from(from) {
             if bytes > PAGE_BYTES_MAX || self.steps > PAGE_STEPS_MAX {
                 report.next = Some(Bytes::copy_from_slice(&trashed.id.to_be_bytes()));
                 break;
             }
             let Some(path) = self.path_of(&trashed) else { continue };
-            let entry = table.trash_entry(Trashed { path, payer: Bytes::new(), ..trashed });
+            let entry = view.trash_entry(Trashed { path, payer: Bytes::new(), ..trashed });
             // Its tag and length take up to three bytes.
             bytes += entry.as_ref().map_or(0, |it| it.encoded_len() + 3);
             report.trash.extend(entry);
@@ -91,12 +97,12 @@ impl Reach<'_> {
     /// A page of the quotas that limit the user in a directory.
     fn quotas(&mut self, directory: InodeId, from: u64) -> Option<Report> {
         self.names_above(directory)?;
-        let (table, by, mut report) = (self.table, self.by, Report::default());
-        let directories = table.ancestry.scopes_above(directory).map(|it| (AccountKind::Directory, it.0));
+        let (view, by, mut report) = (self.view, self.by, Report::default());
+        let directories = view.namespace.ancestry().scopes_above(directory).map(|it| (AccountKind::Directory, it.0));
         let groups = by.gids.iter().map(|gid| (AccountKind::Group, u64::from(*gid)));
         let accounts: BTreeSet<_> = directories.chain(groups).chain([(AccountKind::User, by.uid.into())]).collect();
         for (index, (kind, id)) in (0_u64..).zip(accounts).skip_while(|(index, _)| *index < from) {
-            let Some(quota) = table.quotas.of(kind, id) else { continue };
+            let Some(quota) = self.quotas.of(kind, id) else { continue };
             if report.encoded_len() > PAGE_BYTES_MAX || self.steps > PAGE_STEPS_MAX {
                 report.next = Some(Bytes::copy_from_slice(&index.to_be_bytes()));
                 break;
@@ -111,11 +117,11 @@ impl Reach<'_> {
     }
 
     fn inspect(&mut self, id: InodeId) -> Option<Inspection> {
-        let inode = self.table.inodes.get(&id)?;
+        let inode = self.view.namespace.inodes().get(&id)?;
         let is_directory = inode.is_directory();
         let acl = if is_directory {
             self.names_above(id)?;
-            self.table.get_xattr(id, AclKind::Access.xattr()).unwrap_or_default()
+            self.view.get_xattr(id, AclKind::Access.xattr()).unwrap_or_default()
         } else {
             let entry = self.latest_entry(id)?;
             self.path_of(&entry).map(|_| Bytes::new())?
@@ -130,13 +136,13 @@ impl Table {
         if self.feature_level() < TRASH_LEVEL {
             return Err(Code::NotSupported);
         }
-        let (mut reach, mut report) = (Reach { table: self, by, steps: 0 }, Report::default());
+        let (mut reach, mut report) = (self.reach(by), Report::default());
         match subject {
             Subject::OwnSummary(_) => {
-                let top = self.live_directory(by.top).map_err(|denial| denial.code)?;
+                let top = self.view().live_directory(by.top).map_err(|denial| denial.code)?;
                 let policy = Some(Policy { trash_s: self.policy().trash_s, ..Policy::default() });
-                report.summary = Some(Summary { policy, purged_ns: self.governance.purged_ns, ..Summary::default() });
-                report.paths.extend(self.path_of(top));
+                report.summary = Some(Summary { policy, purged_ns: self.volume.purged_ns, ..Summary::default() });
+                report.paths.extend(self.view().path_of(top));
                 report.spare_bytes = self.spare_bytes();
             }
             Subject::OwnTrash(_) => report = reach.page(from),
@@ -149,12 +155,16 @@ impl Table {
 
     /// An entry that the user cannot list does not exist for them.
     pub(crate) fn check_own_restore(&self, by: &Requester, op: &Restore) -> Result<(), Denial> {
-        let (mut reach, parent) = (Reach { table: self, by, steps: 0 }, InodeId(op.parent));
+        let (mut reach, parent) = (self.reach(by), InodeId(op.parent));
         self.trash.get(op.id).and_then(|entry| reach.path_of(&entry)).ok_or(Code::NotFound)?;
-        if reach.names_above(parent).is_none() || !self.permits(by, parent, WRITE | SEARCH) {
+        if reach.names_above(parent).is_none() || !self.view().permits(by, parent, WRITE | SEARCH) {
             return Err(Denial::new(Code::NotPermitted, "the user cannot write to the directory"));
         }
         let hides_snapshots = op.name == DIRECTORY_NAME && self.lookup(parent, &op.name).is_ok();
         if hides_snapshots { Err(Code::Exists.into()) } else { Ok(()) }
+    }
+
+    fn reach<'a>(&'a self, by: &'a Requester) -> Reach<'a> {
+        Reach { view: self.view(), trash: &self.trash, quotas: &self.quotas, by, steps: 0 }
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{Query, Report, Summary, TrashEntry, Trashed};
+use holdfast_proto::volume::{Query, Report, Summary};
 use prost::Message;
 
 const PAGE_ITEMS_MAX: usize = 2048;
@@ -48,30 +48,32 @@ impl Table {
                 (report.snapshots, report.next) =
                     page(self.snapshots.starting_at(from).map(|it| (it.id.to_be_bytes(), it.clone())))
             }
-            Subject::SnapshotHolds(_) if !self.has_snapshot_holds() => return Err(Code::NotSupported),
-            Subject::SnapshotHolds(_) => report.snapshot_holds.clone_from(&self.governance.snapshot_holds),
+            Subject::SnapshotHolds(_) if !self.volume.has_snapshot_holds() => return Err(Code::NotSupported),
+            Subject::SnapshotHolds(_) => report.snapshot_holds.clone_from(&self.volume.snapshot_holds),
             Subject::SourceSettings(_) => {
-                let later = self.source_settings()?.filter(|it| u64::from(it.index) >= from);
+                let later = self.volume.source_settings()?.filter(|it| u64::from(it.index) >= from);
                 (report.source_settings, report.next) =
                     page(later.map(|it| (u64::from(it.index).to_be_bytes(), it.clone())));
             }
-            Subject::Lenders(diff) => return self.past().lenders(&diff, cursor),
+            Subject::Lenders(diff) => return self.view().lenders(&diff, cursor),
             Subject::Schedules(_) => report.schedules = self.snapshots.schedules().cloned().collect(),
             Subject::Trash(_) => {
                 (report.trash, report.next) = page(
-                    self.trash.entries_from(from).filter_map(|it| Some((it.id.to_be_bytes(), self.trash_entry(it)?))),
+                    self.trash
+                        .entries_from(from)
+                        .filter_map(|it| Some((it.id.to_be_bytes(), self.view().trash_entry(it)?))),
                 );
             }
-            Subject::Paths(inode) if self.is_top(InodeId(inode)) => report.paths.push(Bytes::new()),
+            Subject::Paths(inode) if self.view().is_top(InodeId(inode)) => report.paths.push(Bytes::new()),
             Subject::Paths(inode) => {
                 // An inode that an existing snapshot lacks has no paths.
-                self.inode(self.snapshots.snapshot_of(InodeId(inode)).map_or(InodeId(inode), |it| it.root()))?;
-                let links = self.links_from(InodeId(inode), (InodeId(from), Item::number(cursor, 1)));
+                self.view().inode(self.snapshots.snapshot_of(InodeId(inode)).map_or(InodeId(inode), |it| it.root()))?;
+                let links = self.view().links_from(InodeId(inode), (InodeId(from), Item::number(cursor, 1)));
                 (report.paths, report.next) =
-                    page(links.filter_map(|link| Some((Item::link_key(link), self.path_through(link)?))));
+                    page(links.filter_map(|link| Some((Item::link_key(link), self.view().path_through(link)?))));
             }
             Subject::Extents(_) => return self.extents_page(cursor),
-            Subject::Diff(diff) => return self.past().diff(&diff, cursor),
+            Subject::Diff(diff) => return self.view().diff(&diff, cursor),
         }
         if report.encoded_len() > 3 * PAGE_BYTES_MAX { Err(Code::TooBig) } else { Ok(report) }
     }
@@ -80,29 +82,19 @@ impl Table {
         Summary {
             policy: Some(self.policy().clone()),
             incarnation: self.configuration().map_or(0, |it| it.incarnation.0),
-            last_event: self.last_event(),
-            next_inode: self.counters.next_inode,
-            volume_quota: Some(self.volume_quota()),
+            last_event: self.events.last_event(),
+            next_inode: self.next_inode().0,
+            volume_quota: Some(self.volume.volume_quota()),
             trash_count: self.trash.count(),
             trash_bytes: self.trash.size_bytes(),
             snapshots_count: self.snapshots.count(),
             locked_count: self.locked_count(),
             memory_bytes: self.memory_bytes(),
             memory_room_bytes: None,
-            unshareable_bytes: self.inline_bytes.saturating_sub(self.inline_room_bytes()),
-            purged_ns: self.governance.purged_ns,
+            unshareable_bytes: self.chunks.inline_bytes().saturating_sub(self.chunks.inline_room_bytes()),
+            purged_ns: self.volume.purged_ns,
             dedupe: self.dedupe_state(),
-            timeline: self.timeline().cloned(),
+            timeline: self.volume.timeline().cloned(),
         }
-    }
-
-    pub(crate) fn trash_entry(&self, trashed: Trashed) -> Option<TrashEntry> {
-        let inode = self.inodes.get(&InodeId(trashed.inode))?;
-        Some(TrashEntry {
-            trashed: Some(trashed),
-            is_directory: inode.is_directory(),
-            uid: inode.uid,
-            size_bytes: inode.size_bytes,
-        })
     }
 }

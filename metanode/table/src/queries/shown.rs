@@ -3,12 +3,9 @@
 //! Directories have their live numbers, and the contents of the shown snapshot. Other inodes have that snapshot's numbers.
 
 use crate::Table;
-use crate::level::REPLICA_LEVEL;
-use crate::state::view::paths::Link;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Attr, DirectoryEntry, Grant, Kind};
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
-use std::fmt::Debug;
 
 /// An inode as one session sees it.
 #[derive(Clone, Copy, Debug)]
@@ -44,39 +41,18 @@ impl Shown {
 }
 
 impl Table {
-    /// Whether the live tree is hidden from this session.
-    pub fn is_replica_for(&self, session: SessionId) -> bool {
-        self.policy().shown_to(session.0).is_some()
-    }
-
     /// Redirects the live number of a directory that the session's snapshot has.
     pub fn shown(&self, session: SessionId, inode: InodeId) -> Shown {
         let past = self.policy().shown_to(session.0).filter(|_| tag_of(inode) == 0).map(|id| tagged(id, inode));
-        let past = past.filter(|it| self.directory(*it).is_ok());
+        let past = past.filter(|it| self.view().directory(*it).is_ok());
         Shown { inode: past.unwrap_or(inode), is_redirected: past.is_some() }
     }
 
     /// `.snapshots` changes without a recall, and the live tree of a replica may be half received.
     pub fn is_leasable(&self, session: SessionId, shown: Shown) -> bool {
         match tag_of(shown.inode) {
-            0 => !self.is_replica_for(session),
+            0 => !self.volume.is_replica_for(session),
             tag => tag != INDEX_TAG,
         }
-    }
-
-    /// Whether an inode is in a snapshot that this volume has shown as a replica, at or below the directory with this birth time.
-    pub(crate) fn was_shown_within(&self, inode: InodeId, directory: InodeId, btime_ns: i64) -> bool {
-        let was_shown = (self.policy().replica.as_ref().zip(self.snapshots.snapshot_of(inode)))
-            .is_some_and(|(replica, it)| it.id <= replica.shown && it.is_for_replication());
-        let top = tagged(tag_of(inode), directory);
-        let parents = |below: InodeId| self.links_from(below, Link::default()).map(|(parent, _)| parent);
-        // The bound guards against a cycle in a damaged table.
-        let depth_max = self.inodes.len() + self.versions.bytes();
-        let leads_to_top =
-            |first| std::iter::successors(Some(first), |it| parents(*it).next()).take(depth_max).any(|it| it == top);
-        was_shown
-            && self.feature_level() >= REPLICA_LEVEL
-            && self.directory(top).is_ok_and(|it| it.btime_ns == btime_ns)
-            && (inode == top || parents(inode).any(leads_to_top))
     }
 }

@@ -1,18 +1,18 @@
-//! Lists and removes the names below a requester's top directory, in batches (decision 27).
+//! Lists the names below a requester's top directory, in batches (decision 27).
 
-use super::needs::Need;
 use super::shown::Shown;
-use crate::guards::access::{READ, SEARCH, STICKY, WRITE};
+use crate::guards::access::{READ, SEARCH};
 use crate::level::SUBTREES_LEVEL;
-use crate::records::key::{NameProbe, dentry_probe};
+use crate::records::key::NameProbe;
 use crate::records::{Body, Inode};
-use crate::{Denial, Fault, Outcome, Table};
+use crate::state::view::View;
+use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
-use holdfast_proto::meta::{Attr, Code, Kind, MutateResponse, NameRefusal};
+use holdfast_proto::meta::{Attr, Code, Kind};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{Query, Removal, RemovedName, Report, Requester, TreeEntry, TreeListing, Usage};
+use holdfast_proto::volume::{Query, Removal, Report, Requester, TreeEntry, TreeListing, Usage};
 use prost::Message as _;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -26,8 +26,8 @@ const LISTING_BYTES: usize = 48;
 const DENIED: Denial = Denial::new(Code::NotPermitted, "the user has no permission for the directory");
 
 /// The directories that a user reaches from the top.
-struct Scope<'a> {
-    by: &'a Requester,
+pub(crate) struct Scope<'a> {
+    pub(crate) by: &'a Requester,
     top: InodeId,
     /// Known to be within the top, and searchable like all directories up to it.
     searchable: BTreeSet<InodeId>,
@@ -36,17 +36,17 @@ struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    fn new(by: &'a Requester, top: InodeId) -> Self {
+    pub(crate) fn new(by: &'a Requester, top: InodeId) -> Self {
         Self { by, top, searchable: BTreeSet::new(), read: Vec::new() }
     }
 
     /// A directory for which the user has these permissions. `STALE` if it is not within the top.
-    fn enter(&mut self, table: &Table, directory: InodeId, bits: u32) -> Result<Inode, Denial> {
+    pub(crate) fn enter(&mut self, view: View<'_>, directory: InodeId, bits: u32) -> Result<Inode, Denial> {
         let (mut above, mut at, mut is_allowed) = (BTreeSet::new(), directory, true);
         while !self.searchable.contains(&at) {
             self.read.push(at);
-            let inode = table.inode(at)?;
-            is_allowed &= at == directory || table.permits_strictly(self.by, at, &inode, SEARCH);
+            let inode = view.inode(at)?;
+            is_allowed &= at == directory || view.permits_strictly(self.by, at, &inode, SEARCH);
             at = match inode.body {
                 Body::Directory { .. } if at == self.top => break,
                 // The root is its own parent.
@@ -57,14 +57,14 @@ impl<'a> Scope<'a> {
         if is_allowed {
             self.searchable.extend(above);
         }
-        let inode = table.inode(directory)?;
-        if is_allowed && table.permits_strictly(self.by, directory, &inode, bits) { Ok(inode) } else { Err(DENIED) }
+        let inode = view.inode(directory)?;
+        if is_allowed && view.permits_strictly(self.by, directory, &inode, bits) { Ok(inode) } else { Err(DENIED) }
     }
 }
 
 /// The listings of one answer.
 struct Page<'a> {
-    table: &'a Table,
+    view: View<'a>,
     scope: Scope<'a>,
     sums_files: bool,
     bytes: usize,
@@ -77,10 +77,10 @@ impl Page<'_> {
 
     fn list(&mut self, directory: Shown, cursor: &[u8]) -> Result<TreeListing, Code> {
         self.bytes += LISTING_BYTES;
-        let (table, id) = (self.table, directory.inode);
-        let is_denied = match self.scope.enter(table, id, READ) {
+        let (view, id) = (self.view, directory.inode);
+        let is_denied = match self.scope.enter(view, id, READ) {
             // Two entries of an ACL may grant one permission each.
-            Ok(inode) if !table.permits_strictly(self.scope.by, id, &inode, SEARCH) => !table.is_empty_directory(id),
+            Ok(inode) if !view.permits_strictly(self.scope.by, id, &inode, SEARCH) => !view.is_empty_directory(id),
             Ok(_) if self.sums_files && tag_of(id) == 0 => return self.list_by_name(id, cursor),
             Ok(_) => return self.list_by_cookie(directory, cursor),
             Err(denial) => denial == DENIED,
@@ -90,14 +90,14 @@ impl Page<'_> {
 
     /// Saves the lookup of each name.
     fn list_by_name(&mut self, directory: InodeId, after: &[u8]) -> Result<TreeListing, Code> {
-        let (table, mut listing) = (self.table, TreeListing::default());
+        let (view, mut listing) = (self.view, TreeListing::default());
         let from =
             if after.is_empty() { NameProbe::before_names(directory) } else { NameProbe::new(directory, after)? };
-        for (key, dentry) in table.dentries.range(Excluded(&from), Unbounded) {
+        for (key, dentry) in view.namespace.dentries().range(Excluded(&from), Unbounded) {
             if key.inode() != directory {
                 break;
             }
-            self.add(&mut listing, key.name(), dentry.cookie, &table.get_attr(dentry.inode)?);
+            self.add(&mut listing, key.name(), dentry.cookie, &view.get_attr(dentry.inode)?);
             if self.is_full() {
                 listing.next = Some(Bytes::copy_from_slice(key.name()));
                 break;
@@ -110,10 +110,10 @@ impl Page<'_> {
         let mut after = cursor.first_chunk().map_or(0, |cookie| u64::from_be_bytes(*cookie));
         let mut listing = TreeListing::default();
         loop {
-            let page = self.table.read_directory(directory.inode, after, Removal::NAMES_MAX, false)?;
+            let page = self.view.read_directory(directory.inode, after, Removal::NAMES_MAX, false)?;
             for entry in page.entries {
                 after = entry.cookie;
-                let attr = directory.attr(self.table.get_attr(InodeId(entry.inode))?);
+                let attr = directory.attr(self.view.get_attr(InodeId(entry.inode))?);
                 self.add(&mut listing, &entry.name, after, &attr);
                 if self.is_full() {
                     return Ok(TreeListing { next: Some(Bytes::copy_from_slice(&after.to_be_bytes())), ..listing });
@@ -151,12 +151,12 @@ impl Table {
         }
         let by = query.requester.as_ref().ok_or(Code::Invalid)?;
         let top = self.shown(session, InodeId(by.top)).inode;
-        if tag_of(top) == 0 && self.is_replica_for(session) {
+        if tag_of(top) == 0 && self.volume.is_replica_for(session) {
             return Err(Code::Stale);
         }
         let sums_files = matches!(query.subject, Some(Subject::TreeUsage(_)));
-        let mut page = Page { table: self, scope: Scope::new(by, top), sums_files, bytes: 0 };
-        let mut report = Report { next_inode: self.counters.next_inode, ..Report::default() };
+        let mut page = Page { view: self.view(), scope: Scope::new(by, top), sums_files, bytes: 0 };
+        let mut report = Report { next_inode: self.next_inode().0, ..Report::default() };
         for position in &query.positions {
             report.listings.push(page.list(self.shown(session, InodeId(position.directory)), &position.cursor)?);
             if page.is_full() {
@@ -167,51 +167,5 @@ impl Table {
         let is_new = |inode: InodeId| (1..=inode.0).contains(&query.first_new_inode);
         page.scope.read.retain(|it| !is_new(*it) || self.kind_of(*it) == Some(Kind::Directory));
         Ok((report, page.scope.read))
-    }
-
-    /// Includes the directories up to the top: another mount may have deferred a rename or a change of mode there.
-    pub(crate) fn needs_of_removal(&self, op: &Removal) -> Vec<(u64, Need)> {
-        let (top, mut seen, mut needs) = (op.requester.as_ref().map_or(0, |by| by.top), BTreeSet::new(), Vec::new());
-        // A user chooses the names, and the reply's grant would make the mount cache `..` as absent.
-        let is_valid = |it: &&RemovedName| dentry_probe(InodeId(it.parent), &it.name).is_ok();
-        for it in op.names.iter().take(Removal::NAMES_MAX).filter(is_valid) {
-            needs.extend([(it.parent, Need::Name(it.name.clone())), (it.inode, Need::Attributes)]);
-            seen.insert(it.parent);
-        }
-        for parent in seen.clone().into_iter().filter(|it| *it != top) {
-            for above in self.ancestry.upward(InodeId(parent)).skip(1).take_while(|it| seen.insert(it.0)) {
-                needs.push((above.0, Need::Look));
-                if above.0 == top {
-                    break;
-                }
-            }
-        }
-        needs
-    }
-
-    /// Each name is an ordinary unlink, so credentials, modes, flags, Object Lock, the trash and the feed apply to it.
-    pub(crate) fn remove_names(&mut self, op: &Removal, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
-        let is_valid = self.feature_level() >= SUBTREES_LEVEL && op.names.len() <= Removal::NAMES_MAX;
-        let by = op.requester.as_ref().filter(|_| is_valid).ok_or(Code::Invalid)?;
-        let (mut scope, mut response) = (Scope::new(by, InodeId(by.top)), MutateResponse::default());
-        for ((index, name), unlink) in (0..).zip(&op.names).zip(op.ops()) {
-            let checked = self.check_own_removal(&mut scope, name);
-            let denial = match checked.and_then(|()| self.dispatch(&unlink, &unlink.effects(), session, now_ns)) {
-                Ok(_) => continue,
-                Err(Fault::Refused(code)) => Denial::of(code),
-                Err(Fault::Denied(denial)) => denial,
-                Err(broken) => return Err(broken),
-            };
-            response.refusals.push(NameRefusal { index, code: denial.code.into(), reason: denial.reason.into() });
-        }
-        Ok(response)
-    }
-
-    fn check_own_removal(&self, scope: &mut Scope<'_>, name: &RemovedName) -> Outcome<()> {
-        let (parent, uid) = (InodeId(name.parent), scope.by.uid);
-        let directory = scope.enter(self, parent, WRITE | SEARCH)?;
-        let dentry = self.dentry(parent, &name.name).filter(|it| it.inode.0 == name.inode).ok_or(Code::NotFound)?;
-        let is_restricted = directory.mode & STICKY != 0 && uid != 0 && uid != directory.uid;
-        if is_restricted && self.inode(dentry.inode)?.uid != uid { Err(Code::NotPermitted.into()) } else { Ok(()) }
     }
 }

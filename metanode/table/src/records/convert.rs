@@ -2,10 +2,12 @@
 
 use super::{Body, Inode, Session};
 use crate::RestoreError;
+use crate::tree::Tree;
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};
-use holdfast_proto::meta::Kind;
+use holdfast_proto::meta::{Kind, SessionOwner};
 use holdfast_proto::snapshot::{ChunkRange, InodeRecord, Reply, SessionRecord};
+use std::sync::Arc;
 
 pub(crate) fn inode_of(record: &InodeRecord) -> Result<(InodeId, Inode), RestoreError> {
     let attr = record.attr.ok_or(RestoreError::Malformed("an inode without attributes"))?;
@@ -69,4 +71,28 @@ pub(crate) fn session_record(id: SessionId, session: &Session) -> SessionRecord 
         inodes_end: session.inodes.end,
         owner: session.owner.as_deref().cloned(),
     }
+}
+
+/// Copies all bytes: a slice would keep the whole command or block alive.
+pub(crate) fn session_of(record: &SessionRecord, owner: Option<Arc<SessionOwner>>) -> Session {
+    let mut replies = Tree::default();
+    for reply in &record.replies {
+        replies.insert(reply.sequence, Bytes::copy_from_slice(&reply.response));
+    }
+    Session {
+        client_key: Bytes::copy_from_slice(&record.client_key),
+        description: record.description.as_str().into(),
+        kind: record.kind,
+        opened_ns: record.opened_ns,
+        acknowledged_below: record.acknowledged_below,
+        replies,
+        chunk_ranges: record.ranges.iter().map(|range| range.first..range.end).collect(),
+        reserved_bytes: record.reserved_bytes,
+        inodes: record.inodes_start..record.inodes_end,
+        owner,
+    }
+}
+
+pub(crate) fn narrow_u8(value: u32) -> Result<u8, RestoreError> {
+    u8::try_from(value).map_err(|_| RestoreError::Malformed("too many shards"))
 }

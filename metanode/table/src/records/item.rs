@@ -5,7 +5,6 @@ use crate::tree::{NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
-use std::fmt::Debug;
 
 /// Numbers in keys are big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,6 @@ use crate::tree::{NUMBER_BYTES_MAX, Pack, Probe, Reader, Unpack, Writer};
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::meta::Code;
-use std::fmt::Debug;
 use std::sync::Arc;
 
 const PREFIX_BYTES: usize = 8;

@@ -15,7 +15,6 @@ use holdfast_proto::meta::{Code, FsStat};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 
 const QUOTAS_MAX: usize = 1 << 16;

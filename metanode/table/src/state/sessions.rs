@@ -1,192 +1,140 @@
 //! Sessions: fencing, replies remembered exactly once (R8), ranges of chunk ids (R3).
 
 pub(crate) mod reservations;
+#[cfg(test)]
+mod tests;
 
+use super::{Next, getters};
+use crate::Broken;
 use crate::records::Session;
-use crate::sabotage::Sabotage;
+use crate::records::convert::session_of;
 use crate::tree::{Changing, Tree};
-use crate::{Answer, Broken, Outcome, Table, broken, refusal};
 use bytes::Bytes;
 use holdfast_common::SessionId;
-use holdfast_common::limits::{SESSION_IN_FLIGHT_MAX, SESSION_LEASE_MS};
-use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{
-    BindSession, Code, ExpireSessions, MutateResponse, OpenSession, ReserveChunks, SessionOwner,
-};
+use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
+use holdfast_proto::meta::{Code, SessionOwner};
 use holdfast_proto::record::TableCommand;
-use prost::Message;
-use std::ops::Range;
+use holdfast_proto::snapshot::{Header, Reservation, SessionRecord};
+use reservations::{Reservations, is_valid};
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// Most sessions of one table.
-const SESSIONS_MAX: usize = 1 << 16;
-/// Longest client key and longest description.
-const CLIENT_KEY_BYTES_MAX: usize = 1024;
-const DESCRIPTION_BYTES_MAX: usize = 4096;
-/// What the leader puts before the key of a session that has an owner.
-const OWNER_PREFIX_BYTES: usize = 17;
-/// Most chunk ids by one `ReserveChunks`: 256 GiB of full chunks.
-const RESERVE_CHUNKS_MAX: u32 = 1 << 16;
 /// Most runs of unused chunk ids a session keeps; past it the lowest are given up, whose chunks are then rewritten.
 const CHUNK_RANGES_MAX: usize = 1024;
 
-impl Table {
-    pub(crate) fn exactly_once(&mut self, command: &TableCommand, op: &Op, now_ns: i64) -> Result<Answer, Broken> {
-        let id = SessionId(command.session);
+/// The open sessions, which are read through [`Deref`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sessions {
+    next: Next,
+    by_id: Tree<SessionId, Session>,
+    by_key: Tree<Bytes, SessionId>,
+    reservations: Reservations,
+}
+
+impl Deref for Sessions {
+    type Target = Tree<SessionId, Session>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.by_id
+    }
+}
+
+impl Sessions {
+    getters!(by_key: Tree<Bytes, SessionId>, reservations: Reservations);
+
+    pub(crate) fn next_id(&self) -> u64 {
+        self.next.0
+    }
+
+    pub(crate) fn known(&self, id: SessionId) -> Result<&Session, Broken> {
+        self.by_id.get(&id).ok_or_else(|| absent(id))
+    }
+
+    fn known_mut(&mut self, id: SessionId) -> Result<Changing<'_, Session>, Broken> {
+        self.by_id.get_mut(&id).ok_or_else(|| absent(id))
+    }
+
+    /// Drops the replies that a command acknowledges, and returns its own if it was applied before.
+    pub(crate) fn admit(&mut self, command: &TableCommand) -> Result<Option<Bytes>, Code> {
+        let mut session = self.by_id.get_mut(&SessionId(command.session)).ok_or(Code::SessionExpired)?;
         let sequence = command.sequence;
-        let forgets = self.breaks(Sabotage::RepliesForgotten);
-        let Some(mut session) = self.sessions.get_mut(&id) else {
-            return Ok(Answer::Fresh(refusal(Code::SessionExpired)));
-        };
         if sequence == 0 {
-            return Ok(Answer::Fresh(refusal(Code::Invalid)));
+            return Err(Code::Invalid);
         }
         if sequence < session.acknowledged_below {
-            return Ok(Answer::Fresh(refusal(Code::SequenceStale)));
+            return Err(Code::SequenceStale);
         }
         session.acknowledge(command.acknowledged_below.min(sequence));
-        if let Some(reply) = session.replies.get(&sequence).filter(|_| !forgets) {
-            return Ok(Answer::Remembered(reply.clone()));
-        }
-        // The oldest unanswered request is never refused: while it waits the floor cannot rise, and nothing would ever make
-        // room again.
-        if session.replies.len() >= SESSION_IN_FLIGHT_MAX && sequence > session.acknowledged_below {
-            // Not remembered: the client acknowledges what it has and asks again under the same sequence.
-            return Ok(Answer::Fresh(refusal(Code::Unavailable)));
-        }
-        drop(session);
-        let response = self.execute_with_commit(op, id, now_ns)?;
-        if response.code() == Code::Unavailable {
-            // Not remembered: it is to be tried again once the leader has caught up.
-            return Ok(Answer::Fresh(response));
-        }
-        let encoded = Bytes::from(response.encode_to_vec());
-        // Closing the session took its replies along.
-        if let Some(mut session) = self.sessions.get_mut(&id) {
-            session.replies.insert(sequence, encoded.clone());
-        }
-        Ok(Answer::FreshEncoded(response, encoded))
+        let reply = session.replies.get(&sequence).cloned();
+        // The oldest unanswered request is never refused: nothing would make room while it waits.
+        let is_full = session.replies.len() >= SESSION_IN_FLIGHT_MAX && sequence > session.acknowledged_below;
+        if is_full && reply.is_none() { Err(Code::Unavailable) } else { Ok(reply) }
     }
 
-    /// The remembered reply of a command that was applied before, as a later duplicate would be answered.
-    #[cfg(test)]
-    pub(crate) fn remembered_reply(&self, session: SessionId, sequence: u64) -> Option<Bytes> {
-        self.sessions.get(&session)?.replies.get(&sequence).cloned()
-    }
-
-    pub(crate) fn open_session(&mut self, op: &OpenSession, now_ns: i64) -> Outcome<MutateResponse> {
-        if op.client_key.is_empty()
-            || op.client_key.len() > CLIENT_KEY_BYTES_MAX + if op.owner.is_some() { OWNER_PREFIX_BYTES } else { 0 }
-            || op.description.len() > DESCRIPTION_BYTES_MAX
-        {
-            return Err(Code::Invalid.into());
+    /// Does nothing if the command has closed its session.
+    pub(crate) fn remember(&mut self, id: SessionId, sequence: u64, reply: Bytes) {
+        if let Some(mut session) = self.by_id.get_mut(&id) {
+            session.replies.insert(sequence, reply);
         }
-        if let Some(refused) = op.tenure.and_then(|tenure| self.refuse_tenure(tenure)) {
-            return Ok(refused);
+    }
+
+    pub(crate) fn take_id(&mut self) -> SessionId {
+        self.next.0 += 1;
+        SessionId(self.next.0 - 1)
+    }
+
+    /// Adds a new or restored session. No other may have its client key.
+    pub(crate) fn insert(&mut self, record: &SessionRecord, owner: Option<Arc<SessionOwner>>) {
+        let (id, session) = (SessionId(record.session), session_of(record, owner));
+        self.reservations.restore_session(session.reserved_bytes);
+        self.by_key.insert(session.client_key.clone(), id);
+        self.by_id.insert(id, session);
+    }
+
+    /// Also releases its reservations.
+    pub(crate) fn remove(&mut self, id: SessionId) -> Result<Session, Broken> {
+        let session = self.by_id.remove(&id).ok_or_else(|| absent(id))?;
+        self.by_key.remove(&session.client_key);
+        self.reservations.end_session(id, session.reserved_bytes).map(|()| session)
+    }
+
+    pub(crate) fn set_owner(&mut self, id: SessionId, owner: Option<Arc<SessionOwner>>) -> Result<(), Broken> {
+        self.known_mut(id).map(|mut session| session.owner = owner)
+    }
+
+    pub(crate) fn set_inodes(&mut self, id: SessionId, unused: Range<u64>) -> Result<(), Broken> {
+        self.known_mut(id).map(|mut session| session.inodes = unused)
+    }
+
+    pub(crate) fn add_chunks(&mut self, id: SessionId, chunks: Range<u64>) -> Result<(), Broken> {
+        self.known_mut(id).map(|mut session| session.add_chunk_range(chunks))
+    }
+
+    /// Uses up a chunk id. False if the session does not own it.
+    pub(crate) fn take_chunk(&mut self, id: SessionId, chunk: u64) -> Result<bool, Broken> {
+        let is_owned = self.known(id)?.chunk_ranges.iter().any(|range| range.contains(&chunk));
+        if is_owned {
+            self.known_mut(id)?.burn_chunk(chunk);
         }
-        let former = self.client_keys.get(&op.client_key).copied();
-        if former.is_none() && self.sessions.len() >= SESSIONS_MAX {
-            return Err(Code::NoSpace.into());
-        }
-        if let Some(former) = former {
-            if op.fences_below.is_some_and(|bound| former.0 >= bound) {
-                return Ok(MutateResponse { session: former.0, ..refusal(Code::Changed) });
-            }
-            self.end_session(former)?;
-        }
-        let id = SessionId(self.counters.next_session);
-        self.counters.next_session += 1;
-        let client_key = Bytes::copy_from_slice(&op.client_key);
-        self.client_keys.insert(client_key.clone(), id);
-        let session = Session {
-            client_key,
-            description: op.description.as_str().into(),
-            kind: if self.stores_kinds() { op.kind } else { 0 },
-            opened_ns: now_ns,
-            acknowledged_below: 0,
-            replies: Tree::default(),
-            chunk_ranges: Arc::new([]),
-            reserved_bytes: 0,
-            inodes: 0..0,
-            owner: self.adopt(op.owner.as_ref()),
-        };
-        self.sessions.insert(id, session);
-        self.record_tenure(op.tenure, id, former);
-        let number = op.tenure.map_or(0, |tenure| tenure.token);
-        Ok(MutateResponse { session: id.0, number, session_lease_ms: SESSION_LEASE_MS, ..MutateResponse::default() })
+        Ok(is_owned)
     }
 
-    /// The first owner stays.
-    pub(crate) fn bind_session(&mut self, op: &BindSession) -> Outcome<MutateResponse> {
-        let id = SessionId(op.session);
-        if self.sessions.get(&id).ok_or(Code::SessionExpired)?.owner.is_none() {
-            let owner = self.adopt(op.owner.as_ref());
-            self.session_mut(id)?.owner = owner;
-        }
-        Ok(MutateResponse::default())
+    pub(crate) fn set_reservation(&mut self, id: SessionId, payer: &Bytes, bytes: u64) -> Result<(), Broken> {
+        let mut session = self.by_id.get_mut(&id).ok_or_else(|| absent(id))?;
+        self.reservations.set(id, &mut session.reserved_bytes, payer, bytes)
     }
 
-    /// Counts the owner of one more session.
-    pub(crate) fn adopt(&mut self, owner: Option<&SessionOwner>) -> Option<Arc<SessionOwner>> {
-        let owner = owner.filter(|_| self.has_owners())?;
-        self.ancestry.count_session(owner, 1);
-        Some(Arc::new(owner.clone()))
+    pub(crate) fn restore_header(&mut self, header: &Header) {
+        self.next.0 = header.next_session;
     }
 
-    /// The credential that a session is bound to.
-    pub fn owner_of(&self, session: SessionId) -> Option<&SessionOwner> {
-        self.sessions.get(&session)?.owner.as_deref()
+    pub(crate) fn restore_reservation(&mut self, Reservation { session, payer, bytes }: &Reservation) -> Option<()> {
+        is_valid(payer).then(|| self.set_reservation(SessionId(*session), payer, *bytes).ok())?
     }
+}
 
-    /// The open session with this client key.
-    pub fn session_of(&self, client_key: &Bytes) -> Option<SessionId> {
-        self.client_keys.get(client_key).copied()
-    }
-
-    pub(crate) fn close_session(&mut self, session: SessionId) -> Outcome<MutateResponse> {
-        self.end_session(session)?;
-        Ok(MutateResponse::default())
-    }
-
-    pub(crate) fn expire_sessions(&mut self, op: &ExpireSessions) -> Outcome<MutateResponse> {
-        for &session in &op.sessions {
-            if self.sessions.contains(&SessionId(session)) {
-                self.end_session(SessionId(session))?;
-            }
-        }
-        Ok(MutateResponse::default())
-    }
-
-    pub(crate) fn end_session(&mut self, id: SessionId) -> Result<(), Broken> {
-        let Some(session) = self.sessions.remove(&id) else {
-            return broken(format!("session {id} is not there"));
-        };
-        self.client_keys.remove(&session.client_key);
-        self.release_snapshots_of(id);
-        session.owner.iter().for_each(|owner| self.ancestry.count_session(owner, -1));
-        self.reservations.end_session(id, session.reserved_bytes)
-    }
-
-    pub(crate) fn reserve_chunks(&mut self, op: &ReserveChunks, session: SessionId) -> Outcome<MutateResponse> {
-        if op.count == 0 || op.count > RESERVE_CHUNKS_MAX {
-            return Err(Code::Invalid.into());
-        }
-        let first = self.counters.next_chunk;
-        let end = first + u64::from(op.count);
-        self.session_mut(session)?.add_chunk_range(first..end);
-        if !self.breaks(Sabotage::ChunkIdsGivenTwice) {
-            self.counters.next_chunk = end;
-        }
-        Ok(MutateResponse { first_chunk: first, ..MutateResponse::default() })
-    }
-
-    pub(crate) fn session(&self, session: SessionId) -> Result<&Session, Broken> {
-        self.sessions.get(&session).ok_or_else(|| Broken(format!("session {session} is not there")))
-    }
-
-    pub(crate) fn session_mut(&mut self, session: SessionId) -> Result<Changing<'_, Session>, Broken> {
-        self.sessions.get_mut(&session).ok_or_else(|| Broken(format!("session {session} is not there")))
-    }
+fn absent(id: SessionId) -> Broken {
+    Broken(format!("session {id} is not there"))
 }
 
 impl Session {
@@ -201,10 +149,6 @@ impl Session {
         }
     }
 
-    pub(crate) fn owns_chunk(&self, chunk: u64) -> bool {
-        self.chunk_ranges.iter().any(|range| range.contains(&chunk))
-    }
-
     fn add_chunk_range(&mut self, range: Range<u64>) {
         let mut ranges = self.chunk_ranges.to_vec();
         match ranges.last_mut() {
@@ -215,7 +159,7 @@ impl Session {
     }
 
     /// The id is used up.
-    pub(crate) fn burn_chunk(&mut self, chunk: u64) {
+    fn burn_chunk(&mut self, chunk: u64) {
         let mut ranges = Vec::with_capacity(self.chunk_ranges.len() + 1);
         for range in self.chunk_ranges.iter() {
             if range.contains(&chunk) {

@@ -3,6 +3,8 @@
 pub(crate) mod ledger;
 
 use super::extents::PAGE;
+use super::getters;
+use super::namespace::Namespace;
 use crate::records::Inode;
 use crate::tree::PackedTree;
 use crate::tree::hasher::{Digest, Hasher};
@@ -10,7 +12,6 @@ use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::volume::{Purge, Remover, Trashed};
 use ledger::{Charge, Ledger, Usage, WHOLE};
-use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 
 /// Entries that one command purges.
@@ -35,7 +36,7 @@ pub struct Trash {
     payers: PackedTree<u64, Bytes>,
     /// The entries whose deletion has lost its preceding part.
     truncated: PackedTree<u64, ()>,
-    pub(crate) ledger: Ledger,
+    ledger: Ledger,
     /// Derived.
     by_inode: PackedTree<(InodeId, u64), ()>,
 }
@@ -58,6 +59,8 @@ impl Digest for Trash {
 }
 
 impl Trash {
+    getters!(ledger: Ledger);
+
     pub(crate) fn has(&self, inode: InodeId) -> bool {
         self.count() > 0 && self.latest_of(inode).is_some()
     }
@@ -185,6 +188,13 @@ impl Trash {
         let is_due = |it: &Trashed| u64::try_from(age_ns(it.removed_ns) / 1_000_000_000).unwrap_or(0) >= retention_s;
         let ids: Vec<_> = self.entries_from(0).take(PURGED_MAX).take_while(is_due).map(|it| it.id).collect();
         (!ids.is_empty()).then_some(Purge { ids })
+    }
+
+    pub(crate) fn adds_up(&self, namespace: &Namespace) -> bool {
+        self.ledger.matches(self.entries_from(0).filter_map(|entry| {
+            let inode = InodeId(entry.inode);
+            Some((inode, self.charge_of(inode, namespace.inodes().get(&inode)).filter(|it| it.id == entry.id)?))
+        }))
     }
 }
 

@@ -2,8 +2,7 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::FEATURE_LEVEL;
-use crate::operations::extents::PiecesMax;
-use crate::state::extents::Layer;
+use crate::state::extents::{Layer, PiecesMax};
 use holdfast_common::{ChunkId, FileOffset};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
@@ -158,7 +157,7 @@ fn a_deleted_file_goes_with_what_is_dead_in_it() {
 #[test]
 fn before_level_1_nothing_is_left_dead() {
     let (mut fixture, inode) = badly_split();
-    fixture.table.counters.feature_level = 0;
+    *fixture.table.volume.raw().feature_level = 0;
     fixture.ok(resize(inode, 1));
     assert_eq!((fixture.table.extents.base().len(), fixture.table.extents.dead().0.len()), (1, 0));
 }

@@ -28,21 +28,21 @@ fn complaint(damage: impl FnOnce(&mut Table)) -> String {
 #[test]
 fn wrong_counts_are_found_even_if_their_total_is_right() {
     let moved_bytes = complaint(|table| {
-        let ids: Vec<ChunkId> = table.chunks.iter().map(|(id, _)| id).collect();
-        table.chunks.get_mut(&ids[0]).unwrap().live_bytes -= 1;
-        table.chunks.get_mut(&ids[1]).unwrap().live_bytes += 1;
+        let ids: Vec<ChunkId> = table.chunks.all().iter().map(|(id, _)| id).collect();
+        table.chunks.raw().chunks.get_mut(&ids[0]).unwrap().live_bytes -= 1;
+        table.chunks.raw().chunks.get_mut(&ids[1]).unwrap().live_bytes += 1;
     });
     assert!(moved_bytes.ends_with("says 99, has 100"), "{moved_bytes}");
     let moved_pages = complaint(|table| {
-        table.inodes.get_mut(&FILE).unwrap().mapped_pages -= 1;
-        table.inodes.get_mut(&InodeId(FILE.0 + 1)).unwrap().mapped_pages += 1;
+        table.namespace.raw().inodes.get_mut(&FILE).unwrap().mapped_pages -= 1;
+        table.namespace.raw().inodes.get_mut(&InodeId(FILE.0 + 1)).unwrap().mapped_pages += 1;
     });
     assert!(moved_pages.starts_with("mapped pages of"), "{moved_pages}");
     for (inode, wanted) in [(FILE, "nlink 2, has 1"), (InodeId::ROOT, "nlink 4, has 3")] {
-        assert!(complaint(|table| table.inodes.get_mut(&inode).unwrap().nlink += 1).ends_with(wanted));
+        assert!(complaint(|table| table.namespace.raw().inodes.get_mut(&inode).unwrap().nlink += 1).ends_with(wanted));
     }
-    assert!(complaint(|table| table.ancestry.add_link(FILE, (InodeId::ROOT, 99))).contains("index of parents"));
-    assert!(complaint(|table| table.ancestry.count_pin(FILE, 1)).contains("index of parents"));
+    assert!(complaint(|table| table.namespace.add_stray_link(FILE, (InodeId::ROOT, 99))).contains("index of parents"));
+    assert!(complaint(|table| table.namespace.ancestry_mut().count_pin(FILE, 1)).contains("index of parents"));
 }
 
 #[test]

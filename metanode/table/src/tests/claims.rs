@@ -14,12 +14,17 @@ pub(super) fn apply_claimed(table: &mut Table, command: &TableCommand) -> Mutate
     let response = table.apply(command).unwrap();
     let has = |inode: InodeId, is_enough: &dyn Fn(&Need) -> bool| {
         let is_reaped = matches!(op, Op::ReapOrphans(_)) && before.is_orphan(inode);
-        is_reaped || !before.inodes.contains(&inode) || needs.iter().any(|(its, need)| *its == inode && is_enough(need))
+        is_reaped
+            || !before.namespace.inodes().contains(&inode)
+            || needs.iter().any(|(its, need)| *its == inode && is_enough(need))
     };
-    for (inode, former) in
-        before.inodes.iter().filter(|(inode, former)| table.inodes.get(inode).as_ref() != Some(former))
+    for (inode, former) in before
+        .namespace
+        .inodes()
+        .iter()
+        .filter(|(inode, former)| table.namespace.inodes().get(inode).as_ref() != Some(former))
     {
-        let is_resized = table.inodes.get(&inode).is_some_and(|now| now.size_bytes != former.size_bytes);
+        let is_resized = table.namespace.inodes().get(&inode).is_some_and(|now| now.size_bytes != former.size_bytes);
         let is_enough = |need: &Need| match need {
             Need::Look => false,
             Need::Touch | Need::Attributes => !is_resized,
@@ -27,11 +32,11 @@ pub(super) fn apply_claimed(table: &mut Table, command: &TableCommand) -> Mutate
         };
         assert!(has(inode, &is_enough), "{inode} is changed unclaimed by {op:?}");
     }
-    for (key, _) in before.dentries.iter().chain(table.dentries.iter()) {
+    for (key, _) in before.namespace.dentries().iter().chain(table.namespace.dentries().iter()) {
         // A batch changes only directories of which no other kernel has a name.
         let is_its_name =
             |need: &Need| matches!(op, Op::Batch(_)) || matches!(need, Need::Name(name) if name == key.name());
-        let is_same = before.dentries.get(&key) == table.dentries.get(&key);
+        let is_same = before.namespace.dentries().get(&key) == table.namespace.dentries().get(&key);
         assert!(is_same || has(key.inode(), &is_its_name), "a name is changed unclaimed by {op:?}");
     }
     response

@@ -231,12 +231,12 @@ fn groups_added_twice_are_there_once_and_full_ones_are_found() {
     }
     let capacity = fixture.table.capacity();
     assert_eq!((capacity.open_bytes, capacity.next_group.0, capacity.groups_count), ((1 << 30) + 10, 3, 2));
-    assert!(fixture.table.groups_to_switch().is_empty());
+    assert!(fixture.table.chunks.groups().groups_to_switch().is_empty());
     let inode = fixture.create(ROOT, b"f", Kind::File);
     let id = fixture.reserve_chunk();
     let record = ChunkRecord { group: 2, ..chunk(id, 10) };
     assert_eq!(fixture.commit_one(record, file_commit(inode, 0, 10, id)), Code::Ok);
-    assert_eq!(fixture.table.groups_to_switch(), [(2.into(), GroupState::GroupFull)]);
+    assert_eq!(fixture.table.chunks.groups().groups_to_switch(), [(2.into(), GroupState::GroupFull)]);
     let short = holdfast_proto::meta::BlockGroup { slots: vec![], ..group(3) };
     assert_eq!(fixture.lead(Op::AddGroups(AddGroups { groups: vec![short] })).code(), Code::Invalid);
 }

@@ -51,7 +51,6 @@ fn signed(by: u64) -> i64 {
 
 /// One change in place of one field of a record of a tree.
 macro_rules! fields {
-    ($tree:ident: $($changes:tt)*) => { fields! { |table| table.$tree; $($changes)* } };
     (|$table:ident| $tree:expr; $($record:ident, $by:ident => $change:expr;)*) => {
         [$({
             let change: Change = |$table, n, $by| {
@@ -66,7 +65,7 @@ macro_rules! fields {
 
 fn changes() -> Vec<Change> {
     let mut all: Vec<Change> = Vec::new();
-    all.extend(fields! { inodes:
+    all.extend(fields! { |table| table.namespace.raw().inodes;
         inode, by => inode.kind = if by % 2 == 0 && inode.kind != Kind::Fifo { Kind::Fifo } else { Kind::Socket };
         inode, by => inode.mode ^= narrow(by);
         inode, by => inode.nlink ^= narrow(by);
@@ -93,12 +92,12 @@ fn changes() -> Vec<Change> {
             Body::Symlink(_) => Body::Plain,
         };
     });
-    all.extend(fields! { dentries:
+    all.extend(fields! { |table| table.namespace.raw().dentries;
         dentry, by => dentry.inode.0 ^= by;
         dentry, by => dentry.kind = if by % 2 == 0 && dentry.kind != Kind::Fifo { Kind::Fifo } else { Kind::Socket };
         dentry, by => dentry.cookie ^= by;
     });
-    all.extend(fields! { cookies:
+    all.extend(fields! { |table| table.namespace.raw().cookies;
         name, by => *name = NameProbe::new(InodeId(name.inode().0 ^ by), name.name()).unwrap().to_key();
         name, by => *name = NameProbe::new(name.inode(), &longer(name.name(), by)).unwrap().to_key();
     });
@@ -110,7 +109,7 @@ fn changes() -> Vec<Change> {
     all.extend(fields! { |table| table.extents.raw().dead; end, by => *end ^= by; });
     all.extend(fields! { |table| table.extents.raw().fresh; run, by => run.chunk.0 ^= by; });
     all.extend(fields! { |table| table.extents.raw().allocated; end, by => *end ^= by; });
-    all.extend(fields! { chunks:
+    all.extend(fields! { |table| table.chunks.raw().chunks;
         chunk, by => chunk.nonce.0 ^= by;
         chunk, by => chunk.group.0 ^= by;
         chunk, by => chunk.epoch.0 ^= by;
@@ -123,8 +122,8 @@ fn changes() -> Vec<Change> {
         chunk, by => chunk.live_bytes ^= by;
         chunk, by => chunk.freed_ns ^= signed(by);
     });
-    all.extend(fields! { xattrs: value, by => *value = longer(&value, by); });
-    all.extend(fields! { sessions:
+    all.extend(fields! { |table| table.namespace.raw().xattrs; value, by => *value = longer(&value, by); });
+    all.extend(fields! { |table| table.sessions.raw().sessions;
         session, by => session.client_key = longer(&session.client_key, by);
         session, by => session.description = format!("{}{by}", session.description).into();
         session, by => session.opened_ns ^= signed(by);
@@ -134,8 +133,8 @@ fn changes() -> Vec<Change> {
         session, by => session.reserved_bytes ^= by;
         session, by => session.inodes.end ^= by;
     });
-    all.extend(fields! { client_keys: session, by => session.0 ^= by; });
-    all.extend(fields! { groups:
+    all.extend(fields! { |table| table.sessions.raw().client_keys; session, by => session.0 ^= by; });
+    all.extend(fields! { |table| table.chunks.groups_mut().raw().groups;
         group, by => group.epoch.0 ^= by;
         group, by => group.slots = slots(&group.slots, |slot| other_disk(&mut slot.member, by));
         group, by => group.slots = slots(&group.slots, |slot| other_node(&mut slot.member, by));
@@ -152,11 +151,11 @@ fn changes() -> Vec<Change> {
         group, by => group.capacity_bytes ^= by;
         group, by => group.changed ^= by;
     });
-    all.extend(fields! { owed:
+    all.extend(fields! { |table| table.chunks.raw().owed;
         owed, by => owed.chunk.0 ^= by;
         owed, by => owed.entries ^= by;
     });
-    all.extend(fields! { departed: node, by => node.0 ^= by; });
+    all.extend(fields! { |table| table.chunks.groups_mut().raw().departed; node, by => node.0 ^= by; });
     all.extend(keys());
     all.extend(single_numbers());
     all
@@ -180,61 +179,70 @@ fn slots(slots: &[Slot], change: impl Fn(&mut Slot)) -> std::sync::Arc<[Slot]> {
 
 fn keys() -> Vec<Change> {
     vec![
-        |table, n, by| rekey!(table.inodes, n, |key| InodeId(key.0 ^ by)),
+        |table, n, by| rekey!(table.namespace.raw().inodes, n, |key| InodeId(key.0 ^ by)),
         |table, n, by| {
-            rekey!(table.dentries, n, |key| NameProbe::new(InodeId(by), key.name()).unwrap().to_key());
+            rekey!(table.namespace.raw().dentries, n, |key| NameProbe::new(InodeId(by), key.name()).unwrap().to_key());
         },
-        |table, n, by| rekey!(table.cookies, n, |(inode, cookie)| (InodeId(inode.0 ^ by), cookie)),
-        |table, n, by| rekey!(table.cookies, n, |(inode, cookie)| (inode, cookie ^ by)),
+        |table, n, by| rekey!(table.namespace.raw().cookies, n, |(inode, cookie)| (InodeId(inode.0 ^ by), cookie)),
+        |table, n, by| rekey!(table.namespace.raw().cookies, n, |(inode, cookie)| (inode, cookie ^ by)),
         |table, n, by| rekey!(table.extents.raw().base, n, |(inode, offset)| (InodeId(inode.0 ^ by), offset)),
         |table, n, by| rekey!(table.extents.raw().base, n, |(inode, offset)| (inode, offset ^ by)),
         |table, n, by| rekey!(table.extents.raw().dead, n, |(inode, from)| (inode, from ^ by)),
         |table, n, by| rekey!(table.extents.raw().fresh, n, |(inode, offset)| (inode, offset ^ by)),
         |table, n, by| rekey!(table.extents.raw().allocated, n, |(inode, page)| (InodeId(inode.0 ^ by), page)),
         |table, n, by| rekey!(table.extents.raw().allocated, n, |(inode, page)| (inode, page ^ by)),
-        |table, n, by| rekey!(table.chunks, n, |key| (key.0 ^ by).into()),
-        |table, n, by| rekey!(table.freed, n, |(time_ns, chunk)| (time_ns ^ signed(by), chunk)),
-        |table, n, by| rekey!(table.freed, n, |(time_ns, chunk)| (time_ns, (chunk.0 ^ by).into())),
-        |table, n, by| rekey!(table.owed, n, |key| DiskId(key.0 ^ by)),
-        |table, n, by| rekey!(table.departed, n, |key| DiskId(key.0 ^ by)),
-        |table, n, by| rekey!(table.orphans, n, |key| InodeId(key.0 ^ by)),
-        |table, n, by| rekey!(table.sessions, n, |key| (key.0 ^ by).into()),
-        |table, n, by| rekey!(table.client_keys, n, |key| longer(&key, by)),
-        |table, n, by| rekey!(table.group_changes, n, |(changed, group)| (changed ^ by, group)),
-        |table, n, by| rekey!(table.group_changes, n, |(changed, group)| (changed, GroupId(group.0 ^ by))),
-        |table, n, by| rekey!(table.groups, n, |key| GroupId(key.0 ^ by)),
+        |table, n, by| rekey!(table.chunks.raw().chunks, n, |key| (key.0 ^ by).into()),
+        |table, n, by| rekey!(table.chunks.raw().freed, n, |(time_ns, chunk)| (time_ns ^ signed(by), chunk)),
+        |table, n, by| rekey!(table.chunks.raw().freed, n, |(time_ns, chunk)| (time_ns, (chunk.0 ^ by).into())),
+        |table, n, by| rekey!(table.chunks.raw().owed, n, |key| DiskId(key.0 ^ by)),
+        |table, n, by| rekey!(table.chunks.groups_mut().raw().departed, n, |key| DiskId(key.0 ^ by)),
+        |table, n, by| rekey!(table.namespace.raw().orphans, n, |key| InodeId(key.0 ^ by)),
+        |table, n, by| rekey!(table.sessions.raw().sessions, n, |key| (key.0 ^ by).into()),
+        |table, n, by| rekey!(table.sessions.raw().client_keys, n, |key| longer(&key, by)),
         |table, n, by| {
-            rekey!(table.xattrs, n, |key| NameProbe::new(key.inode(), &longer(key.name(), by)).unwrap().to_key());
+            rekey!(table.chunks.groups_mut().raw().group_changes, n, |(changed, group)| (changed ^ by, group))
         },
         |table, n, by| {
-            let id = nth_key!(table.sessions, n);
-            table.sessions.get_mut(&id).unwrap().replies.insert(u64::MAX, longer(b"reply", by));
+            rekey!(table.chunks.groups_mut().raw().group_changes, n, |(changed, group)| (
+                changed,
+                GroupId(group.0 ^ by)
+            ))
+        },
+        |table, n, by| rekey!(table.chunks.groups_mut().raw().groups, n, |key| GroupId(key.0 ^ by)),
+        |table, n, by| {
+            rekey!(table.namespace.raw().xattrs, n, |key| NameProbe::new(key.inode(), &longer(key.name(), by))
+                .unwrap()
+                .to_key());
+        },
+        |table, n, by| {
+            let id = nth_key!(table.sessions.raw().sessions, n);
+            table.sessions.raw().sessions.get_mut(&id).unwrap().replies.insert(u64::MAX, longer(b"reply", by));
         },
     ]
 }
 
 fn single_numbers() -> Vec<Change> {
     vec![
-        |table, _, by| table.counters.next_inode ^= by,
-        |table, _, by| table.counters.next_chunk ^= by,
-        |table, _, by| table.counters.next_session ^= by,
-        |table, _, by| table.counters.next_group ^= by,
-        |table, _, by| table.counters.groups_version ^= by,
-        |table, _, by| table.counters.floor ^= by,
-        |table, _, by| table.counters.last_time_ns ^= signed(by),
-        |table, _, by| table.counters.mapped_pages ^= by,
+        |table, _, by| *table.namespace.raw().next_inode ^= by,
+        |table, _, by| *table.chunks.raw().next_chunk ^= by,
+        |table, _, by| *table.sessions.raw().next_session ^= by,
+        |table, _, by| *table.chunks.groups_mut().raw().next_group ^= by,
+        |table, _, by| *table.chunks.groups_mut().raw().groups_version ^= by,
+        |table, _, by| *table.chunks.raw().floor ^= by,
+        |table, _, by| *table.volume.raw().last_time_ns ^= signed(by),
+        |table, _, by| *table.namespace.raw().mapped_pages ^= by,
         |table, _, by| *table.extents.raw().allocated_pages ^= by,
-        |table, _, by| table.reservations.restore_session(by),
-        |table, _, by| table.counters.feature_level ^= narrow(by),
-        |table, _, by| table.counters.taken.first ^= by,
-        |table, _, by| table.counters.taken.unused ^= by,
-        |table, _, by| table.configuration.as_mut().unwrap().volume.0 ^= by,
-        |table, _, by| table.configuration.as_mut().unwrap().incarnation.0 ^= by,
-        |table, _, by| table.configuration.as_mut().unwrap().data_shards ^= tiny(by),
-        |table, _, by| table.configuration.as_mut().unwrap().parity_shards ^= tiny(by),
-        |table, _, by| table.configuration.as_mut().unwrap().quota_bytes ^= by,
-        |table, _, by| table.configuration.as_mut().unwrap().name += &by.to_string(),
-        |table, _, _| table.configuration = None,
+        |table, _, by| table.sessions.raw().reservations.restore_session(by),
+        |table, _, by| *table.volume.raw().feature_level ^= narrow(by),
+        |table, _, by| table.chunks.raw().taken.first ^= by,
+        |table, _, by| table.chunks.raw().taken.unused ^= by,
+        |table, _, by| table.volume.raw().configuration.as_mut().unwrap().volume.0 ^= by,
+        |table, _, by| table.volume.raw().configuration.as_mut().unwrap().incarnation.0 ^= by,
+        |table, _, by| table.volume.raw().configuration.as_mut().unwrap().data_shards ^= tiny(by),
+        |table, _, by| table.volume.raw().configuration.as_mut().unwrap().parity_shards ^= tiny(by),
+        |table, _, by| table.volume.raw().configuration.as_mut().unwrap().quota_bytes ^= by,
+        |table, _, by| table.volume.raw().configuration.as_mut().unwrap().name += &by.to_string(),
+        |table, _, _| *table.volume.raw().configuration = None,
     ]
 }
 
@@ -262,7 +270,7 @@ fn equal_contents_give_equal_digests_however_they_came_about() {
     assert_eq!(restored.digest(), fixture.table.digest());
     let mut changed = fixture.table.clone();
     for by in [1, 2, 3, 2, 1, 3] {
-        changed.inodes.get_mut(&InodeId::ROOT).unwrap().atime_ns ^= by;
+        changed.namespace.raw().inodes.get_mut(&InodeId::ROOT).unwrap().atime_ns ^= by;
         assert_eq!(changed.digest() == fixture.table.digest(), changed == fixture.table);
     }
     assert!(changed == fixture.table);

@@ -2,8 +2,8 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::level::HISTORY_LEVEL;
-use crate::operations::extents::PiecesMax;
 use crate::records::item::Part;
+use crate::state::extents::PiecesMax;
 use crate::state::snapshots::overlay::STEPS_MAX;
 use bytes::Bytes;
 use holdfast_common::meter::records_read;
@@ -88,9 +88,9 @@ fn a_write_behind_deleted_snapshots_uses_only_the_newest_layer() {
 
 /// Applies an entry, which must save few pieces. Returns the bytes that it covered.
 fn apply_bounded(fixture: &mut Fixture, op: Op) -> u64 {
-    let before = fixture.table.past_extents.runs().len();
+    let before = fixture.table.snapshots.past_extents().runs().len();
     let reply = if matches!(op, Op::FreeDead(_) | Op::ReapOrphans(_)) { fixture.lead(op) } else { fixture.ok(op) };
-    assert!(fixture.table.past_extents.runs().len() <= before + 5);
+    assert!(fixture.table.snapshots.past_extents().runs().len() <= before + 5);
     reply.covered_bytes
 }
 
@@ -205,7 +205,7 @@ fn check_listing(unescapes: bool) {
         Vec::from_iter(entries.into_iter().map(|it| it.name).filter(|it| it != "z")),
         [5000, 5001, 5002].map(name)
     );
-    assert!(fixture.table.past().items(directory, Part::Cookie, &[0; 8]).count() < 10);
+    assert!(fixture.table.view().items(directory, Part::Cookie, &[0; 8]).count() < 10);
     let (mut next, mut pages) = (Some(Bytes::new()), Vec::new());
     while let Some(from) = next {
         let page = fixture

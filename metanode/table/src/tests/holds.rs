@@ -37,7 +37,7 @@ fn move_file(fixture: &mut Fixture, inode: u64, from: u64) -> u64 {
 /// Proposes to free these chunks, and returns those that are still live.
 fn survivors(fixture: &mut Fixture, chunks: &[u64]) -> Vec<u64> {
     assert_eq!(fixture.lead(Op::ExpireHolds(ExpireHolds { chunks: chunks.to_vec() })).code(), Code::Ok);
-    chunks.iter().copied().filter(|chunk| fixture.table.is_live(ChunkId(*chunk))).collect()
+    chunks.iter().copied().filter(|chunk| fixture.table.chunks.is_live(ChunkId(*chunk))).collect()
 }
 
 /// Listings of disks, each with the shards (chunk, number) that it has. The node of disk 1 is 101.
@@ -65,11 +65,11 @@ fn a_repacked_chunk_of_an_export_stays_live_until_its_hold_expires() {
     export(&mut fixture, 1);
     let new = move_file(&mut fixture, inode, old);
     assert_eq!(survivors(&mut fixture, &[old]), [old]);
-    assert_eq!(fixture.table.placed_on(DiskId(1)).count(), 2, "it is healed as any other");
-    let (list, whole) = (fixture.table.hold_list(80), fixture.table.whole_fill());
+    assert_eq!(fixture.table.chunks.placed_on(DiskId(1)).count(), 2, "it is healed as any other");
+    let (list, whole) = (fixture.table.chunks.hold_list(80), fixture.table.whole_fill());
     assert_eq!((list.holds.len(), list.retained_bytes, list.unreclaimed_bytes), (1, CHUNK_BYTES, 0));
     assert_eq!((whole.stored_bytes, whole.live_bytes), (CHUNK_BYTES, 100), "repacking does not count it");
-    assert!(fixture.table.fills(ChunkId(0)).map(|(chunk, _)| chunk.0).eq([new]));
+    assert!(fixture.table.chunks.fills(ChunkId(0)).map(|(chunk, _)| chunk.0).eq([new]));
 
     let mut snapshot = Vec::new();
     fixture.table.save(&mut snapshot).unwrap();
@@ -79,7 +79,7 @@ fn a_repacked_chunk_of_an_export_stays_live_until_its_hold_expires() {
 
     fixture.time_ns += DAY_NS;
     assert_eq!(survivors(&mut fixture, &[old, new]), [new]);
-    assert_eq!((fixture.table.holds_count(), fixture.table.retained_bytes()), (0, 0));
+    assert_eq!((fixture.table.chunks.holds_count(), fixture.table.retained_bytes()), (0, 0));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_hold_keeps_neither_deleted_data_nor_chunks_written_after_its_export() {
     let (later, of_later, _) = written(&mut fixture, b"later");
     move_file(&mut fixture, later, of_later);
     fixture.ok(Op::SetAttr(SetAttr { inode: deleted, size_bytes: Some(0), ..SetAttr::default() }));
-    assert!([of_deleted, of_later].iter().all(|chunk| !fixture.table.is_live(ChunkId(*chunk))));
+    assert!([of_deleted, of_later].iter().all(|chunk| !fixture.table.chunks.is_live(ChunkId(*chunk))));
 }
 
 #[test]
@@ -121,7 +121,10 @@ fn an_open_hold_covers_all_chunks_and_a_late_request_does_not_reopen_it() {
     move_file(&mut fixture, inode, later);
     assert_eq!(change(&mut fixture, 1, Change::CloseBelow(below.0)), Code::Ok);
     assert_eq!(change(&mut fixture, 1, Change::OpenMs(DAY_MS)), Code::Ok);
-    assert_eq!((fixture.table.held_below(), survivors(&mut fixture, &[exported, later])), (below, vec![exported]));
+    assert_eq!(
+        (fixture.table.chunks.held_below(), survivors(&mut fixture, &[exported, later])),
+        (below, vec![exported])
+    );
 }
 
 #[test]
@@ -154,8 +157,11 @@ fn an_imported_export_keeps_its_hold_and_those_retained_chunks_that_still_exist(
     let below = copy.next_chunk();
     copy.reincarnate(Incarnation(2), &[], &disks_with(&[kept, new[0], new[1]])).unwrap();
     copy.check().unwrap();
-    assert_eq!([kept, gone].map(|chunk| copy.is_live(ChunkId(chunk))), [true, false]);
-    assert_eq!((copy.held_below(), copy.expired_holds((DAY_NS / 2).into()).count()), (below, 0));
+    assert_eq!([kept, gone].map(|chunk| copy.chunks.is_live(ChunkId(chunk))), [true, false]);
+    assert_eq!(
+        (copy.chunks.held_below(), copy.chunks.expired_holds(copy.volume(), (DAY_NS / 2).into()).count()),
+        (below, 0)
+    );
 }
 
 #[test]

@@ -69,9 +69,9 @@ fn a_copy_takes_the_present_settings_and_names_changes_of_access() {
         copy.pieces().for_each(|piece| assert_eq!(apply(&mut table, Op::Import(piece.unwrap())), Code::Ok));
         table.check().unwrap();
         assert_eq!((table.policy().mode(), table.policy().trash_s), (Mode::ReadOnly, 60));
-        assert!(table.quotas.limits_directory(home.into()) && table.is_snapshot_held(snapshot, 0.into()));
+        assert!(table.quotas.limits_directory(home.into()) && table.volume.is_snapshot_held(snapshot, 0.into()));
         assert_eq!(table.snapshots().schedules().count(), 1);
-        assert_eq!(Record::read(table.key_entry(store.into()).unwrap().record), record("private"));
+        assert_eq!(Record::read(table.view().key_entry(store.into()).unwrap().record), record("private"));
     }
 }
 
@@ -92,7 +92,10 @@ fn pieces_make_the_same_table_though_they_come_twice_early_or_altered_and_replic
         let mut snapshot = Vec::new();
         table.save(&mut snapshot).unwrap();
         table.assert_paged_reloads();
-        assert!(table.fills == copy.fills, "the last piece has nothing left to count");
+        assert!(
+            table.chunks.raw().fills == copy.chunks.clone().raw().fills,
+            "the last piece has nothing left to count"
+        );
         table = Table::restore(&mut &snapshot[..]).unwrap();
     }
     assert_eq!(apply(&mut table, Op::Import(last.clone())), Code::Ok);

@@ -2,8 +2,8 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::level::INLINE_LEVEL;
-use crate::operations::extents::PiecesMax;
 use crate::state::chunks::inline::INLINE_ROOM_BYTES;
+use crate::state::extents::PiecesMax;
 use crate::{Table, frees};
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::{FileOffset, Random};
@@ -43,7 +43,7 @@ fn a_file_with_several_inline_chunks_counts_once() {
     let [log, mail] = [b"a", b"b"].map(|name| fixture.create(ROOT, name, Kind::File));
     for (inode, offset, files_count) in [(log, 0, 1), (mail, 0, 2), (log, 6, 2)] {
         assert_eq!(commit(&mut fixture, inline(inode, offset, b"record")), Code::Ok);
-        assert_eq!(fixture.table.inline_files_count(), files_count);
+        assert_eq!(fixture.table.chunks.inline_files_count(), files_count);
     }
 }
 
@@ -104,7 +104,7 @@ fn an_inline_chunk_goes_with_its_last_byte_and_no_datanode_hears_of_it() {
         assert_eq!(fixture.commit_one(chunk(id, 5), file_commit(inode, offset, 5, id)), Code::Ok);
         assert_eq!(fixture.table.inline_bytes() > 0, is_left);
     }
-    assert_eq!((fixture.table.live_count(), fixture.table.freed.len()), (2, 0));
+    assert_eq!((fixture.table.live_count(), fixture.table.chunks.freed().len()), (2, 0));
 }
 
 #[test]
@@ -136,9 +136,9 @@ fn the_memory_of_a_table_and_the_data_of_a_map_are_bounded() {
     let [inode, target] = [b"a", b"b"].map(|name| fixture.create(ROOT, name, Kind::File));
     let (data, length) = (vec![7; INLINE_BYTES_MAX], INLINE_BYTES_MAX as u64);
     let files = (0..INLINE_ROOM_BYTES / length).map(|index| inline(inode, index * length, &data)).collect();
-    assert!(!fixture.table.is_inline_crowded());
+    assert!(!fixture.table.chunks.is_inline_crowded());
     let answer = fixture.ok(Op::Commit(Commit { chunks: Vec::new(), files }));
-    assert!(fixture.table.is_inline_crowded());
+    assert!(fixture.table.chunks.is_inline_crowded());
     assert_eq!(answer.commits.last().unwrap().code(), Code::RewriteChunk);
     assert!((INLINE_ROOM_BYTES - 2 * length..=INLINE_ROOM_BYTES).contains(&fixture.table.inline_bytes()));
     let copy = CopyRange { inode: target, from_inode: inode, length_bytes: length, ..CopyRange::default() };

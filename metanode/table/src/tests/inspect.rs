@@ -47,7 +47,7 @@ fn live_chunks_come_in_pages() {
         .collect();
     fixture.ok(Op::SetAttr(SetAttr { inode, size_bytes: Some(30), ..SetAttr::default() }));
     let page = |after: u64, count| {
-        let (chunks, more) = fixture.table.live_chunks(ChunkId(after), count);
+        let (chunks, more) = fixture.table.chunks.live_chunks(ChunkId(after), count);
         (chunks.iter().map(|chunk| chunk.chunk).collect::<Vec<_>>(), more)
     };
     assert_eq!((page(0, 2), page(ids[1], 2)), ((ids[..2].to_vec(), true), (vec![ids[2]], false)));

@@ -32,7 +32,7 @@ fn the_longest_names_of_the_highest_inodes_change_behind_a_snapshot() {
     fixture.table.assert_paged_reloads();
     fixture.manage(Change::DeleteSnapshot(snapshot));
     fixture.settle();
-    assert_eq!(fixture.table.versions.bytes(), 0);
+    assert_eq!(fixture.table.snapshots.versions().bytes(), 0);
 }
 
 #[test]

@@ -76,10 +76,10 @@ impl Bucket {
     fn state(&self) -> (Attr, Vec<Extent>, Record, usize) {
         let (table, id) = (&self.fixture.table, InodeId(self.file));
         let (attr, map) = table.read_map(id, FileOffset(0), u64::MAX, 0).unwrap();
-        let entry = table.key_entry(id).unwrap();
+        let entry = table.view().key_entry(id).unwrap();
         assert!(!entry.is_modified);
         let record = Record { lock: None, moved_ns: 0, ..Record::read(entry.record) };
-        (Attr { ctime_ns: 0, ..attr }, map.extents, record, table.xattrs_of(id).count())
+        (Attr { ctime_ns: 0, ..attr }, map.extents, record, table.namespace.xattrs_of(id).count())
     }
 
     fn random_place(&self, random: &mut Random) -> (u64, Bytes) {
@@ -150,7 +150,7 @@ impl Bucket {
             (0 | 1, Op::Link(op)) => transact(Change::Link(op), self.random_locking(random)),
             (2, op @ (Op::Rename(_) | Op::Unlink(_) | Op::SetAttr(_))) => {
                 let (mutation, time_ns) = (Some(Mutation { op: Some(op) }), self.fixture.time_ns);
-                let inodes = (1..self.fixture.table.counters.next_inode).collect();
+                let inodes = (1..self.fixture.table.next_inode().0).collect();
                 Op::Batch(meta::Batch {
                     changes: vec![meta::Deferred { mutation, time_ns, new_inode: 0 }],
                     inodes,
@@ -179,9 +179,9 @@ fn no_sequence_of_commands_changes_a_retained_file() {
             assert!(bucket.tick(random.below(30).cast_signed(), round / 10), "seed {seed}: {op:?}");
             bucket.fixture.settle();
             let (table, former) = (&bucket.fixture.table, lock);
-            lock = table.declared_lock(id).unwrap_or_default();
+            lock = table.view().declared_lock(id).unwrap_or_default();
             extended_count += u32::from(lock.until_ms > former.until_ms);
-            let path = String::from_utf8(table.path_of(id).unwrap_or_default().to_vec()).unwrap();
+            let path = String::from_utf8(table.view().path_of(id).unwrap_or_default().to_vec()).unwrap();
             let is_found = path == "d/k" || path.starts_with(&format!(".s3/versions/{HISTORY}/"));
             assert!(is_found && lock.outlasts(&former) && bucket.state() == state, "seed {seed}: {op:?}");
             paths.insert(path);
@@ -190,7 +190,10 @@ fn no_sequence_of_commands_changes_a_retained_file() {
         table.save(&mut saved).unwrap();
         table.assert_paged_reloads();
         let restored = Table::restore(&mut &saved[..]).unwrap();
-        assert!(restored.locks == table.locks && restored.ancestry == table.ancestry, "seed {seed}");
+        assert!(
+            restored.locks == table.locks && restored.namespace.ancestry() == table.namespace.ancestry(),
+            "seed {seed}"
+        );
         assert_eq!(restored.digest(), table.digest(), "seed {seed}");
     }
     assert!(
@@ -208,7 +211,7 @@ fn retention_ends_when_both_the_clock_and_the_running_time_have_passed_it() {
     assert!(bucket.tick(200, 9), "an extension under the wrong clock has shortened it");
     assert!(bucket.tick(100, 100));
     assert!(!bucket.tick(101, 101));
-    assert!(bucket.directories.iter().all(|it| !bucket.fixture.table.ancestry.is_pinned(InodeId(*it))));
+    assert!(bucket.directories.iter().all(|it| !bucket.fixture.table.namespace.ancestry().is_pinned(InodeId(*it))));
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn restore(table: &mut Table, told: [u64; 6], inventory: &Inventory) -> Vec<(u64
 /// Whether the collector leaves the shards of a chunk on the disks that have them.
 fn keeps(table: &Table, id: u64, holders: [u64; 3]) -> bool {
     let name = |shard| ShardName { chunk: ChunkId(id), shard, nonce: Nonce(chunk(id, 1).nonce) };
-    (0..).zip(holders).all(|(shard, disk)| table.place(&name(shard), DiskId(disk)) != Placed::Nowhere)
+    (0..).zip(holders).all(|(shard, disk)| table.chunks.place(&name(shard), DiskId(disk)) != Placed::Nowhere)
 }
 
 #[test]
@@ -75,5 +75,8 @@ fn no_disk_gets_two_slots_and_healing_can_read_from_one_that_has_shards_of_anoth
     let (mut table, chunks) = copy();
     let slots = restore(&mut table, [1, 2, 3, 4, 5, 6], &disks(&chunks, [2, 4, 6], &[]));
     assert_eq!(slots[..2], [(0, 1), (2, 0)]);
-    assert!(keeps(&table, chunks[0], [2, 4, 6]) && table.departed().any(|(_, disk)| disk == DiskId(2)));
+    assert!(
+        keeps(&table, chunks[0], [2, 4, 6])
+            && table.chunks.groups().departed_disks().any(|(_, disk)| disk == DiskId(2))
+    );
 }

@@ -10,7 +10,7 @@ use holdfast_proto::meta::{Code, Kind, ReserveQuota};
 fn a_small_file_counts_for_less_than_200_bytes() {
     let mut fixture = Fixture::new();
     fixture.time_ns = 1_800_000_000_000_000_000;
-    fixture.table.counters.next_inode = 100_000_000;
+    *fixture.table.namespace.raw().next_inode = 100_000_000;
     let (directory, id) = (fixture.create(ROOT, b"directory", Kind::Directory), fixture.reserve_chunk());
     let [first, second] = [b"a-name-of-20-bytes-1", b"a-name-of-20-bytes-2"].map(|name| {
         let file = fixture.create(directory, name, Kind::File);

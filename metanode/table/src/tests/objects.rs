@@ -64,7 +64,7 @@ fn the_last_events_survive_a_snapshot_and_count_in_the_digest() {
     let mut table = Fixture::new().table;
     let empty = table.digest();
     (0..EVENTS_MAX + 2).for_each(|_| {
-        table.append_event(holdfast_proto::meta::Event {
+        table.events.append(holdfast_proto::meta::Event {
             object: Some(ObjectEvent::default()),
             time_ns: 5,
             ..Default::default()

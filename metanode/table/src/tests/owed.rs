@@ -104,8 +104,8 @@ fn debts_are_in_the_digest_and_in_snapshots() {
     let restored = Table::restore(&mut image(&fixture.table).as_slice()).unwrap();
     assert!(restored == fixture.table && restored.digest() == fixture.table.digest() && before != restored.digest());
     restored.check().unwrap();
-    without.owed = restored.owed;
-    without.counters.feature_level = 1;
+    *without.chunks.raw().owed = restored.chunks.owed().clone();
+    *without.volume.raw().feature_level = 1;
     assert!(without.check().is_err());
     let refused = Table::restore(&mut image(&without).as_slice());
     assert!(matches!(refused, Err(RestoreError::Malformed(_))), "{refused:?}");
@@ -116,7 +116,7 @@ fn a_chunk_places_its_shards_on_its_members_by_nonce_until_it_is_forgotten() {
     let mut fixture = Fixture::new();
     let (inode, id) = written(&mut fixture, b"a");
     let name = ShardName { chunk: ChunkId(id), shard: 1, nonce: Nonce(id * 31) };
-    let is_here = |table: &Table, name, disk| table.place(name, DiskId(disk)) == Placed::Here;
+    let is_here = |table: &Table, name, disk| table.chunks.place(name, DiskId(disk)) == Placed::Here;
     let placed = |fixture: &Fixture| is_here(&fixture.table, &name, 4);
     assert!(placed(&fixture));
     let others =

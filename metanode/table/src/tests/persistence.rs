@@ -1,8 +1,8 @@
 //! Commands and snapshots as bytes.
 
 use super::{Fixture, ROOT, chunk, command, create, file_commit};
-use crate::operations::extents::PiecesMax;
 use crate::records::Owed;
+use crate::state::extents::PiecesMax;
 use crate::{FEATURE_LEVEL, RestoreError, Table};
 use holdfast_common::{ChunkId, DiskId};
 use holdfast_proto::meta::mutation::Op;
@@ -48,7 +48,7 @@ fn the_bytes_of_a_snapshot_at_level_3_with_a_debt_are_pinned() {
     let mut table = Table::new();
     table.apply(&command(super::configure(0), 0x0102, 0, 0)).unwrap();
     table.apply(&command(raise(3), 0x0103, 0, 0)).unwrap();
-    table.owed.insert(DiskId(5), Owed { chunk: ChunkId(9), entries: 2 });
+    table.chunks.raw().owed.insert(DiskId(5), Owed { chunk: ChunkId(9), entries: 2 });
     assert_eq!(hex(&image(&table)), GOLDEN_LEVEL_3);
     let restored = Table::restore(&mut unhex(GOLDEN_LEVEL_3).as_slice()).unwrap();
     assert!(restored == table && restored.feature_level() == 3);
@@ -78,7 +78,7 @@ fn a_feature_level_that_is_not_known_halts_the_replica() {
     let mut fixture = Fixture::new();
     assert!(fixture.table.apply(&command(raise(FEATURE_LEVEL + 1), 0, 0, 0)).is_err());
     let mut table = Table::new();
-    table.counters.feature_level = FEATURE_LEVEL + 1;
+    *table.volume.raw().feature_level = FEATURE_LEVEL + 1;
     let refusal = Table::restore(&mut image(&table).as_slice());
     assert!(matches!(refusal, Err(RestoreError::FeatureLevel(_))), "{refusal:?}");
 }
@@ -295,6 +295,6 @@ fn nothing_but_configuration_is_taken_by_an_empty_table() {
 fn an_inode_of_an_unknown_kind_is_not_restored() {
     let mut table = full_table().table;
     let id = table.orphans(holdfast_common::InodeId(0), 1)[0];
-    table.inodes.get_mut(&id).unwrap().kind = Kind::Unknown;
+    table.namespace.raw().inodes.get_mut(&id).unwrap().kind = Kind::Unknown;
     assert!(matches!(Table::restore(&mut image(&table).as_slice()), Err(RestoreError::Malformed(_))));
 }

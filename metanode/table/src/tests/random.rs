@@ -4,8 +4,7 @@ use super::claims::apply_claimed;
 use super::model::{Cell, Model, Node, Reply};
 use super::{Fixture, chunk, command};
 use crate::Table;
-use crate::operations::extents::PiecesMax;
-use crate::state::extents::Layer;
+use crate::state::extents::{Layer, PiecesMax};
 use holdfast_common::test_size::short_or_long;
 use holdfast_common::{FileOffset, InodeId, Random};
 use holdfast_proto::meta::mutation::Op;
@@ -171,7 +170,7 @@ impl Run {
         };
         // Clocks of leaders differ: the table's time must rise all the same.
         let command = TableCommand { time_ns: command.time_ns - 300 + self.random.below(300).cast_signed(), ..command };
-        let now = command.time_ns.max(self.fixture.table.counters.last_time_ns + 1);
+        let now = command.time_ns.max(self.fixture.table.last_time_ns() + 1);
         let before = self.fixture.table.clone();
         let response = apply_claimed(&mut self.fixture.table, &command);
         self.fixture.table.check().unwrap_or_else(|error| panic!("{error} after {op:?}"));

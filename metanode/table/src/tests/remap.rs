@@ -75,8 +75,15 @@ fn a_redirect_frees_the_duplicate_and_changes_nothing_else_even_in_a_read_only_v
     assert_eq!([(); 2].map(|()| remap(&mut fixture, vec![redirect])), [(100, 0), (0, 0)]);
     assert_eq!(chunks(&fixture), [redirect.to_chunk; 2]);
     let table = &fixture.table;
-    assert!(table.inodes == before.inodes && table.events == before.events && table.snapshots == before.snapshots);
-    assert!(table.versions == before.versions && table.past_extents == before.past_extents);
+    assert!(
+        table.namespace.inodes() == before.namespace.inodes()
+            && table.events == before.events
+            && table.snapshots == before.snapshots
+    );
+    assert!(
+        table.snapshots.versions() == before.snapshots.versions()
+            && table.snapshots.past_extents() == before.snapshots.past_extents()
+    );
     assert!(table.freed_chunks((0, ChunkId(0)), 9).iter().map(|it| it.record.chunk).eq([redirect.from_chunk]));
 }
 
@@ -149,7 +156,7 @@ fn a_duplicate_that_an_export_names_is_retained() {
     let (mut fixture, _, redirect) = twins();
     hold(&mut fixture);
     assert_eq!(remap(&mut fixture, vec![redirect]), (100, 0));
-    assert!(fixture.table.retained(ChunkId(0)).eq([(ChunkId(redirect.from_chunk), true)]));
+    assert!(fixture.table.chunks.retained(ChunkId(0)).eq([(ChunkId(redirect.from_chunk), true)]));
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::TAKEN_CHUNKS;
-use crate::operations::extents::PiecesMax;
 use crate::sabotage::Sabotage;
+use crate::state::extents::PiecesMax;
 use holdfast_common::{ChunkId, FileOffset};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{

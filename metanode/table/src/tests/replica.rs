@@ -48,7 +48,7 @@ fn a_snapshot_waits_for_the_end_of_a_round() {
         let schedule = Schedule { directory: ROOT, name: "daily".into(), period_s: 86_400, keep_count: 2 };
         fixture.manage(Change::SetSchedule(schedule));
         fixture.refused(Op::Manage(snapshot("manual").into()), Code::NotPermitted);
-        assert!(!fixture.table.follows_schedules());
+        assert!(!fixture.table.volume.follows_schedules());
         for _ in 0..2 {
             set(&mut fixture, resting.clone());
             assert_eq!(fixture.table.snapshots().count(), count);
@@ -72,7 +72,7 @@ fn settings_change_with_the_policy_and_survive_an_older_command() {
     fixture.manage(part(8, 0));
     assert_eq!(ids(&fixture), [7, 7]);
     set(&mut fixture, Replica { settings: 8, receiver: 99, ..replica });
-    assert_eq!((ids(&fixture), fixture.table.governance.source_settings.len()), (vec![8], 1));
+    assert_eq!((ids(&fixture), fixture.table.volume.source_settings.len()), (vec![8], 1));
     fixture.refused(Op::Manage(part(9, 0).into()), Code::NotPermitted);
 }
 
@@ -180,7 +180,7 @@ fn a_limited_mount_holds_only_a_snapshot_that_it_reaches() {
         assert_eq!(fixture.table.access(limits).check_change(&op).is_ok(), is_allowed);
         fixture.ok(op);
     }
-    assert_eq!(ids.map(|id| fixture.table.is_snapshot_held(id, 0.into())), [false, true]);
+    assert_eq!(ids.map(|id| fixture.table.volume.is_snapshot_held(id, 0.into())), [false, true]);
 }
 
 #[test]
@@ -209,8 +209,9 @@ fn a_replica_with_long_settings_and_the_most_holds_is_imported_in_pieces_that_fi
     }
     let hold =
         SnapshotHold { snapshot, name: "x".repeat(100), session: u64::MAX, is_lasting: true, directory: u64::MAX };
-    fixture.table.governance.snapshot_holds = vec![hold; 4096];
-    fixture.table.governance.policy.as_mut().unwrap().replica.as_mut().unwrap().receiving = "x".repeat(64 << 10);
+    fixture.table.volume.raw().governance.snapshot_holds = vec![hold; 4096];
+    fixture.table.volume.raw().governance.policy.as_mut().unwrap().replica.as_mut().unwrap().receiving =
+        "x".repeat(64 << 10);
     let mut imported = Table::new();
     for piece in fixture.table.pieces().map(Result::unwrap) {
         // Other records may fill a piece before this one.

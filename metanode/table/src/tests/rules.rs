@@ -164,7 +164,7 @@ fn a_reservation_keeps_others_out_and_outlasts_a_lower_limit() {
     limit(&mut fixture, ROOT, 1, 0);
     assert_eq!([0, 1, 2].map(|page| write(&mut fixture, inode, page, Some(payer.clone()))), [Code::Ok; 3]);
     fixture.refused(reserve(1), Code::Quota);
-    assert_eq!(fixture.table.reservations.records().count(), 0);
+    assert_eq!(fixture.table.sessions.reservations().records().count(), 0);
 }
 
 #[test]

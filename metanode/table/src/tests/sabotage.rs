@@ -52,7 +52,7 @@ fn a_repeated_request_is_applied_again() {
 fn time_goes_back() {
     assert_shows(Sabotage::TimeGoesBack, |fixture| {
         fixture.table.apply(&command(super::configure(8 << 10), 5, 0, 0)).unwrap();
-        fixture.table.counters.last_time_ns > 1_000
+        fixture.table.last_time_ns() > 1_000
     });
 }
 
@@ -98,7 +98,7 @@ fn shards_of_a_freed_chunk_count_as_orphans() {
         let (inode, id) = (fixture.create(ROOT, b"f", Kind::File), fixture.reserve_chunk());
         commit_code(fixture, id, inode, 0);
         unchecked(fixture, truncate(inode, 0));
-        fixture.table.place(&ShardName { chunk: ChunkId(id), shard: 0, nonce: Nonce(id * 31) }, DiskId(1))
+        fixture.table.chunks.place(&ShardName { chunk: ChunkId(id), shard: 0, nonce: Nonce(id * 31) }, DiskId(1))
     });
 }
 
@@ -137,7 +137,7 @@ fn the_last_copy_of_a_slot_without_a_member_is_an_orphan() {
     assert_shows(Sabotage::OpenSlotsOrphaned, |fixture| {
         let (_, id) = shared(fixture);
         fixture.lead(Op::VacateSlot(VacateSlot { group: 1, epoch: 1, slot: 0 }));
-        fixture.table.place(&ShardName { chunk: ChunkId(id), shard: 0, nonce: Nonce(id * 31) }, DiskId(1))
+        fixture.table.chunks.place(&ShardName { chunk: ChunkId(id), shard: 0, nonce: Nonce(id * 31) }, DiskId(1))
     });
 }
 

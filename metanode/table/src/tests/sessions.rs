@@ -9,6 +9,10 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::record::TableCommand;
 
+fn remembered(fixture: &Fixture, sequence: u64) -> Option<&bytes::Bytes> {
+    fixture.table.sessions.get(&fixture.session.into())?.replies.get(&sequence)
+}
+
 #[test]
 fn a_repeated_create_answers_as_the_first_time() {
     let mut fixture = Fixture::new();
@@ -25,9 +29,9 @@ fn an_acknowledged_sequence_is_stale_and_its_reply_is_gone() {
     let mut fixture = Fixture::new();
     let first = fixture.next_command(create(ROOT, b"a", Kind::File));
     fixture.table.apply(&first).unwrap();
-    assert!(fixture.table.remembered_reply(fixture.session.into(), first.sequence).is_some());
+    assert!(remembered(&fixture, first.sequence).is_some());
     fixture.run(create(ROOT, b"b", Kind::File));
-    assert_eq!(fixture.table.remembered_reply(fixture.session.into(), first.sequence), None);
+    assert_eq!(remembered(&fixture, first.sequence), None);
     assert_eq!(fixture.table.apply(&first).unwrap().code(), Code::SequenceStale);
 }
 
@@ -94,7 +98,7 @@ fn closed_and_expired_sessions_give_back_what_they_held() {
     assert_eq!(fixture.table.stat_fs().available_bytes, 1 << 20, "reserved quota is not used");
     let expired = fixture.session;
     fixture.lead(Op::ExpireSessions(ExpireSessions { sessions: vec![expired, 999] }));
-    assert_eq!(fixture.table.reservations.total_bytes(), 0);
+    assert_eq!(fixture.table.sessions.reservations().total_bytes(), 0);
 }
 
 #[test]

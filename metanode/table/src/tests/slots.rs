@@ -36,11 +36,11 @@ fn written(fixture: &mut Fixture, name: &'static [u8], epoch: u64) -> (u64, Code
 
 fn place(fixture: &Fixture, chunk: u64, disk: DiskId) -> Placed {
     let name = ShardName { chunk: ChunkId(chunk), shard: 1, nonce: Nonce(chunk * 31) };
-    fixture.table.place(&name, disk)
+    fixture.table.chunks.place(&name, disk)
 }
 
 fn wounds(fixture: &Fixture) -> Vec<Wound> {
-    fixture.table.wounds(|_, _| Health::Serving)
+    fixture.table.chunks.groups().wounds(|_, _| Health::Serving)
 }
 
 #[test]
@@ -50,7 +50,10 @@ fn a_slot_passes_from_its_member_to_the_next_one() {
     assert_eq!((code, wounds(&fixture).len()), (Code::Ok, 0));
     assert_eq!([vacate(1), vacate(2)].map(|op| fixture.lead(op).code()), [Code::Ok, Code::Changed]);
     assert_eq!(wounds(&fixture)[0].state.disks().collect::<Vec<_>>(), [FORMER]);
-    assert_eq!(fixture.table.lacks(|_, _| Health::Serving), Lacks { open_slots: 1, open_bytes: 2, ..Lacks::default() });
+    assert_eq!(
+        fixture.table.chunks.groups().lacks(|_, _| Health::Serving),
+        Lacks { open_slots: 1, open_bytes: 2, ..Lacks::default() }
+    );
     assert_eq!(written(&mut fixture, b"b", 2).1, Code::RewriteChunk, "nothing new while there is no member");
     assert_eq!(fixture.lead(fill(2)).code(), Code::Changed, "by whom?");
     assert_eq!(fixture.lead(assign(2, NEXT)).code(), Code::Ok);
@@ -62,7 +65,9 @@ fn a_slot_passes_from_its_member_to_the_next_one() {
     assert_eq!([FORMER.1, NEXT.1].map(|disk| place(&fixture, id, disk)), [Placed::Nowhere, Placed::Here]);
     assert_eq!(written(&mut fixture, b"d", 3).1, Code::RewriteChunk, "it may lie on the former disk");
     assert_eq!(written(&mut fixture, b"e", 4).1, Code::Ok);
-    assert!(wounds(&fixture).is_empty() && fixture.table.lacks(|_, _| Health::Serving) == Lacks::default());
+    assert!(
+        wounds(&fixture).is_empty() && fixture.table.chunks.groups().lacks(|_, _| Health::Serving) == Lacks::default()
+    );
 }
 
 #[test]
@@ -90,7 +95,7 @@ fn a_disk_has_one_slot_of_a_group_and_a_former_member_may_have_its_own_again() {
     assert_eq!(fixture.lead(assign(2, FORMER)).code(), Code::Ok);
     assert_eq!(fixture.lead(fill(3)).code(), Code::Ok);
     assert_eq!(fixture.table.group(GroupId(1)).unwrap().slots[3].disk, FORMER.1.0);
-    assert!(fixture.table.departed.len() == 0, "it never left");
+    assert!(fixture.table.chunks.groups().departed().len() == 0, "it never left");
 }
 
 /// R26: builds of lower levels know neither a former disk nor a next one.
@@ -100,7 +105,7 @@ fn before_level_4_a_slot_that_was_vacated_stays_so() {
     assert_eq!(fixture.lead(vacate(1)).code(), Code::Ok);
     assert_eq!([assign(2, NEXT), fill(2)].map(|op| fixture.lead(op).code()), [Code::Invalid; 2]);
     assert_eq!(wounds(&fixture)[0].state.disks().count(), 0);
-    assert!(fixture.table.departed.len() == 0);
+    assert!(fixture.table.chunks.groups().departed().len() == 0);
 }
 
 #[test]
@@ -114,13 +119,13 @@ fn the_live_chunks_of_a_slot_come_in_pages() {
     let freed = fixture.table.lookup(ROOT.into(), b"b").unwrap().inode;
     fixture.ok(Op::SetAttr(SetAttr { inode: freed, size_bytes: Some(0), ..SetAttr::default() }));
     let page = |after| {
-        let page = fixture.table.chunks_of((GroupId(1), 3), after, PAGE);
+        let page = fixture.table.chunks.chunks_of((GroupId(1), 3), after, PAGE);
         (page.chunks.iter().map(|chunk| chunk.chunk).collect::<Vec<_>>(), page.after)
     };
     let (first, after) = page(ChunkId(0));
     assert_eq!((first, after), (vec![ids[0], ids[2]], Some(ChunkId(ids[2]))));
     assert_eq!(page(ChunkId(ids[2])), (vec![ids[3]], None));
-    assert_eq!(fixture.table.chunks_of((GroupId(2), 3), ChunkId(0), PAGE).after, None);
+    assert_eq!(fixture.table.chunks.chunks_of((GroupId(2), 3), ChunkId(0), PAGE).after, None);
 }
 
 #[test]
@@ -140,11 +145,14 @@ fn the_groups_that_lack_the_most_come_first() {
             _ => Health::Serving,
         }
     };
-    let lacks = |gone| fixture.table.lacks(|_, member| health(gone)(member));
+    let lacks = |gone| fixture.table.chunks.groups().lacks(|_, member| health(gone)(member));
     assert_eq!(lacks(&[]), Lacks { open_slots: 3, ..Lacks::default() }, "the former members have all");
     assert_eq!(lacks(&[5, 6]), Lacks { open_slots: 3, bare_groups: 2, ..Lacks::default() });
     assert_eq!(lacks(&[2, 3, 6]), Lacks { open_slots: 5, bare_groups: 2, unreadable_groups: 2, ..Lacks::default() });
-    assert_eq!(slots(fixture.table.wounds(|_, member| health(&[2])(member))), [(2, 1), (2, 4), (2, 5), (1, 0), (1, 1)]);
+    assert_eq!(
+        slots(fixture.table.chunks.groups().wounds(|_, member| health(&[2])(member))),
+        [(2, 1), (2, 4), (2, 5), (1, 0), (1, 1)]
+    );
 }
 
 #[test]
@@ -154,25 +162,31 @@ fn a_disk_that_is_leaving_is_needed_until_others_have_its_slots() {
     let leaving = |disk: DiskId| move |member: Member| if member.1 == disk { Health::Leaving } else { Health::Serving };
     let found = |fixture: &Fixture| {
         let health = leaving(FORMER.1);
-        let causes =
-            fixture.table.wounds(|_, member| health(member)).iter().map(|wound| wound.cause).collect::<Vec<_>>();
+        let causes = fixture
+            .table
+            .chunks
+            .groups()
+            .wounds(|_, member| health(member))
+            .iter()
+            .map(|wound| wound.cause)
+            .collect::<Vec<_>>();
         (
             causes,
-            fixture.table.lacks(|_, member| health(member)) == Lacks::default(),
-            fixture.table.needs(FORMER.1, health).0,
+            fixture.table.chunks.groups().lacks(|_, member| health(member)) == Lacks::default(),
+            fixture.table.chunks.groups().needs(FORMER.1, health).0,
         )
     };
     assert_eq!(found(&fixture), (vec![Cause::Leaving], true, 1));
     fixture.lead(vacate(1));
     assert_eq!(found(&fixture), (vec![Cause::Moving], true, 1), "nothing is missing");
     fixture.lead(assign(2, NEXT));
-    assert_eq!(fixture.table.needs(NEXT.1, leaving(NEXT.1)).0, 1);
+    assert_eq!(fixture.table.chunks.groups().needs(NEXT.1, leaving(NEXT.1)).0, 1);
     fixture.lead(fill(3));
     assert_eq!(found(&fixture), (vec![], true, 0));
     // Another slot loses its member: the disk that left may have the last copy of what was there.
     fixture.lead(Op::VacateSlot(VacateSlot { group: 1, epoch: 4, slot: 0 }));
     let lost = |member: Member| if member.1 == DiskId(1) { Health::Lost } else { leaving(FORMER.1)(member) };
-    assert_eq!((found(&fixture).2, fixture.table.needs(FORMER.1, lost).0), (0, 1));
+    assert_eq!((found(&fixture).2, fixture.table.chunks.groups().needs(FORMER.1, lost).0), (0, 1));
     assert_eq!(place(&fixture, id, FORMER.1), Placed::Nowhere);
 }
 
@@ -181,7 +195,7 @@ fn an_open_group_is_dispensable_while_another_one_is_whole_and_a_full_one_always
     let mut fixture = Fixture::new();
     let is_dispensable = |fixture: &Fixture, group, away| {
         let health = |member: Member| if member.1 == DiskId(away) { Health::Away } else { Health::Serving };
-        fixture.table.is_dispensable(GroupId(group), health)
+        fixture.table.chunks.groups().is_dispensable(GroupId(group), health)
     };
     assert!(!is_dispensable(&fixture, 1, 99));
     fixture.lead(Op::AddGroups(AddGroups { groups: vec![group(2)] }));

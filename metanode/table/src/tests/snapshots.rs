@@ -2,7 +2,7 @@
 
 use super::{Fixture, ROOT, chunk, create, file_commit, remap, repack};
 use crate::Table;
-use crate::operations::extents::PiecesMax;
+use crate::state::extents::PiecesMax;
 use bytes::Bytes;
 use holdfast_common::test_size::short_or_long;
 use holdfast_common::{FileOffset, InodeId, Random};
@@ -47,8 +47,12 @@ fn report(table: &Table, subject: Subject) -> Result<Report, Code> {
 
 impl Run {
     fn bytes(&self, chunk: u64, offset: u32, length: u64) -> &[u8] {
-        let all =
-            self.fixture.table.inline_of(chunk.into()).map_or_else(|| &self.chunks[&chunk][..], |it| &it.data[..]);
+        let all = self
+            .fixture
+            .table
+            .chunks
+            .inline_of(chunk.into())
+            .map_or_else(|| &self.chunks[&chunk][..], |it| &it.data[..]);
         &all[offset as usize..][..index(length)]
     }
 
@@ -92,7 +96,15 @@ impl Run {
 
     fn inode(&mut self, kind: Kind) -> u64 {
         self.pick(
-            self.fixture.table.inodes.iter().filter(|(_, it)| it.kind == kind).map(|(id, _)| id.0).take(5).collect(),
+            self.fixture
+                .table
+                .namespace
+                .inodes()
+                .iter()
+                .filter(|(_, it)| it.kind == kind)
+                .map(|(id, _)| id.0)
+                .take(5)
+                .collect(),
         )
     }
 
@@ -155,8 +167,9 @@ impl Run {
         let table = self.fixture.table.clone();
         let all: Vec<_> =
             table.remnants(Default::default()).filter(|it| it.run.chunk != crate::records::HOLE).collect();
-        let inline =
-            all.iter().filter(|it| table.inline.contains(&it.run.chunk) && table.extents().is_settled(live(it.inode)));
+        let inline = all
+            .iter()
+            .filter(|it| table.chunks.inline().contains(&it.run.chunk) && table.extents().is_settled(live(it.inode)));
         assert!(inline.eq(&table.inline_remnants()));
         let (mut data, mut moves) = (vec![0], Vec::new());
         for it in all {
@@ -204,7 +217,11 @@ impl Run {
         }
         remap::remap(&mut self.fixture, redirects);
         let table = &self.fixture.table;
-        assert!(table.inodes == before.inodes && table.quotas == before.quotas && table.events == before.events);
+        assert!(
+            table.namespace.inodes() == before.namespace.inodes()
+                && table.quotas == before.quotas
+                && table.events == before.events
+        );
         assert!(table.snapshots.starting_at(0).eq(before.snapshots.starting_at(0)), "remapping saves nothing");
         assert_eq!(self.picture(InodeId::ROOT), live_tree);
     }
@@ -331,8 +348,7 @@ fn snapshots_keep_what_they_saw_and_leave_nothing_when_they_are_deleted() {
         assert!(!run.snapshots.is_empty());
         run.snapshots.into_keys().for_each(|id| _ = run.fixture.manage(Change::DeleteSnapshot(id)));
         run.fixture.settle();
-        let Table { snapshots, versions, past_extents, .. } = run.fixture.table;
-        assert_eq!((snapshots, versions, past_extents), Default::default());
+        assert_eq!(run.fixture.table.snapshots, Default::default());
     }
 }
 
@@ -358,10 +374,10 @@ fn a_snapshot_of_a_directory_holds_only_its_data_and_keeps_the_directory() {
     let files = fixture.table.files_of(&(0..9).map(Into::into).collect(), Default::default());
     assert_eq!(files[0].path, format!("/d/.snapshots/{}/a", fixture.table.snapshots.get(id).unwrap().name));
 
-    let history_bytes = fixture.table.versions.bytes() + fixture.table.past_extents.bytes();
+    let history_bytes = fixture.table.snapshots.versions().bytes() + fixture.table.snapshots.past_extents().bytes();
     [create(directory, b"t", Kind::File), unlink(directory, "t")].into_iter().for_each(|op| _ = fixture.ok(op));
     assert_eq!(
-        fixture.table.versions.bytes() + fixture.table.past_extents.bytes(),
+        fixture.table.snapshots.versions().bytes() + fixture.table.snapshots.past_extents().bytes(),
         history_bytes,
         "a temporary file leaves no record"
     );

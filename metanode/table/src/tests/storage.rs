@@ -90,7 +90,7 @@ fn extents_refer_to_the_plain_data_of_an_encoded_chunk() {
     assert_eq!(write(&mut fixture, record.clone(), PLAIN_BYTES), Code::Ok);
     let encoded_bytes = record.length_bytes.into();
     let usage = Usage { layout: 0, chunks_count: 1, plain_bytes: PLAIN_BYTES, encoded_bytes, stored_bytes: 3 * 4096 };
-    assert_eq!(fixture.table.usage(), [usage]);
+    assert_eq!(fixture.table.chunks.usage(), [usage]);
     assert_survives_a_checkpoint(&fixture.table);
 }
 
@@ -123,10 +123,10 @@ fn an_empty_group_of_a_former_layout_is_retired_unless_a_commit_comes_first() {
     let switch = |state: GroupState| Op::SetGroupState(SetGroupState { group: 1, state: state.into() });
     let [mut empty, mut used] = [(); 2].map(|()| {
         let (mut fixture, mut moved) = (fixture(settings(1)), settings(2));
-        assert_eq!(fixture.table.groups_to_switch(), []);
+        assert_eq!(fixture.table.chunks.groups().groups_to_switch(), []);
         moved.classes[0].layout = 1;
         fixture.lead(configure_with(moved));
-        assert_eq!(fixture.table.groups_to_switch(), [(1.into(), GroupState::GroupRetired)]);
+        assert_eq!(fixture.table.chunks.groups().groups_to_switch(), [(1.into(), GroupState::GroupRetired)]);
         fixture
     });
     assert_eq!(write(&mut used, chunk(0, 10), 1), Code::Ok);
@@ -134,9 +134,12 @@ fn an_empty_group_of_a_former_layout_is_retired_unless_a_commit_comes_first() {
     assert_eq!(empty.lead(switch(GroupState::GroupRetired)).code(), Code::Ok);
     assert_eq!(empty.lead(switch(GroupState::GroupOpen)).code(), Code::Changed);
     assert_eq!(write(&mut empty, chunk(0, 10), 1), Code::RewriteChunk);
-    assert_eq!((used.table.retired_below(), empty.table.retired_below()), (vec![1, 2], vec![3, 2]));
-    assert_eq!(empty.table.slots_of(1.into()), [(2.into(), 0)]);
-    assert_eq!(empty.table.departed().count(), 0, "all disks are still members");
+    assert_eq!(
+        (used.table.chunks.groups().retired_below(), empty.table.chunks.groups().retired_below()),
+        (vec![1, 2], vec![3, 2])
+    );
+    assert_eq!(empty.table.chunks.groups().slots_of(1.into()), [(2.into(), 0)]);
+    assert_eq!(empty.table.chunks.groups().departed_disks().count(), 0, "all disks are still members");
     assert_survives_a_checkpoint(&empty.table);
 }
 
@@ -166,6 +169,8 @@ fn the_group_with_the_fewest_spare_shards_heals_first() {
     // Group 1 loses one of its two parity shards, and group 2 two of its four.
     let wounds = fixture(settings(1))
         .table
+        .chunks
+        .groups()
         .wounds(|(group, slot), _| if u64::from(slot) < group.0 { Health::Lost } else { Health::Serving });
     assert_eq!(Vec::from_iter(wounds.iter().map(|wound| wound.slot.0.0)), [1, 2, 2]);
 }
@@ -177,7 +182,7 @@ fn no_group_is_retired_before_an_earlier_one_of_its_layout() {
     assert_eq!(write(&mut fixture, chunk(0, 10), 1), Code::Ok);
     moved.classes[0].layout = 1;
     fixture.lead(configure_with(moved));
-    assert_eq!(fixture.table.groups_to_switch(), []);
+    assert_eq!(fixture.table.chunks.groups().groups_to_switch(), []);
     let retire = SetGroupState { group: 3, state: GroupState::GroupRetired.into() };
     assert_eq!(fixture.lead(Op::SetGroupState(retire)).code(), Code::Changed);
 }

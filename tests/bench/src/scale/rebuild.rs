@@ -144,7 +144,8 @@ fn sets_of(cluster: &Cluster, groups: &[(usize, GroupId)]) -> BTreeMap<BTreeSet<
 fn rebuild(cluster: &mut Cluster, lost: &[u64]) -> Result<Rebuild> {
     let (shape, mut groups) = (cluster.shape, Vec::new());
     for (index, volume) in cluster.volumes.iter_mut().enumerate() {
-        let slots: Vec<_> = lost.iter().flat_map(|disk| volume.leader.table.slots_of(DiskId(*disk))).collect();
+        let slots: Vec<_> =
+            lost.iter().flat_map(|disk| volume.leader.table.chunks().groups().slots_of(DiskId(*disk))).collect();
         for (group, _) in slots {
             volume.populate(group, shape.chunks_per_group)?;
             groups.push((index, group));

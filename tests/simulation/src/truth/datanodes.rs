@@ -15,7 +15,7 @@ impl Truth {
         let volume = self.log.table().configuration().map(|c| (c.volume, c.incarnation));
         let Some((volume, incarnation)) = volume else { return Ok(()) };
         let volume = VolumeKey { volume, incarnation };
-        match self.log.table().placed_on(disk).find(|name| !self.shards.has(node, volume, name)) {
+        match self.log.table().chunks().placed_on(disk).find(|name| !self.shards.has(node, volume, name)) {
             Some(name) => Err(format!("{node} has no shard {} of chunk {}", name.shard, name.chunk)),
             None => Ok(()),
         }
@@ -33,7 +33,7 @@ impl Truth {
             {
                 // The entry that fills the slot may be on its way.
                 let has = |name: &ShardName| at.disk == 0 && self.shards.has(NodeId(at.next_node), volume, name);
-                let left = table.shards_of((GroupId(group.group), slot)).find(|name| !has(name));
+                let left = table.chunks().shards_of((GroupId(group.group), slot)).find(|name| !has(name));
                 assert!(left.is_none(), "disk {disk} is called empty, and shard {left:?} is there alone");
             }
         }

@@ -103,7 +103,7 @@ impl World {
     /// Chunks with 0 to 3 shards that can be read, and how many are damaged.
     fn census(&self) -> ([u64; 4], u64) {
         let serves = |(node, disk)| self.rig.known.is_well(node, disk);
-        let census = self.rig.table.census(serves, self.collector.wanting());
+        let census = self.rig.table.chunks().census(serves, self.collector.wanting());
         assert!(census.chunks.keys().all(|(wanted, _)| *wanted == (3, 2)), "{census:?}");
         (
             [0, 1, 2, 3].map(|there| census.chunks.get(&((3, 2), there)).copied().unwrap_or(0)),

@@ -27,6 +27,6 @@ fn a_rebuild_completes_under_steady_writes_and_across_new_leaders() {
         }
     }
     assert_eq!(world.member(), SPARE.1);
-    assert!(world.rig.table.shards_of(SLOT).all(|shard| world.shards[&SPARE.1].contains(&shard.chunk.0)));
+    assert!(world.rig.table.chunks().shards_of(SLOT).all(|shard| world.shards[&SPARE.1].contains(&shard.chunk.0)));
     assert!(matches!(world.rig.standing_of("rebuild"), (Some(_), false)));
 }

@@ -30,7 +30,8 @@ impl World {
     }
 
     fn lacks_nothing(&self) -> bool {
-        let lacks = self.rig.table.lacks(|slot, member| self.rig.known.health_in(VOLUME, slot, member));
+        let lacks =
+            self.rig.table.chunks().groups().lacks(|slot, member| self.rig.known.health_in(VOLUME, slot, member));
         (lacks.open_slots, lacks.bare_groups, lacks.unreadable_groups) == (0, 0, 0)
     }
 }

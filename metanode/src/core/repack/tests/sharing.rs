@@ -35,7 +35,7 @@ impl World {
         self.run(900_000);
         assert!(self.repacker.is_idle(&self.rig.view()));
         let table = &self.rig.table;
-        table.fills(ChunkId(0)).map(|(chunk, _)| table.chunk_record(chunk).unwrap().length_bytes).sum()
+        table.chunks().fills(ChunkId(0)).map(|(chunk, _)| table.chunk_record(chunk).unwrap().length_bytes).sum()
     }
 
     /// Full chunks, of which the last quarter is left.

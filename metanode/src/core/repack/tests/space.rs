@@ -140,7 +140,7 @@ fn held_chunks_are_repacked_only_while_what_is_retained_takes_less_than_is_left(
     world.change_hold(Change::CloseBelow(world.rig.table.next_chunk().0));
     world.run(600_000);
     assert!(world.orders.is_empty() && !world.repacker.is_idle(&world.rig.view()), "it waits for the hold's end");
-    assert_eq!(world.rig.table.hold_list(FULL_PERCENT).unreclaimed_bytes, 10 * STRIPE_BYTES);
+    assert_eq!(world.rig.table.chunks().hold_list(FULL_PERCENT).unreclaimed_bytes, 10 * STRIPE_BYTES);
 
     world.set_left(10 * STRIPE_BYTES);
     world.touch();
@@ -149,7 +149,7 @@ fn held_chunks_are_repacked_only_while_what_is_retained_takes_less_than_is_left(
     assert!((STRIPE_BYTES..=10 * STRIPE_BYTES).contains(&retained_bytes), "{retained_bytes}");
 
     world.change_hold(Change::Release(true));
-    let chunks = world.rig.table.retained(ChunkId(0)).map(|(chunk, _)| chunk.0).collect();
+    let chunks = world.rig.table.chunks().retained(ChunkId(0)).map(|(chunk, _)| chunk.0).collect();
     world.rig.apply_own(Op::ExpireHolds(ExpireHolds { chunks }));
     world.run(600_000);
     let whole = world.rig.table.whole_fill();

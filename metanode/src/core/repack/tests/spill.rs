@@ -80,7 +80,7 @@ fn a_page_that_is_overwritten_during_its_spill_stays_inline() {
     world.round();
     let left = world.rig.table.inline_remnants();
     assert_eq!(left.iter().map(|remnant| remnant.file_offset).collect::<Vec<_>>(), [PAGE]);
-    assert_eq!(world.rig.table.inline_of(left[0].run.chunk).unwrap().data[0], 2);
+    assert_eq!(world.rig.table.chunks().inline_of(left[0].run.chunk).unwrap().data[0], 2);
 }
 
 #[test]

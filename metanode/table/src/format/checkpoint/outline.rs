@@ -7,7 +7,6 @@ use holdfast_common::ChunkId;
 use holdfast_proto::snapshot::SnapshotRecord;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use prost::Message;
-use std::fmt::Debug;
 use std::io::Read;
 
 /// Facts about a snapshot whose blocks are intact and whose records are complete.

@@ -3,23 +3,41 @@
 
 use super::blocks::{BlockReader, BlockWriter, VERSION_PAGED};
 use crate::level::PAGES_LEVEL;
-use crate::tree::{Direction, PageIndex, PageSink, PageSource, paged};
-use crate::{Counters, RestoreError, Table};
+use crate::tree::{Direction, PageIndex, PageSink, PageSource, Paged, Pager};
+use crate::{RestoreError, Table};
 use std::io::{self, Read, Write};
 
-paged!(Counters: mapped_pages, uncharged_pages;
-    next_inode, next_chunk, next_session, next_group, groups_version, floor, last_time_ns, feature_level, taken);
-
-paged!(Table: counters, inodes, dentries, cookies, extents, chunks, chunks_by_group, fills, stripes, freed, xattrs, orphans,
-    ancestry, events, locks, trash, versions, past_extents;
-    configuration, storage, inline, inline_bytes, sessions, client_keys, groups, group_changes, owed, departed, holds,
-    governance, quotas, reservations, snapshots, journal, scratch, pieces_max, broken_rule);
+/// The parts that it skips are restored from records, or are not stored.
+impl Paged for Table {
+    fn visit(&mut self, pager: &mut Pager<'_>) -> io::Result<()> {
+        let Self {
+            namespace,
+            extents,
+            chunks,
+            events,
+            locks,
+            trash,
+            snapshots,
+            volume: _,
+            sessions: _,
+            quotas: _,
+            journal: _,
+            scratch: _,
+            pieces_max: _,
+            broken_rule: _,
+        } = self;
+        let (names, details) = namespace.paged();
+        let (data, rest): ([&mut dyn Paged; 2], [&mut dyn Paged; 4]) =
+            ([extents, chunks], [events, locks, trash, snapshots]);
+        names.into_iter().chain(data).chain(details).chain(rest).try_for_each(|part| part.visit(pager))
+    }
+}
 
 impl Table {
     /// Whether [`Self::save_paged`] may be used, and needs at least one page.
     #[must_use]
     pub fn allows_pages(&self) -> bool {
-        self.feature_level() >= PAGES_LEVEL && self.inodes.len() > 0
+        self.feature_level() >= PAGES_LEVEL && self.namespace.inodes().len() > 0
     }
 
     /// Writes a checkpoint that shares its unchanged pages with `base`, which may be of any table, or empty.

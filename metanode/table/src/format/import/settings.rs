@@ -33,7 +33,7 @@ impl Table {
         ];
         for (title, keep) in parts {
             let mut next = self.clone();
-            next.counters.feature_level = self.feature_level().max(current.feature_level());
+            next.volume.raise_level(current.feature_level());
             let kept = keep(&mut next, current);
             let footprints = std::mem::take(&mut next.scratch).footprints;
             match (kept, next.book(footprints)) {
@@ -65,11 +65,15 @@ impl Table {
     fn access_changes(&self, current: &Self) -> Vec<String> {
         let access = |table: &Self, id: InodeId| {
             let acls = [AclKind::Access, AclKind::Default].map(|kind| table.get_xattr(id, kind.xattr()).ok());
-            table.inodes.get(&id).map(|it| (it.mode, it.uid, it.gid, it.flags & InodeFlags::PROTECTION, acls))
+            table
+                .namespace
+                .inodes()
+                .get(&id)
+                .map(|it| (it.mode, it.uid, it.gid, it.flags & InodeFlags::PROTECTION, acls))
         };
-        let common = self.inodes.iter().map(|(id, _)| id).filter(|id| self.shares_inode(current, id.0));
+        let common = self.namespace.inodes().iter().map(|(id, _)| id).filter(|id| self.shares_inode(current, id.0));
         let mut changed =
-            common.filter(|id| access(self, *id) != access(current, *id)).filter_map(|id| self.path_of(id));
+            common.filter(|id| access(self, *id) != access(current, *id)).filter_map(|id| self.view().path_of(id));
         let mut notes = Vec::new();
         if let Some(first) = changed.next() {
             let (path, more) = (String::from_utf8_lossy(&first), changed.count());
@@ -96,7 +100,9 @@ impl Table {
 
     /// After an earlier import, the same number may belong to another inode.
     fn shares_inode(&self, other: &Self, inode: u64) -> bool {
-        let birth = |table: &Self| table.inodes.get(&InodeId(inode)).filter(|it| it.nlink > 0).map(|it| it.btime_ns);
+        let birth = |table: &Self| {
+            table.namespace.inodes().get(&InodeId(inode)).filter(|it| it.nlink > 0).map(|it| it.btime_ns)
+        };
         birth(self).is_some() && birth(self) == birth(other)
     }
 
@@ -156,12 +162,12 @@ impl Table {
     fn keep_snapshot_holds(&mut self, current: &Self) -> Kept {
         let [old, new] = [&*self, current].map(|table| {
             let is_shared = |id| current.snapshots.get(id).is_some_and(|it| self.has_snapshot(it));
-            let all = table.governance.snapshot_holds.iter();
+            let all = table.volume.snapshot_holds.iter();
             Vec::from_iter(all.filter(|it| it.is_lasting && it.directory == 0 && is_shared(it.snapshot)).cloned())
         });
         let kept = (old != new).then(|| "snapshot holds".to_owned());
-        self.governance.snapshot_holds.retain(|it| !old.contains(it));
-        self.governance.snapshot_holds.extend(new);
+        let others = self.volume.snapshot_holds.iter().filter(|it| !old.contains(it)).cloned();
+        self.volume.set_snapshot_holds(others.chain(new).collect());
         Ok(kept)
     }
 
@@ -170,11 +176,11 @@ impl Table {
             .iter()
             .try_fold(InodeId::ROOT, |parent, name| self.lookup(parent, name).map(|it| InodeId(it.inode)))
             .ok()?;
-        Some((inode, Record::read(self.key_entry(inode).ok()?.record)))
+        Some((inode, Record::read(self.view().key_entry(inode).ok()?.record)))
     }
 
     fn put_record(&mut self, inode: InodeId, record: &Record) -> Outcome<()> {
-        let value = [&self.inode(inode)?.data_version.to_le_bytes()[..], &record.to_bytes()].concat().into();
+        let value = [&self.view().inode(inode)?.data_version.to_le_bytes()[..], &record.to_bytes()].concat().into();
         let op = SetXattr { inode: inode.0, name: RECORD_XATTR.into(), value, ..SetXattr::default() };
         self.set_xattr(&op, self.last_time_ns()).map(drop)
     }
@@ -219,7 +225,7 @@ impl Table {
         let incarnation = |table: &Self| table.configuration().map(|it| it.incarnation);
         let both = self.record_at(&[STORE, DELIVERY]).zip(current.record_at(&[STORE, DELIVERY]));
         let Some(((inode, old), (_, new))) = both else { return Ok(None) };
-        let delivered = new.delivered.min(self.last_event());
+        let delivered = new.delivered.min(self.events.last_event());
         if delivered <= old.delivered || incarnation(self) != incarnation(current) || self.replica().is_some() {
             return Ok(None);
         }

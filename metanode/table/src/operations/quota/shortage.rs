@@ -8,7 +8,6 @@ use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::volume::Quota;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 /// Stands for the volume's own quota. No directory, user or group has this account.
 pub const VOLUME_ACCOUNT: u64 = 0;
@@ -30,11 +29,11 @@ type Demand = BTreeMap<u64, (u64, u64)>;
 impl Table {
     /// The accounts in which an operation does not fit now. `None` if more quota would not help it.
     pub fn shortages(&self, op: &Op, session: SessionId) -> Option<Vec<Shortage>> {
-        let plain_bytes = self.session(session).ok()?.reserved_bytes;
+        let plain_bytes = self.sessions.known(session).ok()?.reserved_bytes;
         let (demand, own_bytes): (Demand, u64) = match op {
             Op::ReserveQuota(op) => (
                 accounts(&op.payer).chain([VOLUME_ACCOUNT]).map(|account| (account, (op.bytes, 0))).collect(),
-                self.reservations.held(session, plain_bytes, &op.payer),
+                self.sessions.reservations().held(session, plain_bytes, &op.payer),
             ),
             op => (self.demand(op, session)?, 0),
         };
@@ -59,11 +58,11 @@ impl Table {
     /// Its quota, and the bytes that are reserved in it.
     fn account(&self, account: u64) -> Option<(Quota, u64)> {
         if account != VOLUME_ACCOUNT {
-            return Some((*self.quotas.by_number(account)?, self.reservations.in_account(account)));
+            return Some((*self.quotas.by_number(account)?, self.sessions.reservations().in_account(account)));
         }
         let quota =
-            Quota { limit_bytes: self.quota_bytes(), used_bytes: self.stat_fs().used_bytes, ..Quota::default() };
-        Some((quota, self.reservations.total_bytes()))
+            Quota { limit_bytes: self.volume.quota_bytes(), used_bytes: self.stat_fs().used_bytes, ..Quota::default() };
+        Some((quota, self.sessions.reservations().total_bytes()))
     }
 
     /// Runs the operation on a copy, without limits.
@@ -85,7 +84,7 @@ impl Table {
     /// Reduces shortages by the quota that freeing an inode would return.
     pub fn credit(&self, id: InodeId, shortages: &mut [Shortage]) {
         // An uncharged file counts too: it may be in the way of another one.
-        let bytes = self.inodes.get(&id).map_or(0, |it| it.mapped_pages.saturating_mul(PAGE));
+        let bytes = self.namespace.inodes().get(&id).map_or(0, |it| it.mapped_pages.saturating_mul(PAGE));
         let accounts = self.footprint(id).accounts;
         for it in shortages.iter_mut().filter(|it| it.account == VOLUME_ACCOUNT || accounts.contains(&it.account)) {
             it.missing_bytes = it.missing_bytes.saturating_sub(bytes);
@@ -95,8 +94,8 @@ impl Table {
 
     /// The payers for which a session has a reservation in one of these accounts.
     pub fn payers_in(&self, session: SessionId, is_wanted: impl Fn(u64) -> bool) -> impl Iterator<Item = Bytes> {
-        let plain = self.session(session).is_ok_and(|it| it.reserved_bytes > 0).then(Bytes::new);
-        let all = plain.into_iter().chain(self.reservations.payers_of(session));
+        let plain = self.sessions.known(session).is_ok_and(|it| it.reserved_bytes > 0).then(Bytes::new);
+        let all = plain.into_iter().chain(self.sessions.reservations().payers_of(session));
         all.filter(move |payer| is_wanted(VOLUME_ACCOUNT) || accounts(payer).any(&is_wanted))
     }
 }

@@ -13,21 +13,22 @@ const UNCHARGED_MAX: usize = 10_000;
 impl Table {
     /// Uncharged data duplicates charged data, so there is no reason for more of it than the volume's quota.
     fn uncharged_pages_max(&self) -> u64 {
-        if self.quota_bytes() == 0 { u64::MAX } else { self.quota_bytes() / PAGE }
+        if self.volume.quota_bytes() == 0 { u64::MAX } else { self.volume.quota_bytes() / PAGE }
     }
 
     /// The pages that count against the volume's quota.
     pub(crate) fn charged_pages(&self) -> u64 {
-        self.counters.mapped_pages - self.counters.uncharged_pages.min(self.uncharged_pages_max())
+        let (mapped, uncharged) = self.namespace.pages();
+        mapped - uncharged.min(self.uncharged_pages_max())
     }
 
     fn is_uncharged(&self, id: InodeId) -> bool {
-        self.inodes.get(&id).is_some_and(|it| it.flags.contains(InodeFlags::UNCHARGED))
+        self.namespace.inodes().get(&id).is_some_and(|it| it.flags.contains(InodeFlags::UNCHARGED))
     }
 
     /// The pages by which a file can grow without a charge.
     pub(crate) fn uncharged_room(&self, id: InodeId) -> u64 {
-        if self.is_uncharged(id) { self.uncharged_pages_max().saturating_sub(self.counters.uncharged_pages) } else { 0 }
+        if self.is_uncharged(id) { self.uncharged_pages_max().saturating_sub(self.namespace.pages().1) } else { 0 }
     }
 
     /// Skips files that are gone.
@@ -39,25 +40,21 @@ impl Table {
             return Err(Code::Invalid.into());
         }
         for id in inodes.iter().copied().map(InodeId) {
-            if self.inodes.contains(&id) {
-                self.change_charge(id, |it| it.flags |= InodeFlags::UNCHARGED)?;
+            if self.namespace.inodes().contains(&id) {
+                self.change_charge(id, &|it| it.flags |= InodeFlags::UNCHARGED)?;
             }
         }
         Ok(())
     }
 
     pub(crate) fn charge_again(&mut self, id: InodeId) -> Result<(), Broken> {
-        if self.is_uncharged(id) { self.change_charge(id, |it| it.flags -= InodeFlags::UNCHARGED) } else { Ok(()) }
+        if self.is_uncharged(id) { self.change_charge(id, &|it| it.flags -= InodeFlags::UNCHARGED) } else { Ok(()) }
     }
 
-    /// Changes the pages or flags of an inode, and keeps the sum of uncharged pages.
-    pub(crate) fn change_charge(&mut self, id: InodeId, change: impl FnOnce(&mut Inode)) -> Result<(), Broken> {
-        let mut inode = self.known_mut(id)?;
-        let former_pages = inode.uncharged_pages();
-        change(&mut inode);
-        let pages = inode.uncharged_pages();
-        drop(inode);
-        self.counters.uncharged_pages = self.counters.uncharged_pages - former_pages + pages;
-        Ok(())
+    /// Changes the pages or flags of an inode.
+    pub(crate) fn change_charge(&mut self, id: InodeId, change: &dyn Fn(&mut Inode)) -> Result<(), Broken> {
+        self.before_change(id);
+        self.note_redating(id, None);
+        self.namespace.change_charge(id, change)
     }
 }

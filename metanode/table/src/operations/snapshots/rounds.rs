@@ -10,35 +10,19 @@ use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::{Account, AccountKind, Snapshot};
 
-/// Snapshots that can be taken during one round.
-const SPARE_IDS: u32 = 16;
-
 impl Table {
-    pub(crate) fn is_current_replica(&self) -> bool {
-        self.replica().is_some() && self.feature_level() >= REPLICA_LEVEL
-    }
-
-    pub(crate) fn spare_ids_for(&self, wanted: &Snapshot) -> u32 {
-        if self.is_current_replica() && wanted.is_for_replication() { SPARE_IDS } else { 0 }
-    }
-
-    /// Whether the live tree may differ from the one that the session sees.
-    pub(crate) fn is_in_round_for(&self, session: SessionId) -> bool {
-        self.is_replica_for(session) && self.replica().is_some_and(|it| !it.is_at_rest())
-    }
-
     /// Takes a snapshot as if just before the shown one. It has no records of its own, and so reads those of that.
     pub(crate) fn take_shown_snapshot(&mut self, wanted: &Snapshot, now_ns: i64) -> Outcome<u64> {
         let shown = self.replica().and_then(|it| self.snapshots.get(it.shown)).ok_or(Code::Stale)?.clone();
-        let directory = self.live_directory(wanted.directory)?;
-        self.directory(tagged(shown.id, directory))?;
-        let serial = self.governance.last_snapshot.saturating_add(1);
+        let directory = self.view().live_directory(wanted.directory)?;
+        self.view().directory(tagged(shown.id, directory))?;
+        let serial = self.volume.last_snapshot.saturating_add(1);
         let wanted =
             Snapshot { created_ns: now_ns, next_inode: shown.next_inode, spare_ids: 0, serial, ..wanted.clone() };
         let (ids, level) = (shown.id.saturating_sub(shown.spare_ids.into())..shown.id, self.feature_level());
-        let id = self.snapshots.add(wanted, ids, false, level)?;
-        self.governance.last_snapshot = serial;
-        self.snapshots.amend(shown.id, |it| it.spare_ids = u32::try_from(shown.id - id - 1).unwrap_or(0));
+        let id = self.snapshots.catalog_mut().add(wanted, ids, false, level)?;
+        self.volume.set_last_snapshot(serial);
+        self.snapshots.catalog_mut().amend(shown.id, |it| it.spare_ids = u32::try_from(shown.id - id - 1).unwrap_or(0));
         self.mark_directory(directory, now_ns);
         Ok(id)
     }
@@ -47,23 +31,28 @@ impl Table {
         if self.feature_level() < REPLICA_LEVEL {
             return Err(Code::NotSupported.into());
         }
-        self.snapshots.retire(id)
+        self.snapshots.catalog_mut().retire(id)
     }
 
     /// The snapshots that only open files can still need, oldest first.
     pub fn retired_snapshots(&self) -> impl Iterator<Item = u64> {
         let shown = self.replica().map(|it| it.shown);
-        self.snapshots.retired().filter(move |id| shown != Some(*id) && !self.is_snapshot_held(*id, SessionId(0)))
+        self.snapshots
+            .retired()
+            .filter(move |id| shown != Some(*id) && !self.volume.is_snapshot_held(*id, SessionId(0)))
     }
 
     /// Lets a round remove an empty directory in spite of its snapshots, which stay under its former path.
     pub(crate) fn detach_snapshots(&mut self, directory: InodeId) {
-        if !self.is_current_replica() || self.is_removable(directory) || !self.is_empty_directory(directory) {
+        if !self.volume.is_current_replica()
+            || self.view().is_removable(directory)
+            || !self.view().is_empty_directory(directory)
+        {
             return;
         }
         let Some(path) = self.last_complete_path(directory).filter(|it| it.len() <= PATH_BYTES_MAX) else { return };
         self.set_former_path(directory, &path);
-        if let Some(mut inode) = self.inodes.get_mut(&directory) {
+        if let Some(mut inode) = self.namespace.inode_mut(directory) {
             inode.flags -= InodeFlags::SNAPSHOTS;
         }
     }
@@ -72,7 +61,10 @@ impl Table {
     fn last_complete_path(&self, directory: InodeId) -> Option<Bytes> {
         let complete = self.snapshots.in_directory(InodeId::ROOT).filter(|it| !it.is_temporary());
         let ids = Vec::from_iter(complete.map(|it| it.id).chain(self.replica().map(|it| it.shown)));
-        ids.into_iter().rev().find_map(|id| self.path_of(tagged(id, directory))).or_else(|| self.path_of(directory))
+        ids.into_iter()
+            .rev()
+            .find_map(|id| self.view().path_of(tagged(id, directory)))
+            .or_else(|| self.view().path_of(directory))
     }
 
     /// The round that removed the directory is being undone.
@@ -83,7 +75,7 @@ impl Table {
 
     fn set_former_path(&mut self, directory: InodeId, path: &Bytes) {
         for id in Vec::from_iter(self.snapshots.in_directory(directory).map(|it| it.id)) {
-            self.snapshots.amend(id, |it| it.former_path = path.clone());
+            self.snapshots.catalog_mut().amend(id, |it| it.former_path = path.clone());
         }
     }
 
@@ -92,11 +84,11 @@ impl Table {
         if self.feature_level() < REPLICA_LEVEL || self.replica().is_some_and(|it| !it.is_at_rest()) {
             return;
         }
-        let is_removed = |directory: u64| self.live_directory(directory).is_err();
+        let is_removed = |directory: u64| self.view().live_directory(directory).is_err();
         let schedules = Vec::from_iter(self.snapshots.schedules().filter(|it| is_removed(it.directory)).cloned());
         let limited = Vec::from_iter(self.quotas.directories().filter(|it| is_removed(it.0)));
         for schedule in schedules {
-            self.snapshots.remove_schedule(&schedule);
+            self.snapshots.catalog_mut().remove_schedule(&schedule);
         }
         for InodeId(id) in limited {
             self.remove_quota(Account { kind: AccountKind::Directory.into(), id });

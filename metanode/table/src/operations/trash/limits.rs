@@ -8,7 +8,7 @@ use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::Code;
-use holdfast_proto::volume::{ChargePurged, Policy, Purge};
+use holdfast_proto::volume::{ChargePurged, Purge};
 
 /// The part of the volume's quota above which entries are purged, so that writers rarely wait for that.
 const PRESSED_PERCENT: u64 = 90;
@@ -26,7 +26,7 @@ impl Table {
             return None;
         }
         let limit_bytes = Some(self.policy().trash_limit_bytes).filter(|bytes| *bytes > 0);
-        (self.trash.expired(self.policy().trash_s, |removed_ns| self.age_ns(removed_ns, now)))
+        (self.trash.expired(self.policy().trash_s, |removed_ns| self.volume.age_ns(removed_ns, now)))
             .or_else(|| self.beyond_shares())
             .or_else(|| self.trash.shrink_to(limit_bytes.unwrap_or(u64::MAX).min(self.room_for_trash())))
     }
@@ -38,7 +38,7 @@ impl Table {
 
     fn beyond_shares(&self) -> Option<Purge> {
         let share = |limit: u64| if limit == 0 { u64::MAX } else { limit.saturating_mul(SHARE_FACTOR) };
-        self.trash.ledger.pools().find_map(|(pool, (bytes, count))| {
+        self.trash.ledger().pools().find_map(|(pool, (bytes, count))| {
             let quota = self.quotas.by_number(pool)?;
             let bytes_max = if self.policy().trash_limit_bytes > 0 { u64::MAX } else { share(quota.limit_bytes) };
             let count_max = share(quota.limit_inodes).max(SHARE_INODES_MIN);
@@ -49,20 +49,20 @@ impl Table {
     /// The bytes that can be written before the volume's quota purges entries. `None` if it has none to purge.
     pub(crate) fn spare_bytes(&self) -> Option<u64> {
         let size_bytes = self.trash.size_bytes();
-        (size_bytes > 0 && self.quota_bytes() > 0)
+        (size_bytes > 0 && self.volume.quota_bytes() > 0)
             .then(|| self.pressed_bytes().saturating_sub(self.stat_fs().used_bytes))
     }
 
     fn pressed_bytes(&self) -> u64 {
-        self.quota_bytes() / 100 * PRESSED_PERCENT
+        self.volume.quota_bytes() / 100 * PRESSED_PERCENT
     }
 
     /// The bytes that the volume's quota leaves to the trash.
     fn room_for_trash(&self) -> u64 {
-        if self.quota_bytes() == 0 || self.orphans.len() > ORPHANS_MAX {
+        if self.volume.quota_bytes() == 0 || self.namespace.orphans().len() > ORPHANS_MAX {
             return u64::MAX;
         }
-        let leaving = self.orphans.iter().filter_map(|(id, ())| self.inodes.get(&id));
+        let leaving = self.namespace.orphans().iter().filter_map(|(id, ())| self.namespace.inodes().get(&id));
         let deleted_bytes = leaving.map(|it| it.mapped_pages * PAGE).sum::<u64>() + self.trash.size_bytes();
         let live_bytes = self.stat_fs().used_bytes.saturating_sub(deleted_bytes);
         self.pressed_bytes().saturating_sub(live_bytes)
@@ -71,28 +71,18 @@ impl Table {
     /// The quotas whose shares an entry counts against.
     pub(crate) fn payer_of_name(&self, parent: InodeId, inode: InodeId) -> Bytes {
         let has_shares = self.quotas.len() > 0 && self.feature_level() >= TRASH_LEVEL;
-        let Some(inode) = has_shares.then(|| self.inodes.get(&inode)).flatten() else { return Bytes::new() };
-        let footprint = self.quotas.footprint(inode.uid, inode.gid, self.ancestry.scopes_above(parent), 0);
-        self.quotas.payer(footprint, &self.reservations)
-    }
-
-    /// A new policy, with the current limits if it comes from a release that does not know them.
-    pub(crate) fn with_trash_limits(&self, new: &Policy) -> Policy {
-        let source = if Self::names_trash_limits(new) { new } else { self.policy() };
-        let Policy { trash_limit_bytes, trash_yields, .. } = *source;
-        let has_trash_limits = trash_limit_bytes > 0 || trash_yields;
-        Policy { trash_limit_bytes, trash_yields, has_trash_limits, ..new.clone() }
-    }
-
-    pub(crate) fn names_trash_limits(policy: &Policy) -> bool {
-        policy.has_trash_limits || policy.trash_limit_bytes > 0 || policy.trash_yields
+        let Some(inode) = has_shares.then(|| self.namespace.inodes().get(&inode)).flatten() else {
+            return Bytes::new();
+        };
+        let footprint = self.quotas.footprint(inode.uid, inode.gid, self.namespace.ancestry().scopes_above(parent), 0);
+        self.quotas.payer(footprint, &self.sessions.reservations())
     }
 
     /// Whether an inode has left the trash, and is still exempt from the quotas of owners and directories.
     pub fn escapes_quotas(&self, inode: InodeId) -> bool {
         self.quotas.len() > 0
             && self.feature_level() >= TRASH_LEVEL
-            && self.inodes.get(&inode).is_some_and(|it| it.flags.contains(InodeFlags::PURGED))
+            && self.namespace.inodes().get(&inode).is_some_and(|it| it.flags.contains(InodeFlags::PURGED))
     }
 
     pub(crate) fn charge_purged(&mut self, op: &ChargePurged) -> Outcome<()> {

@@ -1,7 +1,6 @@
 //! Finds and lists the objects whose keys cannot be paths. One request sees all places of a key, so none is missed while it moves.
 
-use super::{EXAMINED_MAX, KEY_BYTES_MAX, PAGE_BYTES_MAX, common_prefix};
-use crate::Table;
+use super::{EXAMINED_MAX, KEY_BYTES_MAX, Keys, PAGE_BYTES_MAX, common_prefix};
 use crate::level::ESCAPING_LEVEL;
 use bytes::Bytes;
 use holdfast_common::InodeId;
@@ -20,7 +19,7 @@ pub(super) type Source = (Vec<u8>, InodeId);
 
 /// The escaped keys of several directories, in order.
 struct Merge<'a> {
-    table: &'a Table,
+    keys: Keys<'a>,
     op: &'a ListKeys,
     sources: &'a [Source],
     /// The next key or common prefix of each source, and its file. Of equal keys, that of the deepest directory is first.
@@ -38,9 +37,9 @@ impl Merge<'_> {
     /// After too many absent names it returns one of those, with inode 0.
     fn seek(&mut self, directory: InodeId, stem: &[u8], from: &[u8]) -> Result<Option<(String, InodeId)>, Code> {
         let Some(rest) = from.strip_prefix(stem).or((from < stem).then_some(&[][..])) else { return Ok(None) };
-        let (table, start) = (self.table, escaping::encode(&rest[..rest.len().min(SEGMENT_BYTES)]));
+        let (keys, start) = (self.keys, escaping::encode(&rest[..rest.len().min(SEGMENT_BYTES)]));
         self.read.push(directory);
-        for (mut name, dentry) in table.children(directory, start.as_bytes()) {
+        for (mut name, dentry) in keys.children(directory, start.as_bytes()) {
             // An absent name of this length is a directory's.
             name.extend((dentry.kind == Kind::Unknown && name.len() == 2 * SEGMENT_BYTES).then_some(b'/'));
             let key = escaping::decode_name(&name).map(|piece| [stem, &piece[..]].concat());
@@ -92,23 +91,23 @@ impl Merge<'_> {
         let Some(head) = self.heads.first_entry().filter(|head| is_first(&head.key().0)) else { return Ok(None) };
         let ((key, Reverse(index)), file) = head.remove_entry();
         self.advance(index, &[key.as_bytes(), &[if file.is_some() { 0 } else { u8::MAX }]].concat())?;
-        let entry = file.map(|inode| self.table.key_entry(inode)).transpose()?.unwrap_or_default();
+        let entry = file.map(|inode| self.keys.key_entry(inode)).transpose()?.unwrap_or_default();
         Ok(Some(KeyEntry { key, ..entry }))
     }
 }
 
-impl Table {
-    pub(super) fn escaped_source(&self, op: &ListKeys, key: &[u8], directory: InodeId) -> Option<Source> {
-        let dentry = op.unescapes.then(|| self.dentry(directory, DIRECTORY.as_bytes()))??;
+impl Keys<'_> {
+    pub(super) fn escaped_source(self, op: &ListKeys, key: &[u8], directory: InodeId) -> Option<Source> {
+        let dentry = op.unescapes.then(|| self.view.dentry(directory, DIRECTORY.as_bytes()))??;
         (dentry.kind == Kind::Directory).then(|| (key.to_vec(), dentry.inode))
     }
 
     /// Adds the escaped paths of a key to the entries of its plain path.
-    pub(super) fn resolve_escaped(&self, key: &str, page: &mut KeyPage) {
-        page.can_escape = self.feature_level() >= ESCAPING_LEVEL;
+    pub(super) fn resolve_escaped(self, key: &str, page: &mut KeyPage) {
+        page.can_escape = self.view.volume.feature_level() >= ESCAPING_LEVEL;
         let plain: Vec<_> = page.entries.iter().filter_map(|entry| Some(InodeId(entry.attr?.inode))).collect();
         for (depth, directory) in (0_u32..).zip(plain) {
-            if self.dentry(directory, DIRECTORY.as_bytes()).is_some() {
+            if self.view.dentry(directory, DIRECTORY.as_bytes()).is_some() {
                 let entries = self.entries_along(directory, &escaping::names(key, depth as usize));
                 page.escaped.push(EscapedPath { depth, entries_count: entries.len().try_into().unwrap_or(u32::MAX) });
                 page.entries.extend(entries);
@@ -118,14 +117,14 @@ impl Table {
 
     /// Merges escaped keys into a page of plain ones. `sources` are those of the directories that it entered, parents first.
     pub(super) fn merge_escaped(
-        &self,
+        self,
         op: &ListKeys,
         mut page: KeyPage,
         sources: &[Source],
         read: &mut Vec<InodeId>,
     ) -> Result<KeyPage, Code> {
         let mut merge = Merge {
-            table: self,
+            keys: self,
             op,
             sources,
             heads: BTreeMap::new(),

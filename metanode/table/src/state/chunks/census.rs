@@ -3,14 +3,13 @@
 //! The table keeps a count for each set of slots that chunks of a block group use. So a census reads no chunk, but for those of which a
 //! shard was found wanting.
 
-use crate::Table;
+use super::Chunks;
 use crate::records::{Chunk, Group, Member};
 use crate::tree::PackedTree;
 use crate::tree::counts::adjust;
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, DiskId, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 use std::ops::Bound::Included;
 
 /// Slots of a block group, a bit for each.
@@ -71,14 +70,14 @@ impl Census {
     }
 }
 
-impl Table {
+impl Chunks {
     /// Counts the live chunks. A shard is there if its slot's disk serves, and does not want it.
     #[must_use]
     pub fn census(&self, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> Census {
         let narrow = |shards: u64| u32::try_from(shards).expect("a number of shards");
         let whole = |((width, parity), count)| (((narrow(width), narrow(parity)), narrow(width)), count);
         let mut census = Census { chunks: self.stripes.by_width.iter().map(whole).collect(), damaged: BTreeMap::new() };
-        for (id, group) in self.groups.troubled(&serves) {
+        for (id, group) in self.groups.index().troubled(&serves) {
             let served = slots_where(group, &serves);
             if served.count_ones() as usize == group.slots.len() {
                 continue;
@@ -105,7 +104,7 @@ impl Table {
         census
     }
 
-    /// Whether a live chunk has no shard to spare, as [`Table::census`] counts them.
+    /// Whether a live chunk has no shard to spare, as [`Self::census`] counts them.
     #[must_use]
     pub fn is_bare(&self, id: ChunkId, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> bool {
         self.shards_there(id, &serves, wanting).is_some_and(|(chunk, _, there)| there <= chunk.data_shards.into())
@@ -114,7 +113,7 @@ impl Table {
     /// Whether a disk has left a slot of a chunk's block group, which has no member since.
     #[must_use]
     pub fn is_former(&self, id: ChunkId, disk: DiskId) -> bool {
-        let group = self.chunks.get(&id).and_then(|chunk| self.groups.get(&chunk.group));
+        let group = self.all.get(&id).and_then(|chunk| self.groups.index().get(&chunk.group));
         group.is_some_and(|group| group.slots.iter().any(|slot| slot.former.is_some_and(|former| former.1 == disk)))
     }
 
@@ -125,8 +124,8 @@ impl Table {
         serves: &impl Fn(Member) -> bool,
         wanting: &Wanting,
     ) -> Option<(Chunk, u32, u32)> {
-        let chunk = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
-        let group = self.groups.get(&chunk.group)?;
+        let chunk = self.all.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
+        let group = self.groups.index().get(&chunk.group)?;
         let served = set_of(chunk.slots.iter().copied()) & slots_where(group, serves);
         let wanted = slots_where(group, |(_, disk)| wanting.get(&disk).is_some_and(|chunks| chunks.contains(&id)));
         Some((chunk, served.count_ones(), (served & !wanted).count_ones()))

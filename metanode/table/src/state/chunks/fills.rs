@@ -1,6 +1,6 @@
 //! The disk space that chunks take, and the space that their live bytes need (decision 16). Totals are derived, and kept by layout.
 
-use crate::Table;
+use super::Chunks;
 use crate::records::Chunk;
 use crate::tree::PackedTree;
 use crate::tree::counts::{Counts, adjust};
@@ -8,7 +8,6 @@ use holdfast_common::ChunkId;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, ENCODED_BYTES_MAX};
 use holdfast_erasure::Geometry;
 use holdfast_proto::storage::{Layout, Usage};
-use std::fmt::Debug;
 use std::ops::Bound;
 
 /// Sparse chunks are indexed in grades of fullness that are this far apart. Checkpoints store them.
@@ -144,10 +143,10 @@ fn encoded_cost(chunk: &Chunk, layout: &Layout) -> Option<(u64, u64)> {
     Some((stored_bytes.min(chunk.stored_bytes().saturating_mul(full_bytes) / plain_bytes), full_bytes))
 }
 
-impl Table {
+impl Chunks {
     fn rate_of(&self, chunk: &Chunk) -> Option<Rate> {
-        let number = if self.storage().layouts.len() == 1 { 0 } else { self.layout_of(chunk.group) };
-        let layout = self.storage().layout(number)?;
+        let number = if self.groups.storage().layouts.len() == 1 { 0 } else { self.groups.layout_of(chunk.group) };
+        let layout = self.groups.storage().layout(number)?;
         let cost = encoded_cost(chunk, layout).unwrap_or((layout.width().into(), layout.data_shards.into()));
         Some(Rate { layout: number, stored_bytes: chunk.stored_bytes(), plain_bytes: chunk.plain_bytes().into(), cost })
     }
@@ -161,14 +160,14 @@ impl Table {
 
     /// To be called when holds begin or cease to retain a chunk.
     pub(crate) fn count_retained(&mut self, id: ChunkId, is_retained: bool) {
-        if let Some(rate) = self.chunks.get(&id).and_then(|chunk| self.rate_of(&chunk)) {
+        if let Some(rate) = self.all.get(&id).and_then(|chunk| self.rate_of(&chunk)) {
             self.fills.retained.change(rate, (!is_retained).into(), is_retained.into());
         }
     }
 
     /// Computes the totals from all chunks. Restoring ends with this, because groups and layouts follow the chunks.
-    pub(crate) fn counted_fills(&self) -> Fills {
-        self.recount_fills(|_| {})
+    pub(crate) fn count_fills(&mut self) {
+        self.fills = self.recount_fills(|_| {});
     }
 
     /// Whether the totals and the index match the chunks. Builds no second index.
@@ -186,7 +185,7 @@ impl Table {
 
     fn recount_fills(&self, mut after_each: impl FnMut(&mut Fills)) -> Fills {
         let mut fills = Fills::default();
-        for (id, chunk) in self.chunks.iter() {
+        for (id, chunk) in self.all.iter() {
             let Some(rate) = self.rate_of(&chunk) else { continue };
             fills.change(id, &chunk, rate, 0);
             after_each(&mut fills);
@@ -199,7 +198,7 @@ impl Table {
 
     /// Chunks above `after` that files use, ascending.
     pub fn fills(&self, after: ChunkId) -> impl Iterator<Item = (ChunkId, Fill)> {
-        let behind = self.chunks.range(Bound::Excluded(&after), Bound::Unbounded);
+        let behind = self.all.range(Bound::Excluded(&after), Bound::Unbounded);
         behind.filter_map(|(id, chunk)| Some((id, self.fill_of(id, &chunk).filter(|fill| fill.live_bytes > 0)?)))
     }
 
@@ -231,12 +230,12 @@ impl Table {
                 [0_u64, 1, 2, 3].map(|sum| self.fills.usage.get(&(u64::from(layout), sum)).unwrap_or(0));
             (chunks_count > 0).then_some(Usage { layout, chunks_count, plain_bytes, encoded_bytes, stored_bytes })
         };
-        (0..).take(self.storage().layouts.len()).filter_map(of_layout).collect()
+        (0..).take(self.groups.storage().layouts.len()).filter_map(of_layout).collect()
     }
 
     /// The space of one chunk.
-    pub fn fill(&self, id: ChunkId) -> Option<Fill> {
-        self.fill_of(id, &self.chunks.get(&id)?)
+    pub(crate) fn fill(&self, id: ChunkId) -> Option<Fill> {
+        self.fill_of(id, &self.all.get(&id)?)
     }
 
     /// Without the byte that holds own.
@@ -246,13 +245,7 @@ impl Table {
     }
 
     /// Of the live chunks in a layout. Those retained for exports are left out: repacking cannot reclaim their space.
-    pub fn fill_in(&self, layout: u32) -> Fill {
+    pub(crate) fn fill_in(&self, layout: u32) -> Fill {
         self.fills.all.get(layout).combine(self.fills.retained.get(layout), u64::saturating_sub)
-    }
-
-    /// The same of all layouts.
-    pub fn whole_fill(&self) -> Fill {
-        let layouts = (0..).take(self.fills.all.0.len());
-        layouts.fold(Fill::default(), |sum, layout| sum.combine(self.fill_in(layout), u64::saturating_add))
     }
 }

@@ -1,20 +1,22 @@
-//! Configuration, block groups, freed chunks: what leaders propose.
+//! Block groups, their layouts, and the disks that have left them.
 
 pub(crate) mod index;
 pub(crate) mod slots;
+#[cfg(test)]
+mod tests;
 
-use crate::level::STRICT_LEVEL;
-use crate::operations::storage::storage_of;
-use crate::records::{Group, Slot, root_directory};
-use crate::{Broken, Configuration, Outcome, Table, broken};
-use holdfast_common::limits::SHARDS_MAX;
-use holdfast_common::{ChunkId, Epoch, GroupId, Incarnation, InodeId, VolumeId};
-use holdfast_proto::meta::{
-    AddGroups, BlockGroup, Code, Configure, ForgetChunks, GroupSlot, GroupState, MutateResponse, SetGroupState,
-};
-use index::Set;
+use crate::level::{HEALING_LEVEL, STRICT_LEVEL};
+use crate::records::{Group, Member, Slot};
+use crate::state::{Next, getters};
+use crate::tree::{PackedTree, Tree};
+use crate::{Broken, Outcome, RestoreError, broken};
+use holdfast_common::{DiskId, Epoch, GroupId, NodeId, Uncompared};
+use holdfast_proto::meta::{AddGroups, BlockGroup, Code, GroupSlot, GroupState, MutateResponse, SetGroupState};
+use holdfast_proto::snapshot::{DepartedRecord, GroupRecord, Header};
+use holdfast_proto::storage::Storage;
+use index::{Index, Set};
 use std::collections::BTreeSet;
-use std::fmt::Debug;
+use std::sync::Arc;
 
 /// Room in a table's open block groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,24 +31,72 @@ pub struct Capacity {
     pub groups_count: u64,
 }
 
-impl Table {
-    pub(crate) fn configure(&mut self, op: &Configure, now_ns: i64) -> Outcome<MutateResponse> {
-        let wanted = configuration(op)?;
-        let identity = |it: &Configuration| (it.volume, it.incarnation, it.data_shards, it.parity_shards);
-        if self.configuration.as_ref().is_some_and(|present| identity(present) != identity(&wanted)) {
-            return Err(Code::Invalid.into());
+/// The block groups of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Groups {
+    /// At version 0 it follows from the configuration, and is not stored.
+    storage: Arc<Storage>,
+    next: Next,
+    /// Raised by every change of a group's members or state.
+    version: u64,
+    index: Index,
+    /// (last change, group): what a client has not seen yet is a range.
+    changes: PackedTree<(u64, GroupId), ()>,
+    /// Disks that have left a slot. They may still have shards of it.
+    departed: Tree<DiskId, NodeId>,
+    /// By disk: the version after the last change of one of its slots. Not stored.
+    slot_versions: Uncompared<PackedTree<u64, u64>>,
+}
+
+impl Groups {
+    getters!(storage: Storage, index: Index, changes: PackedTree<(u64, GroupId), ()>, departed: Tree<DiskId, NodeId>);
+
+    pub(crate) fn next_group(&self) -> u64 {
+        self.next.0
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(super) fn set_version(&mut self, version: u64) {
+        self.version = version;
+    }
+
+    pub(crate) fn set_storage(&mut self, storage: Storage) {
+        self.storage = Arc::new(storage);
+    }
+
+    /// Counts the bytes of a chunk that was added to a group, or forgotten.
+    pub(super) fn count_used(&mut self, id: GroupId, change_bytes: i64) -> Result<(), Broken> {
+        let Some(mut group) = self.index.get_mut(&id) else { return broken(format!("group {id} is not there")) };
+        match group.used_bytes.checked_add_signed(change_bytes) {
+            Some(bytes) => group.used_bytes = bytes,
+            None => return broken(format!("group {id} has fewer bytes than its chunks")),
         }
-        self.update_storage(storage_of(&wanted, op.storage.as_ref()).ok_or(Code::Invalid)?)?;
-        if self.configuration.is_none() {
-            self.inodes.insert(InodeId::ROOT, root_directory(now_ns));
+        Ok(())
+    }
+
+    pub(super) fn note_departed(&mut self, (node, disk): Member, level: u32) {
+        if level >= HEALING_LEVEL {
+            self.departed.insert(disk, node);
         }
-        self.announce_quota(wanted.quota_bytes);
-        self.configuration = Some(wanted);
-        Ok(MutateResponse::default())
+    }
+
+    pub(super) fn restore_header(&mut self, header: &Header) {
+        (self.next.0, self.version) = (header.next_group, header.groups_version);
+    }
+
+    pub(crate) fn restore_departed(&mut self, record: DepartedRecord, level: u32) -> Result<(), RestoreError> {
+        if level < HEALING_LEVEL {
+            return Err(RestoreError::Malformed("a disk that left a slot, before these were remembered"));
+        }
+        self.departed.insert(DiskId(record.disk), NodeId(record.node));
+        Ok(())
     }
 
     /// Adds block groups that are not there yet: a retry brings the same ones.
-    pub(crate) fn add_groups(&mut self, op: &AddGroups) -> Outcome<MutateResponse> {
+    pub(crate) fn add_groups(&mut self, op: &AddGroups, level: u32) -> Outcome<MutateResponse> {
         let is_member = |slot: &GroupSlot| {
             let GroupSlot { disk, node, former_disk, next_disk, .. } = *slot;
             disk != 0 && node != 0 && former_disk == 0 && next_disk == 0
@@ -62,8 +112,8 @@ impl Table {
         }
         for group in &op.groups {
             let id = GroupId(group.group);
-            self.counters.next_group = self.counters.next_group.max(id.0 + 1);
-            if self.groups.contains(&id) {
+            self.next.0 = self.next.0.max(id.0 + 1);
+            if self.index.contains(&id) {
                 continue;
             }
             let epoch = Epoch(group.epoch);
@@ -77,91 +127,49 @@ impl Table {
                 changed: 0,
                 layout: group.layout,
             };
-            self.groups.insert(id, added);
-            self.group_changes.insert((0, id), ());
-            self.group_changed(id)?;
+            self.index.insert(id, added);
+            self.changes.insert((0, id), ());
+            self.group_changed(id, level)?;
         }
         Ok(MutateResponse::default())
     }
 
     /// Membership or state of a block group changed: clients are to fetch it again.
-    pub(crate) fn group_changed(&mut self, id: GroupId) -> Result<(), Broken> {
-        self.counters.groups_version += 1;
-        if self.feature_level() < STRICT_LEVEL {
+    pub(crate) fn group_changed(&mut self, id: GroupId, level: u32) -> Result<(), Broken> {
+        self.version += 1;
+        if level < STRICT_LEVEL {
             return Ok(());
         }
-        let version = self.counters.groups_version;
-        let Some(mut group) = self.groups.get_mut(&id) else {
+        let version = self.version;
+        let Some(mut group) = self.index.get_mut(&id) else {
             return broken(format!("group {id} is not there"));
         };
         let former = std::mem::replace(&mut group.changed, version);
         drop(group);
-        self.group_changes.remove(&(former, id));
-        self.group_changes.insert((version, id), ());
+        self.changes.remove(&(former, id));
+        self.changes.insert((version, id), ());
         Ok(())
     }
 
-    pub(crate) fn set_group_state(&mut self, op: &SetGroupState) -> Outcome<MutateResponse> {
+    pub(crate) fn set_group_state(&mut self, op: &SetGroupState, level: u32) -> Outcome<MutateResponse> {
         let state = GroupState::try_from(op.state).map_err(|_| Code::Invalid)?;
         let id = GroupId(op.group);
-        match (self.groups.get(&id).ok_or(Code::NotFound)?.state, state) {
+        match (self.index.get(&id).ok_or(Code::NotFound)?.state, state) {
             (GroupState::GroupRetired, _) => return Err(Code::Changed.into()),
             (_, GroupState::GroupRetired) => self.retire_group(id)?,
-            _ => self.groups.get_mut(&id).ok_or(Code::NotFound)?.state = state,
+            _ => self.index.get_mut(&id).ok_or(Code::NotFound)?.state = state,
         }
-        self.group_changed(id)?;
+        self.group_changed(id, level)?;
         Ok(MutateResponse::default())
-    }
-
-    /// Their shards are deleted; what is not on the freed list is left alone.
-    pub(crate) fn forget_chunks(&mut self, op: &ForgetChunks) -> Outcome<MutateResponse> {
-        let mut epochs = op.epochs.iter();
-        for id in op.chunks.iter().copied().map(ChunkId) {
-            let epoch = epochs.next();
-            let Some(chunk) = self.chunks.get(&id).filter(|chunk| chunk.live_bytes == 0) else { continue };
-            let (freed_ns, group) = (chunk.freed_ns, self.groups.get(&chunk.group));
-            if group.is_some_and(|group| epoch.is_none_or(|asked| group.epoch.0 == *asked)) {
-                self.freed.remove(&(freed_ns, id));
-                self.forget_chunk(id)?;
-            }
-        }
-        self.note_owed(op);
-        Ok(MutateResponse::default())
-    }
-
-    fn forget_chunk(&mut self, id: ChunkId) -> Result<(), Broken> {
-        let Some(chunk) = self.chunks.remove(&id) else {
-            return broken(format!("chunk {id} is not there"));
-        };
-        self.chunks_by_group.remove(&(chunk.group, id));
-        let Some(mut group) = self.groups.get_mut(&chunk.group) else {
-            return broken(format!("chunk {id} is in no group"));
-        };
-        match group.used_bytes.checked_sub(chunk.length_bytes.into()) {
-            Some(rest) => group.used_bytes = rest,
-            None => return broken(format!("group {} has fewer bytes than its chunks", chunk.group)),
-        }
-        Ok(())
-    }
-
-    /// Free space in the open block groups of the standard class.
-    #[must_use]
-    pub fn capacity(&self) -> Capacity {
-        self.capacity_of(self.storage.target(0, 0).layout)
     }
 
     /// The same for one layout.
     pub fn capacity_of(&self, layout: u32) -> Capacity {
         // R13: the narrowest stripe has one data shard.
         let narrowest = self.storage.layout(layout).map_or(0, |it| 1 + it.least_parity() as usize);
-        let [open_count, open_bytes] = self.groups.open_totals(layout, narrowest as u64);
-        let (next_group, groups_count) = (GroupId(self.counters.next_group), self.groups.len() as u64);
+        let [open_count, open_bytes] = self.index.open_totals(layout, narrowest as u64);
+        let (next_group, groups_count) = (GroupId(self.next.0), self.index.len() as u64);
         Capacity { open_bytes, open_count, next_group, groups_count }
-    }
-
-    /// The open block groups of a layout, ascending.
-    pub fn open_groups(&self, layout: u32) -> Vec<GroupId> {
-        self.groups.ids(Set::Open(layout)).collect()
     }
 
     /// Groups whose state no longer fits their contents. Obsolete ones are retired once writers have others.
@@ -171,8 +179,8 @@ impl Table {
         let wanted = |(id, group): (GroupId, &Group)| {
             Some((id, if retiring.contains(&id) { GroupState::GroupRetired } else { group.due_state()? }))
         };
-        let ids = self.groups.ids(Set::Switching).chain(retiring.iter().copied());
-        self.groups.select(ids).into_iter().filter_map(wanted).collect()
+        let ids = self.index.ids(Set::Switching).chain(retiring.iter().copied());
+        self.index.select(ids).into_iter().filter_map(wanted).collect()
     }
 
     /// The obsolete groups of each layout, up to the first one that stays.
@@ -182,24 +190,89 @@ impl Table {
         {
             return BTreeSet::new();
         }
-        let is_obsolete = |id: &GroupId| self.groups.get(id).is_some_and(|group| self.is_obsolete(group));
-        let of_layout = |layout: u32| self.groups.ids(Set::InUse(layout)).take_while(is_obsolete);
+        let is_obsolete = |id: &GroupId| self.index.get(id).is_some_and(|group| self.is_obsolete(group));
+        let of_layout = |layout: u32| self.index.ids(Set::InUse(layout)).take_while(is_obsolete);
         (0..).take(self.storage.layouts.len()).flat_map(of_layout).collect()
     }
-}
 
-fn configuration(op: &Configure) -> Result<Configuration, Code> {
-    let data_shards = u8::try_from(op.data_shards).map_err(|_| Code::Invalid)?;
-    let parity_shards = u8::try_from(op.parity_shards).map_err(|_| Code::Invalid)?;
-    if op.volume == 0 || data_shards == 0 || usize::from(data_shards) + usize::from(parity_shards) > SHARDS_MAX {
-        return Err(Code::Invalid);
+    /// Ignores an earlier version, which a new leader may have heard last. Returns whether it took settings above version 0.
+    pub(crate) fn update_storage(&mut self, new: Storage, is_first: bool) -> Result<bool, Code> {
+        if !is_first {
+            if new.version <= self.storage.version {
+                return Ok(false);
+            }
+            if !new.layouts.starts_with(&self.storage.layouts) || new.is_encrypted != self.storage.is_encrypted {
+                return Err(Code::Invalid);
+            }
+        }
+        let is_own = new.version > 0;
+        self.version += u64::from(is_own);
+        self.set_storage(new);
+        Ok(is_own)
     }
-    Ok(Configuration {
-        volume: VolumeId(op.volume),
-        incarnation: Incarnation(op.incarnation),
-        data_shards,
-        parity_shards,
-        quota_bytes: op.quota_bytes,
-        name: op.name.clone(),
-    })
+
+    /// The number of parity shards in a block group's layout.
+    pub fn parity_of(&self, group: GroupId) -> usize {
+        self.storage.layout(self.layout_of(group)).map_or(0, |layout| layout.parity_shards as usize)
+    }
+
+    /// An estimate of the bytes in each slot of a block group.
+    pub(crate) fn slot_bytes(&self, group: &Group) -> u64 {
+        group.used_bytes / self.storage.layout(group.layout).map_or(1, |layout| layout.data_shards.max(1).into())
+    }
+
+    /// Whether a block group has no chunks, not even freed ones, and no class uses its layout.
+    pub(crate) fn is_obsolete(&self, group: &Group) -> bool {
+        group.used_bytes == 0 && self.storage.live_classes().all(|(_, class)| class.layout != group.layout)
+    }
+
+    /// Releases the disks of an obsolete block group. Those without another slot are remembered, because they may still have orphans.
+    pub(crate) fn retire_group(&mut self, id: GroupId) -> Outcome<()> {
+        let group = self.index.get(&id).filter(|group| self.is_obsolete(group)).ok_or(Code::Changed)?.clone();
+        // The volume manager knows only `retired_below`, so the groups of a layout retire in order.
+        if self.retired_below().get(group.layout as usize) != Some(&id.0) {
+            return Err(Code::Changed.into());
+        }
+        for (node, disk) in group.slots.iter().flat_map(Slot::disks) {
+            let has_disk = |other: &Group| other.slots.iter().any(|slot| slot.member == Some((node, disk)));
+            if !self.index.of_disk(disk).any(|other| other != id && self.index.get(&other).is_some_and(has_disk)) {
+                self.departed.insert(disk, node);
+            }
+        }
+        let retired =
+            Group { state: GroupState::GroupRetired, slots: Arc::default(), epoch: group.epoch.next(), ..group };
+        self.index.insert(id, retired);
+        Ok(())
+    }
+
+    /// For each layout, the id below which all of its block groups are retired.
+    pub fn retired_below(&self) -> Vec<u64> {
+        let lowest = |layout: u32| self.index.ids(Set::InUse(layout)).next().map_or(self.next.0, |id| id.0);
+        (0..).take(if self.storage.version > 0 { self.storage.layouts.len() } else { 0 }).map(lowest).collect()
+    }
+
+    pub(crate) fn restore_group(&mut self, record: GroupRecord) -> Result<(), RestoreError> {
+        let group = record.group.ok_or(RestoreError::Malformed("a group record without a group"))?;
+        if group.slots.len() != record.slot_epochs.len() {
+            return Err(RestoreError::Malformed("slots and their epochs differ in number"));
+        }
+        let state = GroupState::try_from(group.state).map_err(|_| RestoreError::Malformed("unknown group state"))?;
+        let slots = group.slots.iter().zip(record.slot_epochs.iter().copied().map(Epoch));
+        let restored = Group {
+            epoch: Epoch(group.epoch),
+            slots: slots.map(|(slot, since_epoch)| Slot::of(slot, since_epoch)).collect(),
+            state,
+            used_bytes: group.used_bytes,
+            capacity_bytes: group.capacity_bytes,
+            changed: record.changed,
+            layout: group.layout,
+        };
+        self.changes.insert((record.changed, GroupId(group.group)), ());
+        self.index.insert(GroupId(group.group), restored);
+        Ok(())
+    }
+
+    pub(crate) fn layout_of(&self, group: GroupId) -> u32 {
+        self.index.get(&group).map_or(0, |group| group.layout)
+    }
 }

@@ -4,17 +4,18 @@
 //!
 //! A hold is opened before the export is made, and covers all chunks. It is closed afterwards, to cover only those that the export can name.
 
+use super::Chunks;
 use crate::level::HOLDS_LEVEL;
+use crate::state::volume::Volume;
 use crate::state::volume::clock::Present;
 use crate::tree::Tree;
 use crate::tree::hasher::{Digest, Hasher};
-use crate::{Broken, Outcome, RestoreError, Table};
+use crate::{Broken, Outcome, RestoreError};
 use holdfast_common::ChunkId;
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::{ChangeHold, Code, ExpireHolds, ExportHold, HoldList, MutateResponse};
 use holdfast_proto::snapshot::RetainedRecord;
 use holdfast_proto::snapshot::snapshot_record::Record;
-use std::fmt::Debug;
 use std::ops::Bound;
 
 /// Most holds of a table: an export every three minutes for a week. Their list must fit a frame's header.
@@ -108,10 +109,10 @@ impl Holds {
     }
 }
 
-impl Table {
+impl Chunks {
     /// Has no session, so every change may be applied twice, or late.
-    pub(crate) fn change_hold(&mut self, op: &ChangeHold, now_ns: i64) -> Outcome<MutateResponse> {
-        if self.feature_level() < HOLDS_LEVEL {
+    pub(crate) fn change_hold(&mut self, op: &ChangeHold, now_ns: i64, level: u32) -> Outcome<MutateResponse> {
+        if level < HOLDS_LEVEL {
             return Err(Code::NotSupported.into());
         }
         let holds = &mut self.holds;
@@ -132,34 +133,30 @@ impl Table {
         Ok(MutateResponse::default())
     }
 
-    /// Removes expired holds, then frees those of the named chunks that no hold needs.
-    pub(crate) fn expire_holds(&mut self, op: &ExpireHolds, now_ns: i64) -> Outcome<MutateResponse> {
-        if self.feature_level() < HOLDS_LEVEL {
+    /// Removes expired holds, and returns those of the named chunks that no hold needs.
+    pub(crate) fn expire_holds(&mut self, op: &ExpireHolds, volume: &Volume, now_ns: i64) -> Outcome<Vec<ChunkId>> {
+        if volume.feature_level() < HOLDS_LEVEL {
             return Err(Code::Invalid.into());
         }
-        for id in self.expired_holds(now_ns.into()).collect::<Vec<_>>() {
+        for id in self.expired_holds(volume, now_ns.into()).collect::<Vec<_>>() {
             self.holds.by_id.remove(&id);
         }
         self.holds.below = self.holds.highest_below();
         let needs = self.holds.needs();
-        for chunk in op.chunks.iter().copied().map(ChunkId) {
-            if self.holds.retained.get(&chunk).is_some_and(|retained_ns| !needs(chunk, *retained_ns)) {
-                self.stop_retaining(chunk, now_ns)?;
-            }
-        }
-        Ok(MutateResponse::default())
+        let is_unneeded = |id: &ChunkId| self.holds.retained.get(id).is_some_and(|time_ns| !needs(*id, *time_ns));
+        Ok(op.chunks.iter().copied().map(ChunkId).filter(is_unneeded).collect())
     }
 
     /// To be called before a repack moves data out of a chunk. An export contains its inline chunks.
-    pub(crate) fn retain_if_held(&mut self, id: ChunkId, now_ns: i64) -> Result<(), Broken> {
-        let held = self.chunks.get(&id).filter(|_| id < self.holds.below);
+    pub(crate) fn retain_if_held(&mut self, id: ChunkId, volume: &Volume, now_ns: i64) -> Result<(), Broken> {
+        let held = self.all.get(&id).filter(|_| id < self.holds.below);
         let Some(stored_bytes) = held.map(|chunk| chunk.stored_bytes()) else { return Ok(()) };
         if !self.holds.retained.contains(&id) {
             self.acquire(id, 1)?;
             self.holds.retained_bytes += stored_bytes;
             self.count_retained(id, true);
         }
-        let retained_ns = self.time_after(now_ns, || self.holds.newest_ns());
+        let retained_ns = volume.time_after(now_ns, || self.holds.newest_ns());
         self.holds.retained.insert(id, retained_ns);
         Ok(())
     }
@@ -169,7 +166,7 @@ impl Table {
         if self.holds.retained.remove(&id).is_none() {
             return Ok(());
         }
-        self.holds.retained_bytes -= self.chunks.get(&id).map_or(0, |chunk| chunk.stored_bytes());
+        self.holds.retained_bytes -= self.all.get(&id).map_or(0, |chunk| chunk.stored_bytes());
         self.count_retained(id, false);
         let mut emptied = Vec::new();
         self.release(id, 1, &mut emptied)?;
@@ -186,11 +183,11 @@ impl Table {
     }
 
     /// The ids of the holds that have ended.
-    pub fn expired_holds(&self, now: Present) -> impl Iterator<Item = u64> {
+    pub fn expired_holds(&self, volume: &Volume, now: Present) -> impl Iterator<Item = u64> {
         let has_expired = move |hold: &Hold| {
             hold.end_ns()
-                <= match self.timeline() {
-                    Some(_) => hold.created_ns.saturating_add(self.age_ns(hold.created_ns, now)),
+                <= match volume.timeline() {
+                    Some(_) => hold.created_ns.saturating_add(volume.age_ns(hold.created_ns, now)),
                     None => now.wall_ns,
                 }
         };
@@ -198,11 +195,11 @@ impl Table {
     }
 
     /// Whether a hold has ended by this clock, or is dated after it.
-    pub fn has_overdue_hold(&self, now_ns: i64) -> bool {
+    pub fn has_overdue_hold(&self, volume: &Volume, now_ns: i64) -> bool {
         self.holds
             .by_id
             .iter()
-            .any(|(_, hold)| hold.end_ns() <= now_ns || hold.created_ns > now_ns.max(self.last_time_ns()))
+            .any(|(_, hold)| hold.end_ns() <= now_ns || hold.created_ns > now_ns.max(volume.last_time_ns()))
     }
 
     /// Retained chunks above `after`, ascending, and whether a hold needs each.
@@ -223,7 +220,7 @@ impl Table {
     }
 
     /// Disk space of the retained chunks, parity included.
-    pub fn retained_bytes(&self) -> u64 {
+    pub(crate) fn retained_bytes(&self) -> u64 {
         self.holds.retained_bytes
     }
 
@@ -240,9 +237,9 @@ impl Table {
         HoldList { holds, retained_bytes: self.holds.retained_bytes, unreclaimed_bytes }
     }
 
-    pub(crate) fn restore_hold(&mut self, record: &ExportHold) -> Result<(), RestoreError> {
+    pub(crate) fn restore_hold(&mut self, record: &ExportHold, level: u32) -> Result<(), RestoreError> {
         let ExportHold { hold, created_ns, expires_ns, below_chunk } = *record;
-        if self.feature_level() < HOLDS_LEVEL || self.holds.by_id.contains(&hold) {
+        if level < HOLDS_LEVEL || self.holds.by_id.contains(&hold) {
             return Err(RestoreError::Malformed("a duplicate hold, or one below its feature level"));
         }
         self.holds.by_id.insert(hold, Hold { created_ns, expires_ns, below: ChunkId(below_chunk) });
@@ -251,10 +248,10 @@ impl Table {
     }
 
     /// Chunks come before these records.
-    pub(crate) fn restore_retained(&mut self, record: RetainedRecord) -> Result<(), RestoreError> {
+    pub(crate) fn restore_retained(&mut self, record: RetainedRecord, level: u32) -> Result<(), RestoreError> {
         let id = ChunkId(record.chunk);
-        let is_possible = self.feature_level() >= HOLDS_LEVEL && !self.holds.retained.contains(&id);
-        let chunk = self.chunks.get(&id).filter(|chunk| is_possible && chunk.live_bytes > 0);
+        let is_possible = level >= HOLDS_LEVEL && !self.holds.retained.contains(&id);
+        let chunk = self.all.get(&id).filter(|chunk| is_possible && chunk.live_bytes > 0);
         let chunk = chunk.ok_or(RestoreError::Malformed("an invalid retained chunk"))?;
         self.holds.retained_bytes = self.holds.retained_bytes.saturating_add(chunk.stored_bytes());
         self.holds.retained.insert(id, record.retained_ns);
@@ -264,7 +261,7 @@ impl Table {
     /// Whether the derived values and the sums of hashes match the records.
     pub(crate) fn holds_are_consistent(&self) -> bool {
         let holds = &self.holds;
-        let bytes = holds.retained_chunks().map(|id| self.chunks.get(&id).map(|chunk| chunk.stored_bytes()));
+        let bytes = holds.retained_chunks().map(|id| self.all.get(&id).map(|chunk| chunk.stored_bytes()));
         bytes.sum::<Option<u64>>() == Some(holds.retained_bytes)
             && holds.below == holds.highest_below()
             && holds.by_id.sum_is_right()

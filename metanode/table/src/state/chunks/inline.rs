@@ -4,18 +4,15 @@
 //! Extents lead to them as to any chunk. They are in a tree of their own, so that nothing that deals with shards meets one. Each belongs
 //! to one range of one file, where the leader finds its extents. It goes with its last live byte: readers got the bytes with their map.
 
+use super::Chunks;
 use crate::level::{FIRST_SYNC_LEVEL, INLINE_LEVEL};
-use crate::operations::repack::Remnant;
-use crate::state::extents::intersecting;
 use crate::tree::hasher::{Digest, Hasher};
-use crate::{Broken, Table, broken};
+use crate::{Broken, RestoreError, broken};
 use bytes::Bytes;
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Code, Extent, Inline};
 use holdfast_proto::snapshot::InlineRecord;
-use holdfast_proto::snapshots::tagged;
-use std::fmt::Debug;
 use std::ops::Range;
 
 /// Most memory of a table's inline chunks. Apply goes by it: another value needs a feature level.
@@ -55,28 +52,21 @@ pub(crate) fn detached(inline: &Inline) -> Inline {
     Inline { data: Bytes::copy_from_slice(&inline.data), ..*inline }
 }
 
-impl Table {
-    /// Whether the feature level allows inline chunks.
-    pub fn takes_inline(&self) -> bool {
-        self.feature_level() >= INLINE_LEVEL
-    }
-
-    /// Whether it allows them in batches, and sealed.
-    pub fn takes_first_syncs(&self) -> bool {
-        self.feature_level() >= FIRST_SYNC_LEVEL
-    }
-
+impl Chunks {
     /// Whether half of the budget is used. The other half is for logs, which gain the most from it.
     pub fn is_inline_crowded(&self) -> bool {
         self.inline_bytes >= INLINE_ROOM_BYTES / 2
     }
 
     /// Judges a file's inline data and its extents, and answers the length. The writer turns to the datanodes after `REWRITE_CHUNK`.
-    pub(crate) fn judge_inline(&self, inline: &Inline, extents: &[Extent]) -> Result<u32, Code> {
+    pub(crate) fn judge_inline(&self, inline: &Inline, extents: &[Extent], level: u32) -> Result<u32, Code> {
         let length_bytes = inline.plain_bytes();
         let is_whole = matches!(extents, [only] if only.length_bytes == length_bytes as u64);
-        let is_known = if inline.is_sealed { self.takes_first_syncs() } else { self.takes_inline() };
-        if !is_known || inline.is_sealed != self.storage().is_encrypted || !is_whole || length_bytes > INLINE_BYTES_MAX
+        let is_known = level >= if inline.is_sealed { FIRST_SYNC_LEVEL } else { INLINE_LEVEL };
+        if !is_known
+            || inline.is_sealed != self.groups.storage().is_encrypted
+            || !is_whole
+            || length_bytes > INLINE_BYTES_MAX
         {
             return Err(Code::Invalid);
         }
@@ -92,8 +82,7 @@ impl Table {
 
     /// Makes an inline chunk without live bytes. The caller maps it.
     pub(crate) fn add_inline(&mut self, inode: InodeId, span: Range<u64>, inline: Inline) -> ChunkId {
-        let id = ChunkId(self.counters.next_chunk);
-        self.counters.next_chunk += 1;
+        let id = ChunkId(self.take_ids(1));
         self.insert_inline(id, InlineChunk { inode, span, live_bytes: 0, inline });
         id
     }
@@ -127,34 +116,17 @@ impl Table {
     }
 
     /// Memory of all inline chunks; 0 if there are none.
-    #[must_use]
-    pub fn inline_bytes(&self) -> u64 {
+    pub(crate) fn inline_bytes(&self) -> u64 {
         self.inline_bytes
     }
 
-    /// The extents that lead to inline chunks, in the order of files. Those of a file of which something waits to be freed are left out.
-    pub fn inline_remnants(&self) -> Vec<Remnant> {
-        let mut remnants = Vec::new();
-        for (id, InlineChunk { inode, span, live_bytes, .. }) in
-            self.inline.iter().filter(|(_, chunk)| self.extents.is_settled(chunk.inode))
-        {
-            // Inline data is recent, so the search ends long before the oldest layer.
-            let past = self.past_extents.newest_layers(*inode).map(|id| (self.past_extents.runs(), tagged(id, *inode)));
-            let mut found_bytes = 0;
-            for (runs, inode) in std::iter::once((self.extents.base(), *inode)).chain(past) {
-                for (file_offset, run) in
-                    intersecting(runs, inode, span.start, span.end).filter(|(_, run)| run.chunk == *id)
-                {
-                    found_bytes += u64::from(run.length_bytes);
-                    remnants.push(Remnant { inode, file_offset, run });
-                }
-                if found_bytes >= *live_bytes {
-                    break;
-                }
-            }
-        }
-        remnants.sort_unstable_by_key(|remnant| (remnant.inode, remnant.file_offset));
-        remnants
+    pub(crate) fn restore_inline(&mut self, record: InlineRecord, level: u32) -> Result<(), RestoreError> {
+        let InlineRecord { chunk, inode, from, to, live_bytes, inline } = record;
+        let is_possible = level >= INLINE_LEVEL && !self.inline.contains(&ChunkId(chunk));
+        let inline = inline.filter(|_| is_possible).ok_or(RestoreError::Malformed("an inline chunk that cannot be"))?;
+        let restored = InlineChunk { inode: InodeId(inode), span: from..to, live_bytes, inline: detached(&inline) };
+        self.insert_inline(ChunkId(chunk), restored);
+        Ok(())
     }
 }
 

@@ -2,15 +2,14 @@
 //! shards from every disk but their slot's member. So the disks' own listings decide, and a slot that they do not confirm stays vacant:
 //! none of its shards is deleted until healing has verified a new member.
 
-use crate::level::HEALING_LEVEL;
+use super::Chunks;
 use crate::records::{Chunk, Group, Member, Slot};
 use crate::state::inventory::Inventory;
-use crate::{Broken, Table, broken};
+use crate::{Broken, broken};
 use holdfast_common::{ChunkId, DiskId, GroupId, NodeId};
 use holdfast_proto::control::GroupMember;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 use std::ops::Bound::Included;
 
 /// Evidence about the member of one slot.
@@ -51,15 +50,16 @@ impl Evidence {
     }
 }
 
-impl Table {
+impl Chunks {
     /// Gives a group's slots their present disks. `told` is empty if the volume manager does not know the group.
     pub(crate) fn settle_members(
         &mut self,
         id: GroupId,
         told: &[GroupMember],
         inventory: &Inventory,
+        level: u32,
     ) -> Result<(), Broken> {
-        let Some(group) = self.groups.get(&id) else { return Ok(()) };
+        let Some(group) = self.groups.index().get(&id) else { return Ok(()) };
         let slots = self.gather_evidence((id, group), told, inventory);
         // No disk may be in two slots of a group.
         let mut taken = BTreeSet::new();
@@ -68,22 +68,21 @@ impl Table {
         for (index, (evidence, member)) in (0u32..).zip(slots.iter().zip(members)) {
             let candidates = if member.is_none() { evidence.candidates(inventory) } else { Vec::new() };
             let former = candidates.iter().copied().find(|candidate| taken.insert(candidate.1));
-            self.replace_slot(id, index, Slot { member, former, next: None, ..evidence.slot })?;
+            self.replace_slot(id, index, Slot { member, former, next: None, ..evidence.slot }, level)?;
             // Healing reads from disks that have left a slot, too.
-            for (node, disk) in candidates.into_iter().filter(|other| Some(*other) != former) {
-                if self.feature_level() >= HEALING_LEVEL {
-                    self.departed.insert(disk, node);
-                }
+            for other in candidates.into_iter().filter(|other| Some(*other) != former) {
+                self.groups.note_departed(other, level);
             }
         }
         Ok(())
     }
 
-    fn replace_slot(&mut self, id: GroupId, index: u32, new: Slot) -> Result<(), Broken> {
-        let Some(group) = self.groups.get(&id).filter(|group| group.slots.get(index as usize) != Some(&new)) else {
+    fn replace_slot(&mut self, id: GroupId, index: u32, new: Slot, level: u32) -> Result<(), Broken> {
+        let Some(group) = self.groups.index().get(&id).filter(|group| group.slots.get(index as usize) != Some(&new))
+        else {
             return Ok(());
         };
-        let changed = self.change_slot((id.0, group.epoch.0, index), |_, _| Ok(new));
+        let changed = self.groups.change_slot((id.0, group.epoch.0, index), |_, _| Ok(new), level);
         changed.map(drop).or_else(|fault| broken(format!("block group {id}: {fault:?}")))
     }
 
@@ -98,13 +97,21 @@ impl Table {
             Evidence { slot: *slot, told, needed_count: 0, found: BTreeMap::new(), is_contradicted: false }
         };
         let mut slots: Vec<Evidence> = group.slots.iter().enumerate().map(evidence).collect();
-        let chunks = self.chunks_by_group.range(Included(&(id, ChunkId(0))), Included(&(id, ChunkId(u64::MAX))));
+        let chunks = self.by_group.range(Included(&(id, ChunkId(0))), Included(&(id, ChunkId(u64::MAX))));
         for ((_, id), ()) in chunks {
-            if let Some(chunk) = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0) {
+            if let Some(chunk) = self.all.get(&id).filter(|chunk| chunk.live_bytes > 0) {
                 count_shards(&mut slots, &chunk, &inventory.copies(id, chunk.nonce).collect::<Vec<_>>(), inventory);
             }
         }
         slots
+    }
+
+    /// Whether enough shards were found to read a chunk.
+    pub(crate) fn is_found(&self, id: ChunkId, inventory: &Inventory) -> bool {
+        self.all.get(&id).is_some_and(|chunk| {
+            let shards: BTreeSet<u8> = inventory.copies(id, chunk.nonce).map(|(shard, _)| shard).collect();
+            shards.len() >= usize::from(chunk.data_shards)
+        })
     }
 }
 

@@ -2,7 +2,6 @@
 
 use crate::tree::PackedTree;
 use holdfast_common::InodeId;
-use std::fmt::Debug;
 use std::ops::{Bound, Range};
 
 /// The end of each interval, by inode and start. Those of one file neither overlap nor touch.

@@ -23,7 +23,6 @@ use holdfast_common::InodeId;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{AllocationRecord, DeadRecord};
-use std::fmt::Debug;
 use std::ops::{Bound, Range};
 
 /// Most pieces of a file that one fallocate walks over; the client asks again for the rest of its range.

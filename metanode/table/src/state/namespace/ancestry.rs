@@ -1,14 +1,15 @@
 //! The way from an inode up to its directories, for paths, quotas, and sessions that are limited to a directory.
 
-use crate::state::view::paths::Link;
+use super::Namespace;
+use crate::RestoreError;
+use crate::level::OWNERS_LEVEL;
+use crate::records::Link;
 use crate::tree::PackedTree;
 use crate::tree::hasher::{Digest, Hasher, fingerprint};
-use crate::{RestoreError, Table};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::SessionOwner;
 use holdfast_proto::snapshot::OrphanScope;
 use holdfast_proto::snapshot::snapshot_record::Record;
-use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,14 +36,14 @@ impl Digest for Ancestry {
 const SEARCHED_MAX: usize = 1 << 16;
 
 impl Ancestry {
-    pub(crate) fn add_link(&mut self, inode: InodeId, link: Link) {
+    pub(super) fn add_link(&mut self, inode: InodeId, link: Link) {
         self.parents.insert((inode, link), ());
         if self.is_pinned(inode) {
             self.count_pin(link.0, 1);
         }
     }
 
-    pub(crate) fn remove_link(&mut self, inode: InodeId, link: Link) {
+    pub(super) fn remove_link(&mut self, inode: InodeId, link: Link) {
         self.parents.remove(&(inode, link));
         if self.is_pinned(inode) {
             self.count_pin(link.0, -1);
@@ -151,7 +152,7 @@ impl Ancestry {
         scopes.into_iter().for_each(|scope| self.orphans.insert((inode, scope), ()));
     }
 
-    pub(crate) fn remove_orphan(&mut self, inode: InodeId) {
+    pub(super) fn remove_orphan(&mut self, inode: InodeId) {
         let scopes: Vec<_> = self.last_scopes(inode).collect();
         scopes.into_iter().for_each(|scope| _ = self.orphans.remove(&(inode, scope)));
     }
@@ -167,30 +168,27 @@ impl Ancestry {
     }
 }
 
-impl Table {
+impl Namespace {
     pub(crate) fn restore_orphan_scope(
         &mut self,
         OrphanScope { inode, directory }: OrphanScope,
+        level: u32,
     ) -> Result<(), RestoreError> {
-        if !self.has_owners() || !self.is_orphan(InodeId(inode)) {
+        if level < OWNERS_LEVEL || !self.orphans.contains(&InodeId(inode)) {
             return Err(RestoreError::Malformed("the scope of an inode that is no orphan"));
         }
         self.ancestry.orphans.insert((InodeId(inode), InodeId(directory)), ());
         Ok(())
     }
 
-    pub(crate) fn ancestry_is_consistent(&self) -> bool {
-        let (ancestry, mut derived) = (&self.ancestry, Ancestry::default());
-        self.quotas.directories().for_each(|directory| derived.count_scope(directory, 1));
-        self.sessions
-            .iter()
-            .filter_map(|(_, session)| session.owner.as_ref())
-            .for_each(|owner| derived.count_session(owner, 1));
+    /// Whether the ancestry matches the names, these locked files, and the scopes that are counted in `derived`.
+    pub(crate) fn ancestry_matches(&self, derived: &Ancestry, locked: impl Iterator<Item = InodeId>) -> bool {
+        let ancestry = &self.ancestry;
         let mut links = self.dentries.iter().map(|(key, dentry)| (dentry.inode, (key.inode(), dentry.cookie)));
         derived.scopes == ancestry.scopes
             && ancestry.parents.len() == self.dentries.len()
             && links.all(|link| ancestry.parents.contains(&link))
-            && ancestry.pins_match(self.locks.records().map(|it| InodeId(it.inode)))
+            && ancestry.pins_match(locked)
             && ancestry.orphans.iter().all(|((inode, _), ())| self.inodes.get(&inode).is_some_and(|it| it.nlink == 0))
     }
 }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use holdfast_common::SessionId;
 use holdfast_proto::meta::ReserveQuota;
 use holdfast_proto::snapshot::Reservation;
-use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 
 /// A file with more accounts reserves in the tightest ones.

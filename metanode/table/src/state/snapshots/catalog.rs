@@ -13,7 +13,6 @@ use holdfast_proto::meta::Code;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshots::{INDEX_TAG, tag_of};
 use holdfast_proto::volume::{Schedule, Snapshot};
-use std::fmt::Debug;
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 
@@ -295,13 +294,13 @@ impl Catalog {
     }
 
     /// Frees the tag of a deleted snapshot whose records are merged.
-    pub(crate) fn forget(&mut self, id: u64) {
+    pub(super) fn forget(&mut self, id: u64) {
         self.snapshots.remove(&id);
         self.deleted.remove(&id);
         self.by_tag.remove(&(id & INDEX_TAG));
     }
 
-    pub(crate) fn count_held(&mut self, id: u64, change_bytes: i64) {
+    pub(super) fn count_held(&mut self, id: u64, change_bytes: i64) {
         self.amend(id, |it| it.held_bytes = it.held_bytes.saturating_add_signed(change_bytes));
     }
 
@@ -316,12 +315,12 @@ impl Catalog {
         self.schedules.remove(&schedule_key(schedule));
     }
 
-    pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
+    pub(super) fn records(&self) -> impl Iterator<Item = Record> {
         self.starting_at(0).cloned().map(Record::Snapshot).chain(self.schedules().cloned().map(Record::Schedule))
     }
 
     /// `None` if the record is impossible.
-    pub(crate) fn restore(&mut self, record: Record) -> Option<()> {
+    pub(super) fn restore(&mut self, record: Record) -> Option<()> {
         match record {
             Record::Snapshot(it) => self.has_free_tag(it.id).then(|| self.insert(it))?,
             Record::Schedule(it) => (it.period_s > 0).then(|| self.schedules.insert(schedule_key(&it), it)),

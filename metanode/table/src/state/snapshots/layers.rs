@@ -9,7 +9,6 @@ use holdfast_common::InodeId;
 use holdfast_common::limits::FILE_BYTES_MAX;
 use holdfast_proto::snapshot::ExtentRecord;
 use holdfast_proto::snapshots::{live, tag_of, tagged};
-use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Range;
 

@@ -12,7 +12,6 @@ use holdfast_proto::snapshot::VersionRecord;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

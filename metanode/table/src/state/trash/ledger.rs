@@ -6,7 +6,6 @@ use crate::tree::PackedTree;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use std::collections::BinaryHeap;
-use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included};
 
 /// The pool of the whole trash. The others have the numbers of their accounts, and no account has this one.
@@ -48,11 +47,11 @@ fn pools_of(payer: &[u8]) -> impl Iterator<Item = u64> {
 }
 
 impl Ledger {
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.charges.bytes() + self.queues.bytes() + self.large.bytes() + self.owners.bytes() + self.pools.bytes()
     }
 
-    pub(crate) fn usage(&self, pool: u64) -> Usage {
+    pub(super) fn usage(&self, pool: u64) -> Usage {
         self.pools.get(&pool).unwrap_or_default()
     }
 
@@ -61,7 +60,7 @@ impl Ledger {
     }
 
     /// Replaces the charge of an inode.
-    pub(crate) fn set(&mut self, inode: InodeId, charge: Option<Charge>) {
+    pub(super) fn set(&mut self, inode: InodeId, charge: Option<Charge>) {
         if let Some(((id, uid), (bytes, payer))) = self.charges.remove(&inode) {
             for pool in pools_of(&payer) {
                 self.queues.remove(&((pool, uid), id));
@@ -81,7 +80,7 @@ impl Ledger {
     }
 
     /// Whether it holds exactly these charges, each of another inode. Only the sums are built again.
-    pub(crate) fn matches(&self, charges: impl Iterator<Item = (InodeId, Charge)>) -> bool {
+    pub(super) fn matches(&self, charges: impl Iterator<Item = (InodeId, Charge)>) -> bool {
         let (mut sums, mut counts, mut are_listed) = (Self::default(), [0; 3], true);
         for (inode, Charge { id, uid, bytes, payer }) in charges {
             for pool in pools_of(&payer) {
@@ -112,13 +111,13 @@ impl Ledger {
     }
 
     /// An owner's next entry, and its bytes.
-    pub(crate) fn next_after(&self, owner: Owner, id: u64) -> Option<(u64, u64)> {
+    pub(super) fn next_after(&self, owner: Owner, id: u64) -> Option<(u64, u64)> {
         let mut later = self.queues.range(Excluded(&(owner, id)), Included(&(owner, u64::MAX)));
         later.next().map(|((_, id), bytes)| (id, bytes))
     }
 
     /// The next entries that must go for a pool to fit into `limit`; none if it does.
-    pub(crate) fn victims(&self, pool: u64, limit: Usage, max_count: usize) -> Vec<u64> {
+    pub(super) fn victims(&self, pool: u64, limit: Usage, max_count: usize) -> Vec<u64> {
         let (bytes, count) = self.usage(pool);
         if bytes <= limit.0 {
             return self.take_from_largest(pool, count.saturating_sub(limit.1), |it| it.1, max_count);

@@ -1,6 +1,6 @@
 //! The changes between two snapshots: the records saved under the older one and those in between.
 
-use super::Past;
+use super::View;
 use crate::records::item::{Item, Part};
 use crate::state::snapshots::overlay::{Overlay, STEPS_MAX};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ const EXAMINED_MAX: usize = 2048;
 /// Ranges of one page, which then takes less than 256 KiB.
 const RANGES_MAX: usize = 8192;
 
-impl Past<'_> {
+impl View<'_> {
     fn ids_of(self, diff: &Diff) -> Result<Range<u64>, Code> {
         self.snapshots.get(diff.from).and(self.snapshots.get(diff.to)).ok_or(Code::Stale)?;
         Ok(diff.from.min(diff.to)..diff.from.max(diff.to))
@@ -33,7 +33,7 @@ impl Past<'_> {
     pub(crate) fn lenders(self, diff: &Diff, cursor: &Bytes) -> Result<Report, Code> {
         let ids = self.ids_of(diff)?;
         self.changed_items(&ids, cursor, |item| {
-            item.part == Part::Lent && self.inode(tagged(ids.start, item.inode)).is_some()
+            item.part == Part::Lent && self.past_inode(tagged(ids.start, item.inode)).is_some()
         })
     }
 
@@ -41,10 +41,10 @@ impl Past<'_> {
         let [old, new] = [ids.start, ids.end].map(|id| tagged(id, item.inode));
         match item.part {
             // An inode is saved only when it changes.
-            Part::Inode => self.inode(old).is_some(),
+            Part::Inode => self.past_inode(old).is_some(),
             Part::Name => {
                 self.value(old, Part::Name, &item.key) != self.value(new, Part::Name, &item.key)
-                    && self.inode(old).is_some()
+                    && self.past_inode(old).is_some()
             }
             Part::Cookie | Part::Xattr | Part::Link | Part::Lent => false,
         }
@@ -71,7 +71,7 @@ impl Past<'_> {
                 (number(1), Item::new(InodeId(number(2)), part, key))
             }
         };
-        let mut all = self.versions.changes_from(from).take_while(|(id, _)| *id < ids.end);
+        let mut all = self.snapshots.versions().changes_from(from).take_while(|(id, _)| *id < ids.end);
         let page = all.by_ref().take(EXAMINED_MAX).map(|(_, item)| item).filter(is_listed);
         let differences = page.map(|item| Difference { inode: item.inode.0, name: item.key }).collect();
         let next = all.next().map(|(id, item)| {
@@ -81,7 +81,11 @@ impl Past<'_> {
     }
 
     fn changed_ranges(self, inode: InodeId, ids: Range<u64>, from: u64) -> Report {
-        let layers = self.past_extents.layers_of(inode, ids).map(|layer| (self.past_extents.runs(), layer));
+        let layers = self
+            .snapshots
+            .past_extents()
+            .layers_of(inode, ids)
+            .map(|layer| (self.snapshots.past_extents().runs(), layer));
         let (mut changed, mut ranges) = (Overlay::new(layers, from..u64::MAX, STEPS_MAX), Vec::<Span>::new());
         while ranges.len() < RANGES_MAX
             && let Some((offset, run)) = changed.next()

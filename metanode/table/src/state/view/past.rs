@@ -1,6 +1,6 @@
 //! Reads inodes and names by tagged numbers: those in a snapshot, and the `.snapshots` directories.
 
-use super::Past;
+use super::View;
 use crate::records::convert::inode_of;
 use crate::records::item::{Item, Part};
 use crate::records::key::{NameKey, NameProbe};
@@ -27,7 +27,7 @@ fn is_listed(snapshot: &Snapshot) -> bool {
     !snapshot.is_temporary()
 }
 
-impl<'a> Past<'a> {
+impl<'a> View<'a> {
     /// The id of the snapshot of a tagged inode, unless the inode is newer than that.
     fn snapshot_with(self, inode: InodeId) -> Option<u64> {
         self.snapshots
@@ -52,7 +52,7 @@ impl<'a> Past<'a> {
         }
     }
 
-    pub(crate) fn inode(self, id: InodeId) -> Option<Inode> {
+    pub(crate) fn past_inode(self, id: InodeId) -> Option<Inode> {
         if tag_of(id) == INDEX_TAG {
             return self.index_inode(live(id));
         }
@@ -73,10 +73,9 @@ impl<'a> Past<'a> {
     /// Its link count of 1 tells find(1) that subdirectories are not counted.
     fn index_inode(self, parent: InodeId) -> Option<Inode> {
         let Inode { uid, gid, btime_ns, .. } =
-            self.inodes.get(&parent).filter(|it| it.flags.contains(InodeFlags::SNAPSHOTS))?;
-        let changed_ns = self.governance.snapshots_changed_ns;
-        let body =
-            Body::Directory { parent, next_cookie: self.governance.last_snapshot.saturating_add(FIRST_COOKIE + 1) };
+            self.namespace.inodes().get(&parent).filter(|it| it.flags.contains(InodeFlags::SNAPSHOTS))?;
+        let changed_ns = self.volume.snapshots_changed_ns;
+        let body = Body::Directory { parent, next_cookie: self.volume.last_snapshot.saturating_add(FIRST_COOKIE + 1) };
         Some(Inode {
             mode: 0o555,
             nlink: 1,
@@ -89,7 +88,7 @@ impl<'a> Past<'a> {
         })
     }
 
-    pub(crate) fn dentry(self, directory: InodeId, name: &[u8]) -> Option<Dentry> {
+    pub(crate) fn past_dentry(self, directory: InodeId, name: &[u8]) -> Option<Dentry> {
         match tag_of(directory) {
             INDEX_TAG => self.snapshots.named(live(directory), name).filter(|it| is_listed(it)).map(root_dentry),
             _ => dentry_of(directory, self.value(directory, Part::Name, name)?),

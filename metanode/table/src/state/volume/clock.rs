@@ -1,12 +1,10 @@
 //! The table's time: corrections of a wrong clock, and the ages by which things expire
 //! ([decision 3](../../../../../docs/internals/decisions/0003-metadata-table.md)).
 
-use crate::Table;
+use super::Volume;
 use crate::level::CLOCK_LEVEL;
-use holdfast_common::InodeId;
 use holdfast_proto::clock::{Reading, TableClock, Timeline};
 use holdfast_proto::timeline::CORRECTION_NS_MIN;
-use std::fmt::Debug;
 
 /// An implausibly early clock is followed after this long: the volume may have been created under a wrong one.
 const BEHIND_NS_MAX: i64 = 600 * 1_000_000_000;
@@ -29,7 +27,7 @@ impl From<i64> for Present {
     }
 }
 
-impl Table {
+impl Volume {
     /// The running time; `None` before the first entry with a clock reading.
     pub fn timeline(&self) -> Option<&Timeline> {
         self.governance.clock.as_ref()?.timeline.as_ref()
@@ -55,13 +53,23 @@ impl Table {
         self.is_far_ahead_of(time_ns) && self.governance.clock.as_ref().is_none_or(|it| it.behind_since_ns.is_none())
     }
 
-    /// Takes in the leader's clocks, and returns the time of its entry.
-    pub(crate) fn advance_clock(&mut self, time_ns: i64, reading: Option<Reading>) -> i64 {
+    /// Takes in the leader's clocks, and returns the time of its entry. `origins` is asked when the timeline begins. It gives the time
+    /// up to which existing ages are trusted, if anything can expire, and the birth time of the volume.
+    pub(crate) fn advance_clock(
+        &mut self,
+        time_ns: i64,
+        reading: Option<Reading>,
+        origins: impl FnOnce() -> (Option<i64>, i64),
+    ) -> i64 {
         // Saturating: a clock at the end of time must not stop the table.
         let mut now_ns = time_ns.max(self.last_time_ns().saturating_add(1));
         let is_kept = self.feature_level() >= CLOCK_LEVEL && self.configuration.is_some();
         let Some(reading) = reading.filter(|_| is_kept) else { return now_ns };
-        let mut clock = self.governance.clock.take().unwrap_or_else(|| self.first_clock(time_ns));
+        let mut clock = self.governance.clock.take().unwrap_or_else(|| {
+            let ((newest_ns, origin_ns), last_ns) = (origins(), self.last_time_ns);
+            let trusted_ns = newest_ns.unwrap_or(i64::MAX).min(time_ns).min(last_ns);
+            TableClock { timeline: Some(Timeline::after(last_ns, trusted_ns)), origin_ns, ..TableClock::default() }
+        });
         let timeline = clock.timeline.get_or_insert_default();
         let behind_since_ns = clock.behind_since_ns.take();
         let is_latest = timeline.advance(reading);
@@ -86,33 +94,15 @@ impl Table {
         now_ns
     }
 
-    /// The clock may be wrong already, so existing ages are trusted only up to the newest thing that can expire.
-    fn first_clock(&self, time_ns: i64) -> TableClock {
-        let newest = [self.trash.newest_ns(), self.holds.newest_ns()].into_iter().flatten();
-        let trusted_ns = newest.fold(time_ns.min(self.last_time_ns()), i64::min);
-        TableClock {
-            timeline: Some(Timeline::after(self.last_time_ns(), trusted_ns)),
-            origin_ns: self.inodes.get(&InodeId::ROOT).map_or(0, |root| root.btime_ns),
-            ..TableClock::default()
-        }
-    }
-
     /// Also moves the times that schedules and warnings count from.
     fn set_time_back(&mut self, now_ns: i64) {
         let governance = &mut *self.governance;
-        let mut times = vec![&mut self.counters.last_time_ns, &mut governance.purged_ns];
+        let mut times = vec![&mut self.last_time_ns, &mut governance.purged_ns];
         if let Some(dedupe) = &mut governance.dedupe {
             times.extend([&mut dedupe.scheduled_ns, &mut dedupe.succeeded_ns]);
             times.extend(dedupe.run.iter_mut().flat_map(|run| [&mut run.begun_ns, &mut run.updated_ns]));
         }
         times.into_iter().for_each(|time_ns| *time_ns = now_ns.min(*time_ns));
-    }
-
-    /// The terms of another Raft group start over.
-    pub(crate) fn forget_reading(&mut self) {
-        if let Some(TableClock { timeline: Some(timeline), .. }) = &mut self.governance.clock {
-            timeline.reading = None;
-        }
     }
 
     /// For a timestamp that also orders changes: `now_ns`, or just after its predecessor if a correction left that in the future.
@@ -122,14 +112,15 @@ impl Table {
         former_ns.filter(|it| *it > now_ns).map_or(now_ns, |it| it.saturating_add(1))
     }
 
-    /// The ctime for a change that keeps the data version. Mounts ignore attributes whose ctime is lower at the same version.
-    pub(crate) fn change_time(&self, id: InodeId, now_ns: i64) -> i64 {
-        self.time_after(now_ns, || self.inodes.get(&id).map(|inode| inode.ctime_ns))
-    }
-
     /// A timestamp that retention can count from. A mount dates a deferred change, possibly by a clock that was corrected since.
     pub(crate) fn retention_time(&self, time_ns: i64) -> i64 {
         let Some(period) = self.timeline().and_then(|it| it.current) else { return time_ns };
         time_ns.max(period.first_ns).max(period.last_ns.saturating_sub(DEFERRAL_NS)).min(period.last_ns)
     }
+
+    pub(crate) fn running_ms(&self) -> i64 {
+        self.timeline().map_or(0, |it| it.running_ns / MILLISECOND_NS)
+    }
 }
+
+pub(crate) const MILLISECOND_NS: i64 = 1_000_000;

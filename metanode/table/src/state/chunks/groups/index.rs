@@ -7,7 +7,6 @@ use crate::tree::{PackedTree, Tree, Unpack};
 use holdfast_common::{DiskId, GroupId, NodeId};
 use holdfast_proto::meta::GroupState;
 use std::collections::BTreeSet;
-use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::{Deref, DerefMut};
 
@@ -18,7 +17,7 @@ const LEFT_BYTES_MAX: u64 = 1 << 44;
 
 /// Reads go through [`Deref`]. The indexes are not stored: inserting the groups restores them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Groups {
+pub(crate) struct Index {
     all: Tree<GroupId, Group>,
     /// By [`Set::key`].
     sets: PackedTree<((u64, u64), GroupId), ()>,
@@ -78,7 +77,7 @@ impl Group {
 
 /// A copy of a group, which is written back when this is dropped.
 pub(crate) struct GroupEdit<'a> {
-    groups: &'a mut Groups,
+    groups: &'a mut Index,
     id: GroupId,
     group: Group,
 }
@@ -103,7 +102,7 @@ impl Drop for GroupEdit<'_> {
     }
 }
 
-impl Deref for Groups {
+impl Deref for Index {
     type Target = Tree<GroupId, Group>;
 
     fn deref(&self) -> &Self::Target {
@@ -119,7 +118,7 @@ fn mark<K: Unpack + Digest>(set: &mut PackedTree<K, ()>, key: K, sign: i64) {
     }
 }
 
-impl Groups {
+impl Index {
     pub(crate) fn get_mut(&mut self, id: &GroupId) -> Option<GroupEdit<'_>> {
         let group = self.all.get(id)?.clone();
         Some(GroupEdit { groups: self, id: *id, group })

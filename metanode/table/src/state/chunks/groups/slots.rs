@@ -1,19 +1,14 @@
 //! The life of a block group's slots (R12, decision 15): a member, none, the next one. Each change names the group's epoch and
 //! raises it, so that of two that were decided on the same grounds one happens.
 
+use super::Groups;
 use super::index::Set;
 use crate::level::{HEALING_LEVEL, MOVED_DISKS_LEVEL};
 use crate::records::{Group, Member, Slot};
-use crate::{Broken, Outcome, Table};
-use holdfast_common::proof::ShardName;
-use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, NodeId};
+use crate::{Broken, Outcome};
+use holdfast_common::{DiskId, Epoch, GroupId, NodeId};
 use holdfast_proto::meta::{AssignSlot, ChunkRecord, Code, FillSlot, GroupState, MoveDisk, MutateResponse, VacateSlot};
-use std::collections::BTreeSet;
-use std::fmt::Debug;
 use std::ops::Bound;
-
-/// Chunks looked at for one page.
-const PAGE_LOOKS_MAX: usize = 4096;
 
 /// A slot of a block group.
 pub type SlotKey = (GroupId, u8);
@@ -81,71 +76,65 @@ pub struct Lacks {
     pub unreadable_groups: u64,
 }
 
-/// Live chunks with a shard in a slot, ascending.
-#[derive(Debug, Default, PartialEq)]
-pub struct SlotPage {
-    /// Their records.
-    pub chunks: Vec<ChunkRecord>,
-    /// Chunk behind which the next page begins; `None` at the end.
-    pub after: Option<ChunkId>,
-}
-
-/// Most of one [`SlotPage`].
-#[derive(Clone, Copy, Debug)]
-pub struct PageLimits {
-    /// Their number.
-    pub chunks: usize,
-    /// Of their shards in the slot.
-    pub bytes: u64,
-}
-
-impl Table {
-    pub(crate) fn vacate_slot(&mut self, op: &VacateSlot) -> Outcome<MutateResponse> {
-        let remembers = self.feature_level() >= HEALING_LEVEL;
-        self.change_slot((op.group, op.epoch, op.slot), |slot, _| {
-            let former = slot.member.ok_or(Code::Changed)?;
-            Ok(Slot { member: None, former: Some(former).filter(|_| remembers), ..slot })
-        })
+impl Groups {
+    pub(crate) fn vacate_slot(&mut self, op: &VacateSlot, level: u32) -> Outcome<MutateResponse> {
+        let remembers = level >= HEALING_LEVEL;
+        self.change_slot(
+            (op.group, op.epoch, op.slot),
+            |slot, _| {
+                let former = slot.member.ok_or(Code::Changed)?;
+                Ok(Slot { member: None, former: Some(former).filter(|_| remembers), ..slot })
+            },
+            level,
+        )
     }
 
-    pub(crate) fn assign_slot(&mut self, op: &AssignSlot) -> Outcome<MutateResponse> {
-        if self.feature_level() < HEALING_LEVEL || op.disk == 0 || op.node == 0 {
+    pub(crate) fn assign_slot(&mut self, op: &AssignSlot, level: u32) -> Outcome<MutateResponse> {
+        if level < HEALING_LEVEL || op.disk == 0 || op.node == 0 {
             return Err(Code::Invalid.into());
         }
         let next = (NodeId(op.node), DiskId(op.disk));
-        self.change_slot((op.group, op.epoch, op.slot), |slot, others| {
-            // Nor one that may come back with all of another slot's shards.
-            let is_taken = others.iter().flat_map(Slot::disks).any(|(_, disk)| disk == next.1);
-            if slot.member.is_some() || is_taken {
-                return Err(Code::Changed);
-            }
-            Ok(Slot { next: Some(next), ..slot })
-        })
+        self.change_slot(
+            (op.group, op.epoch, op.slot),
+            |slot, others| {
+                // Nor one that may come back with all of another slot's shards.
+                let is_taken = others.iter().flat_map(Slot::disks).any(|(_, disk)| disk == next.1);
+                if slot.member.is_some() || is_taken {
+                    return Err(Code::Changed);
+                }
+                Ok(Slot { next: Some(next), ..slot })
+            },
+            level,
+        )
     }
 
-    pub(crate) fn fill_slot(&mut self, op: &FillSlot) -> Outcome<MutateResponse> {
-        if self.feature_level() < HEALING_LEVEL {
+    pub(crate) fn fill_slot(&mut self, op: &FillSlot, level: u32) -> Outcome<MutateResponse> {
+        if level < HEALING_LEVEL {
             return Err(Code::Invalid.into());
         }
-        self.change_slot((op.group, op.epoch, op.slot), |slot, _| {
-            let member = slot.next.ok_or(Code::Changed)?;
-            Ok(Slot { member: Some(member), former: None, next: None, ..slot })
-        })
+        self.change_slot(
+            (op.group, op.epoch, op.slot),
+            |slot, _| {
+                let member = slot.next.ok_or(Code::Changed)?;
+                Ok(Slot { member: Some(member), former: None, next: None, ..slot })
+            },
+            level,
+        )
     }
 
     /// The disk has all that it had, so that chunks which are on their way to its slots are taken as before.
-    pub(crate) fn move_disk(&mut self, op: &MoveDisk) -> Outcome<MutateResponse> {
-        if self.feature_level() < MOVED_DISKS_LEVEL || op.node == 0 {
+    pub(crate) fn move_disk(&mut self, op: &MoveDisk, level: u32) -> Outcome<MutateResponse> {
+        if level < MOVED_DISKS_LEVEL || op.node == 0 {
             return Err(Code::Invalid.into());
         }
         let (node, disk) = (NodeId(op.node), DiskId(op.disk));
         let moved = |member: Option<Member>| member.map(|member| if member.1 == disk { (node, disk) } else { member });
         let follow = |s: &Slot| Slot { member: moved(s.member), former: moved(s.former), next: moved(s.next), ..*s };
-        let groups = self.groups.clone();
+        let groups = self.index.clone();
         for (id, group) in &groups.select(groups.of_disk(disk)) {
             let slots: Vec<Slot> = group.slots.iter().map(follow).collect();
             if slots[..] != group.slots[..] {
-                self.set_slots(*id, slots)?;
+                self.set_slots(*id, slots, level)?;
             }
         }
         if self.departed.remove(&disk).is_some() {
@@ -154,17 +143,18 @@ impl Table {
         Ok(MutateResponse::default())
     }
 
-    fn set_slots(&mut self, id: GroupId, slots: Vec<Slot>) -> Result<(), Broken> {
-        let former = self.groups.get(&id).map(|group| group.slots.to_vec()).unwrap_or_default();
+    fn set_slots(&mut self, id: GroupId, slots: Vec<Slot>, level: u32) -> Result<(), Broken> {
+        let former = self.index.get(&id).map(|group| group.slots.to_vec()).unwrap_or_default();
         for (former, new) in former.iter().zip(&slots).filter(|(former, new)| former != new) {
-            self.note_slot(former);
-            self.note_slot(new);
+            for (_, disk) in former.disks().chain(new.disks()) {
+                self.slot_versions.0.insert(disk.0, self.version + 1);
+            }
         }
-        if let Some(mut group) = self.groups.get_mut(&id) {
+        if let Some(mut group) = self.index.get_mut(&id) {
             group.epoch = group.epoch.next();
             group.slots = slots.into();
         }
-        self.group_changed(id)
+        self.group_changed(id, level)
     }
 
     /// Compare-and-swap on the epoch. `change` sees the slot and the others of its group. Disks that leave are remembered: what they
@@ -173,9 +163,10 @@ impl Table {
         &mut self,
         (group_id, epoch, index): (u64, u64, u32),
         change: impl FnOnce(Slot, &[Slot]) -> Result<Slot, Code>,
+        level: u32,
     ) -> Outcome<MutateResponse> {
         let id = GroupId(group_id);
-        let group = self.groups.get(&id).ok_or(Code::NotFound)?;
+        let group = self.index.get(&id).ok_or(Code::NotFound)?;
         let index = usize::try_from(index).map_err(|_| Code::Invalid)?;
         let former = *group.slots.get(index).ok_or(Code::Invalid)?;
         if group.epoch != Epoch(epoch) {
@@ -185,32 +176,30 @@ impl Table {
         slots.remove(index);
         let changed = Slot { since_epoch: group.epoch.next(), ..change(former, &slots)? };
         slots.insert(index, changed);
-        if self.feature_level() >= HEALING_LEVEL {
-            for (node, disk) in former.disks().filter(|disk| !changed.disks().any(|kept| kept == *disk)) {
-                self.departed.insert(disk, node);
-            }
+        for left in former.disks().filter(|disk| !changed.disks().any(|kept| kept == *disk)) {
+            self.note_departed(left, level);
         }
-        self.set_slots(id, slots)?;
+        self.set_slots(id, slots, level)?;
         Ok(MutateResponse::default())
     }
 
     /// Slots that are to get another member, the most urgent first: those of the groups with the least redundancy left.
     #[must_use]
     pub fn wounds(&self, health: impl Fn(SlotKey, Member) -> Health) -> Vec<Wound> {
-        self.wounds_among(self.groups.iter(), health)
+        self.wounds_among(self.index.iter(), health)
     }
 
     /// The same for one block group.
     #[must_use]
     pub fn wounds_of(&self, id: GroupId, health: impl Fn(SlotKey, Member) -> Health) -> Vec<Wound> {
-        self.wounds_among(self.groups.get(&id).map(|group| (&id, group)).into_iter(), health)
+        self.wounds_among(self.index.get(&id).map(|group| (&id, group)).into_iter(), health)
     }
 
-    /// The block groups whose slots or state have changed since this [`Self::groups_version`].
+    /// The block groups whose slots or state have changed since this [`Table::groups_version`](crate::Table::groups_version).
     #[must_use]
     pub fn groups_changed_after(&self, version: u64) -> Vec<GroupId> {
         let last = (version, GroupId(u64::MAX));
-        self.group_changes.range(Bound::Excluded(&last), Bound::Unbounded).map(|(key, ())| key.1).collect()
+        self.changes.range(Bound::Excluded(&last), Bound::Unbounded).map(|(key, ())| key.1).collect()
     }
 
     /// The disks that are read to fill a slot, ascending: the one that has its shards if that serves, else those of the other slots.
@@ -220,7 +209,7 @@ impl Table {
         if let Some(own) = serving(&wound.state) {
             return vec![own];
         }
-        let slots = self.groups.get(&wound.slot.0).into_iter().flat_map(|group| group.slots.iter());
+        let slots = self.index.get(&wound.slot.0).into_iter().flat_map(|group| group.slots.iter());
         let mut disks: Vec<DiskId> = slots.filter_map(serving).collect();
         disks.sort_unstable();
         disks
@@ -256,7 +245,7 @@ impl Table {
     #[must_use]
     pub fn lacks(&self, health: impl Fn(SlotKey, Member) -> Health) -> Lacks {
         let mut lacks = Lacks::default();
-        for (id, group) in &self.groups.troubled(|member| health((GroupId(0), 0), member).serves()) {
+        for (id, group) in &self.index.troubled(|member| health((GroupId(0), 0), member).serves()) {
             let (parity_shards, mut unreadable) = (self.parity_of(*id), 0);
             for (index, slot) in (0u8..).zip(group.slots.iter()) {
                 let health = |member| health((*id, index), member);
@@ -281,7 +270,7 @@ impl Table {
         let is_lost = |slot: &Slot| slot.member.is_none() && !slot.former.is_some_and(|former| health(former).serves());
         let needs = |slot: &&Slot| slot.disks().any(|(_, of)| of == disk) || (has_left && is_lost(slot));
         let mut needed = (0, 0);
-        for (_, group) in self.groups.select(self.groups.of_disk(disk).chain(self.groups.ids(Set::Vacant))) {
+        for (_, group) in self.index.select(self.index.of_disk(disk).chain(self.index.ids(Set::Vacant))) {
             let slots_count = group.slots.iter().filter(needs).count() as u64;
             needed.0 += slots_count;
             needed.1 += slots_count * self.slot_bytes(group);
@@ -298,48 +287,7 @@ impl Table {
         let serves = |slot: &Slot| slot.member.is_some_and(|member| health(member).serves());
         let is_whole =
             |(id, other): (&GroupId, &Group)| *id != group && is_open(other) && other.slots.iter().all(serves);
-        !self.groups.get(&group).is_some_and(is_open) || self.groups.iter().any(is_whole)
-    }
-
-    /// A page of the live chunks that name a slot, behind a chunk. While the slot has no member no other comes to them.
-    #[must_use]
-    pub fn chunks_of(&self, (group, slot): SlotKey, after: ChunkId, most: PageLimits) -> SlotPage {
-        let (from, to) = ((group, after), (group, ChunkId(u64::MAX)));
-        let mut page = SlotPage::default();
-        let mut bytes = 0;
-        for (looks, (key, ())) in self.chunks_by_group.range(Bound::Excluded(&from), Bound::Included(&to)).enumerate() {
-            if page.chunks.len() >= most.chunks || bytes >= most.bytes || looks >= PAGE_LOOKS_MAX {
-                return page;
-            }
-            page.after = Some(key.1);
-            if let Some(chunk) = self.chunks.get(&key.1).filter(|c| c.live_bytes > 0 && c.slots.contains(&slot)) {
-                bytes += u64::from(chunk.shard_length_bytes);
-                page.chunks.push(chunk.record(key.1));
-            }
-        }
-        page.after = None;
-        page
-    }
-
-    /// Shards of live chunks whose slot has this disk as its member. Reads all chunks.
-    pub fn placed_on(&self, disk: DiskId) -> impl Iterator<Item = ShardName> {
-        self.chunks.iter().filter(|(_, chunk)| chunk.live_bytes > 0).filter_map(move |(id, chunk)| {
-            let slots = &self.groups.get(&chunk.group)?.slots;
-            let is_here =
-                |slot: &u8| slots.get(usize::from(*slot)).and_then(|slot| slot.member).is_some_and(|m| m.1 == disk);
-            let shard = u8::try_from(chunk.slots.iter().position(is_here)?).ok()?;
-            Some(ShardName { chunk: id, shard, nonce: chunk.nonce })
-        })
-    }
-
-    /// Shards of live chunks in a slot.
-    pub fn shards_of(&self, (group, slot): (GroupId, u8)) -> impl Iterator<Item = ShardName> {
-        let range = (Bound::Included((group, ChunkId(0))), Bound::Included((group, ChunkId(u64::MAX))));
-        self.chunks_by_group.range(range.0.as_ref(), range.1.as_ref()).filter_map(move |((_, id), ())| {
-            let chunk = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
-            let shard = u8::try_from(chunk.slots.iter().position(|of| *of == slot)?).ok()?;
-            Some(ShardName { chunk: id, shard, nonce: chunk.nonce })
-        })
+        !self.index.get(&group).is_some_and(is_open) || self.index.iter().any(is_whole)
     }
 
     /// Slots whose member a disk is.
@@ -349,78 +297,31 @@ impl Table {
             let slot = group.slots.iter().position(|slot| slot.member.is_some_and(|member| member.1 == disk))?;
             Some((id, u8::try_from(slot).ok()?))
         };
-        self.groups.select(self.groups.of_disk(disk)).into_iter().filter_map(of_group).collect()
-    }
-
-    /// Shards of live chunks that their slot's member lacks: of these slots, in a range of chunks, and not among those that are `there`. At
-    /// most `most`, those of the lowest chunks.
-    #[must_use]
-    pub fn lacked(
-        &self,
-        (disk, slots): (DiskId, &[SlotKey]),
-        (after, mut to): (ChunkId, ChunkId),
-        there: &BTreeSet<ShardName>,
-        most: usize,
-    ) -> Vec<(ChunkRecord, usize)> {
-        let mut lacked = Vec::new();
-        let keep_lowest = |lacked: &mut Vec<(ChunkRecord, usize)>| {
-            lacked.sort_by_key(|(chunk, _)| chunk.chunk);
-            lacked.truncate(most);
-        };
-        for (group, slot) in slots {
-            // Another disk may have the slot since they were looked up.
-            let member = self.groups.get(group).and_then(|group| group.slots.get(usize::from(*slot))?.member);
-            if member.is_none_or(|member| member.1 != disk) || to <= after {
-                continue;
-            }
-            let range = (Bound::Excluded((*group, after)), Bound::Included((*group, to)));
-            let of_slot = self.chunks_by_group.range(range.0.as_ref(), range.1.as_ref()).filter_map(|((_, id), ())| {
-                let chunk = self.chunks.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
-                let shard = chunk.slots.iter().position(|of| of == slot)?;
-                let name = ShardName { chunk: id, shard: u8::try_from(shard).ok()?, nonce: chunk.nonce };
-                (!there.contains(&name)).then(|| (chunk.record(id), shard))
-            });
-            lacked.extend(of_slot.take(most));
-            // The other slots are read only as far as they can still count: a disk may lack millions.
-            if lacked.len() >= most.saturating_mul(2) {
-                keep_lowest(&mut lacked);
-                to = lacked.last().map_or(to, |(chunk, _)| ChunkId(chunk.chunk));
-            }
-        }
-        keep_lowest(&mut lacked);
-        lacked
-    }
-
-    /// The chunk of a shard, if it is live, and the shard's number.
-    #[must_use]
-    pub fn live_shard(&self, name: &ShardName) -> Option<(ChunkRecord, usize)> {
-        let chunk = self.chunks.get(&name.chunk).filter(|chunk| chunk.live_bytes > 0 && chunk.nonce == name.nonce)?;
-        Some((chunk.record(name.chunk), name.shard.into()))
-    }
-
-    /// Whether anything refers to a chunk.
-    #[must_use]
-    pub fn is_live(&self, chunk: ChunkId) -> bool {
-        self.chunks.get(&chunk).is_some_and(|chunk| chunk.live_bytes > 0)
+        self.index.select(self.index.of_disk(disk)).into_iter().filter_map(of_group).collect()
     }
 
     /// Disks that have left some slot. While a slot has no member any of them may have the last copy of a shard.
-    pub fn departed(&self) -> impl Iterator<Item = Member> {
+    pub fn departed_disks(&self) -> impl Iterator<Item = Member> {
         self.departed.iter().map(|(disk, node)| (*node, *disk))
     }
 
     /// Whether a shard's slot has a member.
     pub fn has_member(&self, chunk: &ChunkRecord, shard: usize) -> bool {
-        let group = self.groups.get(&GroupId(chunk.group));
+        let group = self.index.get(&GroupId(chunk.group));
         let slot = chunk.slots.get(shard).and_then(|slot| group?.slots.get(usize::from(*slot)));
         slot.is_some_and(|slot| slot.member.is_some())
     }
 
     /// Disks that may have a shard of a chunk, the one that has it most surely first.
     pub fn disks_of(&self, chunk: &ChunkRecord, shard: usize) -> impl Iterator<Item = Member> {
-        let group = self.groups.get(&GroupId(chunk.group));
+        let group = self.index.get(&GroupId(chunk.group));
         let slot = chunk.slots.get(shard).and_then(|slot| group?.slots.get(usize::from(*slot)));
         slot.into_iter().flat_map(Slot::disks)
+    }
+
+    /// Rises when a disk enters or leaves a slot. It is 0 after the table was loaded.
+    pub fn slots_version(&self, disk: DiskId) -> u64 {
+        self.slot_versions.0.get(&disk.0).unwrap_or(0)
     }
 }
 

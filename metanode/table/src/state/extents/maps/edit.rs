@@ -6,7 +6,6 @@ use crate::state::extents::runs::{Runs, intersecting, pages_of_hole, split_off};
 use crate::{Broken, broken};
 use holdfast_common::InodeId;
 use smallvec::SmallVec;
-use std::fmt::Debug;
 use std::ops::Range;
 
 /// Effects must be applied in order: a snapshot takes its reference to a chunk before the file releases its own.

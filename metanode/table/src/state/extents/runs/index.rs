@@ -7,7 +7,6 @@ use crate::tree::PackedTree;
 use crate::tree::counts::{Counts, adjust};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::snapshots::tag_of;
-use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Deref;
 

@@ -3,7 +3,7 @@
 use crate::Table;
 use holdfast_common::SessionId;
 use holdfast_proto::meta::SessionKind;
-use holdfast_proto::volume::{Policy, RatePolicy, Rates};
+use holdfast_proto::volume::Rates;
 
 /// The name under which a client's limits are stored: its description without the process ID, which a restart changes.
 #[must_use]
@@ -13,11 +13,6 @@ pub fn client_name(description: &str) -> &str {
 }
 
 impl Table {
-    /// An earlier release drops the field from a policy that it changes.
-    pub(crate) fn rates_to_store(&self, new: &Policy) -> Option<Box<RatePolicy>> {
-        new.rates.as_ref().or(self.policy().rates.as_ref()).filter(|it| ***it != RatePolicy::default()).cloned()
-    }
-
     pub(crate) fn assigned_rates(&self, session: SessionId) -> Option<Rates> {
         self.policy().client_rates(client_name(&self.sessions.get(&session)?.description))
     }

@@ -1,6 +1,5 @@
-//! The progress of a check, which another task may read, and by which it may end the check.
+//! The outcome and the progress of a check, which another task may read, and by which it may end the check.
 
-use std::fmt::Debug;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
@@ -53,4 +52,15 @@ impl CheckProgress {
             !self.is_cancelled()
         })
     }
+}
+
+/// An invariant that does not hold.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct CheckError(pub(crate) String);
+
+pub(crate) type Check = Result<(), CheckError>;
+
+pub(crate) fn ensure(holds: bool, what: impl FnOnce() -> String) -> Check {
+    if holds { Ok(()) } else { Err(CheckError(what())) }
 }

@@ -1,0 +1,33 @@
+//! Access for the tests of the table.
+
+use super::*;
+
+/// For tests that damage the state.
+pub(crate) struct Raw<'a> {
+    pub(crate) next_inode: &'a mut u64,
+    pub(crate) mapped_pages: &'a mut u64,
+    pub(crate) inodes: &'a mut PackedTree<InodeId, Inode>,
+    pub(crate) dentries: &'a mut PackedTree<NameKey, Dentry>,
+    pub(crate) cookies: &'a mut PackedTree<Link, NameKey>,
+    pub(crate) xattrs: &'a mut PackedTree<NameKey, Bytes>,
+    pub(crate) orphans: &'a mut PackedTree<InodeId, ()>,
+}
+
+impl Namespace {
+    pub(crate) fn raw(&mut self) -> Raw<'_> {
+        Raw {
+            next_inode: &mut self.next_inode.0,
+            mapped_pages: &mut self.mapped_pages,
+            inodes: &mut self.inodes,
+            dentries: &mut self.dentries,
+            cookies: &mut self.cookies,
+            xattrs: &mut self.xattrs,
+            orphans: &mut self.orphans,
+        }
+    }
+
+    /// Adds a link to the index alone.
+    pub(crate) fn add_stray_link(&mut self, inode: InodeId, link: Link) {
+        self.ancestry.add_link(inode, link);
+    }
+}

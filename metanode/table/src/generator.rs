@@ -2,7 +2,7 @@
 //! differ. Several directories are filled at once, as by concurrent writers. Everything here panics if the table refuses it.
 
 use crate::operations::Scratch;
-use crate::records::key::NameProbe;
+use crate::records::NameProbe;
 use crate::{COMMAND_VERSION, Table};
 use bytes::Bytes;
 use holdfast_common::limits::{FEATURE_LEVEL, GROUP_CAPACITY_BYTES};

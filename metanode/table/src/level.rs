@@ -197,6 +197,11 @@ impl Table {
     pub fn takes_first_syncs(&self) -> bool {
         self.feature_level() >= FIRST_SYNC_LEVEL
     }
+
+    /// Whether the feature level allows modes, quotas, trash and snapshots.
+    pub fn has_rules(&self) -> bool {
+        self.feature_level() >= RULES_LEVEL
+    }
 }
 
 pub(crate) fn names_trash_limits(policy: &Policy) -> bool {

@@ -36,28 +36,18 @@ pub use level::{
 pub use operations::quota::shortage::{Shortage, VOLUME_ACCOUNT};
 pub use operations::repack::Remnant;
 pub use queries::chunks::{Freed, FreedChunk};
-pub use queries::import_loss::ImportLoss;
+pub use queries::inspect::ImportLoss;
 pub use queries::memory::Pressure;
 pub use queries::needs::{Need, needs_of};
 pub use queries::rates::client_name;
 pub use queries::shown::Shown;
 pub use records::{Member, Owed, Run, Slot};
 pub use sabotage::Sabotage;
-pub use state::check::CheckProgress;
-pub use state::chunks::census::{Census, Wanting};
-pub use state::chunks::fills::{Fill, SparseCursor, stripe_bytes};
-pub use state::chunks::groups::Groups;
-pub use state::chunks::groups::slots::{Cause, Health, Lacks, SlotKey, Wound};
-pub use state::chunks::owed::Placed;
-pub use state::chunks::shards::{PageLimits, SlotPage};
-pub use state::chunks::{Chunks, TAKEN_CHUNKS};
-pub use state::extents::{ExtentMaps, Fragmented, RANGE_BYTES};
-pub use state::inventory::Inventory;
-pub use state::journal::{ChangeLog, LogPosition};
-pub use state::snapshots::catalog::Catalog;
-pub use state::trash::{PURGED_MAX, Trash};
-pub use state::volume::clock::Present;
-pub use state::volume::{Configuration, Volume};
+pub use state::{
+    Catalog, Cause, Census, ChangeLog, CheckProgress, Chunks, Configuration, ExtentMaps, Fill, Fragmented, Groups,
+    Health, Inventory, Lacks, LogPosition, PURGED_MAX, PageLimits, Placed, Present, RANGE_BYTES, SlotKey, SlotPage,
+    SparseCursor, TAKEN_CHUNKS, Trash, Volume, Wanting, Wound, stripe_bytes,
+};
 pub use tree::{PageIndex, PageSink, PageSource, memory_source};
 
 use bytes::Bytes;
@@ -67,15 +57,7 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::record::TableCommand;
 use operations::Scratch;
-use state::events::Events;
-use state::extents::PiecesMax;
-use state::journal::Journal;
-use state::locks::Locks;
-use state::namespace::Namespace;
-use state::quotas::Quotas;
-use state::sessions::Sessions;
-use state::snapshots::Snapshots;
-use state::view::View;
+use state::{Events, Journal, Locks, Namespace, PiecesMax, Quotas, Sessions, Snapshots, View};
 
 /// The version of [`TableCommand`] that this table understands; any other halts the replica (R26).
 pub const COMMAND_VERSION: u32 = 1;
@@ -139,7 +121,8 @@ impl Table {
     pub fn apply(&mut self, command: &TableCommand) -> Result<MutateResponse, Broken> {
         match self.answer(command)? {
             Answer::Fresh(response) | Answer::FreshEncoded(response, _) => Ok(response),
-            Answer::Remembered(bytes) => decode_reply(&bytes),
+            Answer::Remembered(bytes) => prost::Message::decode(bytes.as_ref())
+                .or_else(|error| broken(format!("a remembered reply does not decode: {error}"))),
         }
     }
 
@@ -185,9 +168,4 @@ impl Table {
 #[must_use]
 pub fn refusal(code: Code) -> MutateResponse {
     MutateResponse { code: code.into(), ..MutateResponse::default() }
-}
-
-fn decode_reply(bytes: &Bytes) -> Result<MutateResponse, Broken> {
-    prost::Message::decode(bytes.as_ref())
-        .or_else(|error| broken(format!("a remembered reply does not decode: {error}")))
 }

@@ -8,6 +8,7 @@ pub(crate) mod commit;
 pub(crate) mod copy;
 pub(crate) mod extents;
 pub(crate) mod feed;
+pub(crate) mod holds;
 pub(crate) mod journal;
 pub(crate) mod manage;
 pub(crate) mod moves;
@@ -26,8 +27,7 @@ pub(crate) mod transact;
 pub(crate) mod trash;
 pub(crate) mod xattr;
 
-use crate::state::quotas::Footprint;
-use crate::state::volume::tenure::is_tenure_refusal;
+use crate::state::{Footprint, is_tenure_refusal};
 use crate::{Broken, Fault, Outcome, Table, broken, refusal};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::effects::Effect;
@@ -83,7 +83,7 @@ impl Table {
             Op::Manage(op) | Op::Maintain(op) => self.manage(op, session, now_ns),
             Op::OpenSession(op) => self.open_session(op, now_ns),
             Op::BindSession(op) => self.bind_session(op),
-            Op::CloseSession(_) => self.close_session(session),
+            Op::CloseSession(_) => Ok(self.end_session(session).map(|()| MutateResponse::default())?),
             Op::Create(op) => self.create(op, now_ns),
             Op::Link(op) => self.link(op, now_ns),
             Op::Unlink(op) => self.unlink(op, now_ns),

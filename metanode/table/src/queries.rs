@@ -3,7 +3,6 @@
 pub(crate) mod check;
 pub(crate) mod chunks;
 pub(crate) mod facts;
-pub(crate) mod import_loss;
 pub(crate) mod inspect;
 pub(crate) mod keys;
 pub(crate) mod memory;

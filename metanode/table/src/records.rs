@@ -1,10 +1,14 @@
 //! Records in the trees of the table.
 
-pub(crate) mod convert;
-pub(crate) mod digest;
-pub(crate) mod item;
-pub(crate) mod key;
-pub(crate) mod packing;
+mod convert;
+mod digest;
+mod item;
+mod key;
+mod packing;
+
+pub(crate) use convert::{inode_of, inode_record, narrow_u8, session_of, session_record};
+pub(crate) use item::{Item, Part};
+pub(crate) use key::{NameKey, NameProbe, dentry_probe};
 
 use crate::tree::Tree;
 use bytes::Bytes;

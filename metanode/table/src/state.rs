@@ -2,20 +2,44 @@
 //!
 //! An owner gets what it needs from others as arguments. None of them sees the table.
 
-pub(crate) mod check;
+mod check;
 pub(crate) mod chunks;
 pub(crate) mod events;
-pub(crate) mod extents;
-pub(crate) mod inventory;
-pub(crate) mod journal;
-pub(crate) mod locks;
-pub(crate) mod namespace;
-pub(crate) mod quotas;
-pub(crate) mod sessions;
-pub(crate) mod snapshots;
-pub(crate) mod trash;
-pub(crate) mod view;
-pub(crate) mod volume;
+mod extents;
+mod inventory;
+mod journal;
+mod locks;
+mod namespace;
+mod quotas;
+mod sessions;
+mod snapshots;
+mod trash;
+mod view;
+mod volume;
+
+pub use check::CheckProgress;
+pub(crate) use check::{Check, CheckError, STEPS_COUNT, ensure};
+pub(crate) use chunks::{Capacity, InlineChunk, Set, Taken, detached, stored_inline, weight};
+pub use chunks::{
+    Cause, Census, Chunks, Fill, Groups, Health, Lacks, PageLimits, Placed, SlotKey, SlotPage, SparseCursor,
+    TAKEN_CHUNKS, Wanting, Wound, stripe_bytes,
+};
+pub(crate) use events::{EVENT_BYTES_MAX, Events};
+pub(crate) use extents::{Editor, Effect, Layer, PAGE, PiecesMax, intersecting};
+pub use extents::{ExtentMaps, Fragmented, RANGE_BYTES};
+pub use inventory::Inventory;
+pub(crate) use journal::Journal;
+pub use journal::{ChangeLog, LogPosition};
+pub(crate) use locks::Locks;
+pub(crate) use namespace::{Ancestry, Namespace, missing_inode};
+pub(crate) use quotas::{COUNTED, Footprint, Quotas, directory_of};
+pub(crate) use sessions::{Sessions, accounts, is_valid_payer};
+pub use snapshots::Catalog;
+pub(crate) use snapshots::{STEPS_MAX, Snapshots};
+pub use trash::{PURGED_MAX, Trash};
+pub(crate) use view::{Acl, DirectoryPage, PATH_BYTES_MAX, PERMISSIONS, View, absolute, is_upload};
+pub use volume::{Configuration, Present, Volume};
+pub(crate) use volume::{MILLISECOND_NS, hold_key, hold_owner, is_tenure_refusal};
 
 /// The next id of a kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

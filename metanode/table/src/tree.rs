@@ -8,8 +8,8 @@
 
 mod btree;
 mod codec;
-pub(crate) mod counts;
-pub(crate) mod hasher;
+mod counts;
+mod hasher;
 mod packed;
 mod page;
 mod pager;
@@ -19,8 +19,17 @@ mod stored;
 mod tests;
 
 pub(crate) use codec::{Bounded, FIELD_BYTES_MAX, NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
+pub(crate) use counts::{Counts, adjust};
+pub(crate) use hasher::{Digest, Hasher, fingerprint};
 pub(crate) use packed::{PackedTree, Probe, Records, Unpacked};
 pub use pager::PageIndex;
 pub(crate) use pager::{Direction, Paged, Pager, paged};
 pub(crate) use plain::{Changing, Tree};
 pub use stored::{PageSink, PageSource, memory_source};
+
+/// As `collect`, which compiles a sort for each type of B-tree.
+pub(crate) fn inserted<C: Default + Extend<T>, T>(items: impl Iterator<Item = T>) -> C {
+    let mut all = C::default();
+    all.extend(items);
+    all
+}

@@ -10,8 +10,8 @@ mod paged;
 
 use crate::level::{LOCK_LEVEL, STRICT_LEVEL};
 use crate::operations::storage::storage_of;
-use crate::records::convert::{inode_of, inode_record, session_record};
-use crate::state::chunks::inline::stored_inline;
+use crate::records::{inode_of, inode_record, session_record};
+use crate::state::stored_inline;
 use crate::{RestoreError, Table};
 use blocks::{BlockReader, BlockWriter, VERSION_PAGED, VERSION_PLAIN, VERSION_WITH_LEVEL};
 use bytes::{Buf, Bytes};
@@ -180,7 +180,7 @@ impl Table {
             .chain(self.managed_records())
     }
 
-    pub(crate) fn group_records(&self) -> impl Iterator<Item = Record> {
+    pub(super) fn group_records(&self) -> impl Iterator<Item = Record> {
         self.chunks.groups().index().iter().map(|(id, group)| {
             let slot_epochs = group.slots.iter().map(|slot| slot.since_epoch.0).collect();
             Record::Group(GroupRecord { group: Some(group.block_group(*id)), slot_epochs, changed: group.changed })
@@ -219,7 +219,7 @@ impl Table {
     }
 
     /// They follow the inodes and the sessions in a checkpoint.
-    pub(crate) fn managed_records(&self) -> impl Iterator<Item = Record> {
+    fn managed_records(&self) -> impl Iterator<Item = Record> {
         let governance = (*self.volume != Governance::default()).then(|| Record::Governance((*self.volume).clone()));
         (governance.into_iter())
             .chain(self.quotas.accounts_from(0).map(|(_, quota)| Record::Quota(quota)))
@@ -230,7 +230,7 @@ impl Table {
     }
 
     /// `None` if the record is impossible.
-    pub(crate) fn restore_managed(&mut self, record: Record) -> Option<()> {
+    fn restore_managed(&mut self, record: Record) -> Option<()> {
         match record {
             _ if !self.has_rules() => None,
             Record::Governance(it) => self.volume.restore(it),

@@ -8,9 +8,8 @@
 
 use crate::Table;
 use crate::level::{HEALING_LEVEL, HOLDS_LEVEL, INLINE_LEVEL, OBJECTS_LEVEL, OWED_LEVEL, OWNERS_LEVEL, RULES_LEVEL};
-use crate::state::chunks::Taken;
-use crate::state::volume::Configuration;
-use crate::tree::hasher::{Digest, Hasher};
+use crate::state::{Configuration, Taken};
+use crate::tree::{Digest, Hasher};
 
 impl Digest for Option<&Configuration> {
     fn feed(&self, to: &mut Hasher) {

@@ -4,7 +4,8 @@
 mod settings;
 
 use crate::level::{LIMITS_LEVEL, PAGES_LEVEL};
-use crate::state::inventory::Inventory;
+use crate::state::Inventory;
+use crate::tree::inserted;
 use crate::{Broken, RestoreError, Table};
 use bytes::{Buf, Bytes};
 use holdfast_common::{ChunkId, Incarnation};
@@ -40,7 +41,7 @@ impl Table {
         gone.into_iter().try_for_each(|chunk| self.stop_retaining(chunk, self.last_time_ns()))?;
         self.chunks.restart_at(incarnation.first_id());
         // A group that the copy does not know is asked for by the leader later.
-        let told: BTreeMap<u64, _> = groups.iter().map(|group| (group.group, &group.members[..])).collect();
+        let told: BTreeMap<u64, _> = inserted(groups.iter().map(|group| (group.group, &group.members[..])));
         for (id, _) in self.chunks.groups().index().clone().iter() {
             self.chunks.settle_members(
                 *id,
@@ -101,7 +102,7 @@ impl Table {
         Ok(())
     }
 
-    pub(crate) fn imports_fills(&self) -> bool {
+    fn imports_fills(&self) -> bool {
         self.feature_level() >= PAGES_LEVEL
     }
 

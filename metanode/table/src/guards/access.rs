@@ -5,7 +5,7 @@
 //! any user and group except 0. So it has all rights to the inodes of others, and to root's inodes those that some other user could have.
 
 use crate::records::Inode;
-use crate::state::view::View;
+use crate::state::View;
 use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::mode::{SET_GID, SUID_SGID};

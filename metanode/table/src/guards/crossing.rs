@@ -2,8 +2,8 @@
 
 use crate::Denial;
 use crate::level::ROLLBACK_LEVEL;
-use crate::state::quotas::Quotas;
-use crate::state::view::View;
+use crate::state::{Quotas, View};
+use crate::tree::inserted;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Kind, Rename};
 use std::collections::BTreeSet;
@@ -12,17 +12,17 @@ use std::collections::BTreeSet;
 pub(crate) fn crossed_quotas(view: View<'_>, quotas: &Quotas, op: &Rename) -> BTreeSet<InodeId> {
     let (from, to) = (InodeId(op.parent), InodeId(op.new_parent));
     let is_directory = |parent, name| view.entry(parent, name).kind() == Kind::Directory;
-    let limited = |directory| {
-        BTreeSet::from_iter(view.namespace.ancestry().scopes_above(directory).filter(|it| quotas.limits_directory(*it)))
+    let limited = |directory| -> BTreeSet<InodeId> {
+        inserted(view.namespace.ancestry().scopes_above(directory).filter(|it| quotas.limits_directory(*it)))
     };
     let may_cross = quotas.len() > 0
         && (is_directory(from, &op.name) || (op.exchange && is_directory(to, &op.new_name)))
         && view.live_directory(to.0).is_ok();
-    if may_cross { &limited(from) ^ &limited(to) } else { BTreeSet::new() }
+    if may_cross { inserted(limited(from).symmetric_difference(&limited(to)).copied()) } else { BTreeSet::new() }
 }
 
 /// Only a rollback, a restore and a replica's receiver may cross: a quota is not enforced in full until it is counted again.
-pub(crate) fn check_crossing(view: View<'_>, quotas: &Quotas, op: &Rename, session: SessionId) -> Result<(), Denial> {
+pub(super) fn check_crossing(view: View<'_>, quotas: &Quotas, op: &Rename, session: SessionId) -> Result<(), Denial> {
     let is_receiver = view.volume.replica().is_some_and(|it| it.receiver == session.0);
     let may_cross = view.volume.feature_level() >= ROLLBACK_LEVEL && (is_receiver || view.volume.is_rewriting(session));
     if may_cross || crossed_quotas(view, quotas, op).is_empty() {

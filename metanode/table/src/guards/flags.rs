@@ -1,6 +1,6 @@
 //! Immutable and append-only inodes (chattr(1)). The kernel leaves them to a FUSE file system.
 
-use crate::state::view::View;
+use crate::state::View;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::meta::Code;

@@ -2,11 +2,7 @@
 
 use super::Check;
 use crate::Denial;
-use crate::state::locks::Locks;
-use crate::state::sessions::Sessions;
-use crate::state::trash::Trash;
-use crate::state::view::View;
-use crate::state::volume::clock::MILLISECOND_NS;
+use crate::state::{Locks, MILLISECOND_NS, Sessions, Trash, View};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::effects::{Effect, Use};

@@ -2,15 +2,15 @@
 
 use super::namespace::with_attr;
 use crate::level::POSIX_LEVEL;
-use crate::records::key::NameProbe;
-use crate::state::view::acl::{Acl, PERMISSIONS};
+use crate::records::NameProbe;
+use crate::state::{Acl, PERMISSIONS};
 use crate::{Outcome, Table};
 use holdfast_common::mode::SET_GID;
 use holdfast_common::{AclKind, InodeId};
 use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, SetAcl};
 
 impl Table {
-    pub(crate) fn set_acl(&mut self, op: &SetAcl, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(super) fn set_acl(&mut self, op: &SetAcl, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
         let acl = (!op.value.is_empty()).then(|| Acl::parse(&op.value)).transpose()?;
         match (self.inode_of_owner(id, op.if_owner)?.kind, op.is_default, acl) {
@@ -32,13 +32,13 @@ impl Table {
     }
 
     /// chmod(2).
-    pub(crate) fn set_mode(&mut self, id: InodeId, mode: u32) -> Outcome<()> {
+    pub(super) fn set_mode(&mut self, id: InodeId, mode: u32) -> Outcome<()> {
         self.known_mut(id)?.mode = mode;
         self.view().acl(id, AclKind::Access).map_or(Ok(()), |acl| self.follow_acl(id, acl.with_mode(mode)))
     }
 
     /// Gives a new inode the default ACL of its directory, cut down to the mode that was asked for. The umask does not count then.
-    pub(crate) fn inherit_acl(&mut self, id: InodeId, op: &CreateNode) -> Outcome<()> {
+    pub(super) fn inherit_acl(&mut self, id: InodeId, op: &CreateNode) -> Outcome<()> {
         let default = self.view().acl(InodeId(op.parent), AclKind::Default).filter(|_| op.kind() != Kind::Symlink);
         let Some(default) = default else { return Ok(()) };
         if op.kind() == Kind::Directory {
@@ -49,7 +49,7 @@ impl Table {
     }
 
     /// An ACL is not changed as other extended attributes are: mode and flags would not follow.
-    pub(crate) fn refuse_acl(&self, name: &[u8]) -> Result<(), Code> {
+    pub(super) fn refuse_acl(&self, name: &[u8]) -> Result<(), Code> {
         if self.feature_level() >= POSIX_LEVEL && AclKind::of_xattr(name).is_some() {
             Err(Code::Invalid)
         } else {

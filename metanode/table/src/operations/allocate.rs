@@ -4,7 +4,7 @@
 use super::attributes::may_have_size;
 use super::namespace::with_attr;
 use crate::level::{LIMITS_LEVEL, POSIX_LEVEL, STRICT_LEVEL, THINNING_LEVEL};
-use crate::state::extents::PAGE;
+use crate::state::PAGE;
 use crate::{Outcome, Table};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, Fallocate, FallocateMode, MutateResponse};

@@ -2,14 +2,14 @@
 
 use super::namespace::with_attr;
 use crate::records::Inode;
-use crate::state::extents::PAGE;
+use crate::state::PAGE;
 use crate::{Outcome, Table};
 use holdfast_common::limits::{ACCESSES_MAX, FILE_BYTES_MAX};
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Code, Kind, MutateResponse, NoteAccesses, OwnerIds, Protect, SetAttr};
 
 impl Table {
-    pub(crate) fn protect(&mut self, op: &Protect, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(super) fn protect(&mut self, op: &Protect, now_ns: i64) -> Outcome<MutateResponse> {
         let (id, wanted) = (InodeId(op.inode), InodeFlags::from_bits_retain(op.flags));
         self.view().inode(id)?;
         if !InodeFlags::PROTECTION.contains(wanted) {
@@ -56,7 +56,7 @@ impl Table {
     }
 
     /// A mount has judged its caller by this owner.
-    pub(crate) fn inode_of_owner(&self, id: InodeId, owner: Option<OwnerIds>) -> Outcome<Inode> {
+    pub(super) fn inode_of_owner(&self, id: InodeId, owner: Option<OwnerIds>) -> Outcome<Inode> {
         let inode = self.view().inode(id)?;
         if owner.is_none_or(|ids| (ids.uid, ids.gid) == (inode.uid, inode.gid)) {
             Ok(inode)
@@ -65,7 +65,7 @@ impl Table {
         }
     }
 
-    pub(crate) fn note_accesses(&mut self, op: &NoteAccesses, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(super) fn note_accesses(&mut self, op: &NoteAccesses, now_ns: i64) -> Outcome<MutateResponse> {
         if op.accesses.len() > ACCESSES_MAX {
             return Err(Code::Invalid.into());
         }
@@ -100,7 +100,7 @@ impl Table {
 }
 
 /// Whether an inode of this kind may be given this size.
-pub(crate) fn may_have_size(kind: Kind, size_bytes: u64) -> Result<(), Code> {
+pub(super) fn may_have_size(kind: Kind, size_bytes: u64) -> Result<(), Code> {
     match kind {
         Kind::File if size_bytes > FILE_BYTES_MAX => Err(Code::FileTooLarge),
         Kind::File => Ok(()),

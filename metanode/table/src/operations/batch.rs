@@ -29,7 +29,7 @@ impl Table {
         self.sessions.known(session).is_ok_and(|session| session.inodes.contains(&inode.0))
     }
 
-    pub(crate) fn reserve_inodes(&mut self, op: &ReserveInodes, session: SessionId) -> Outcome<MutateResponse> {
+    pub(super) fn reserve_inodes(&mut self, op: &ReserveInodes, session: SessionId) -> Outcome<MutateResponse> {
         if !self.takes_batches() || !(1..=RESERVED_INODES_MAX).contains(&op.count) {
             return Err(Code::Invalid.into());
         }
@@ -40,7 +40,7 @@ impl Table {
     }
 
     /// The commit of a batch is executed as if it were the next entry, so its refusal leaves the changes in place (decision 18).
-    pub(crate) fn execute_with_commit(
+    pub(super) fn execute_with_commit(
         &mut self,
         op: &Op,
         session: SessionId,

@@ -7,8 +7,8 @@ use crate::guards::modes::check_commit;
 use crate::level::{CONTENTION_LEVEL, STRICT_LEVEL};
 use crate::records::{Inode, Run};
 use crate::sabotage::Sabotage;
-use crate::state::chunks::inline::detached;
-use crate::state::extents::PAGE;
+use crate::state::{PAGE, detached};
+use crate::tree::inserted;
 use crate::{Fault, Outcome, Table};
 use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
 use holdfast_common::{ChunkId, InodeId, SessionId};
@@ -93,11 +93,8 @@ impl Table {
         let size_bytes = inode.size_bytes.max(file.size_at_least);
         match &file.inline {
             Some(inline) => {
-                let verdicts = Verdicts::from([(
-                    0,
-                    Ok(self.chunks.judge_inline(inline, &file.extents, self.volume.feature_level())?),
-                )]);
-                check_extents(&file.extents, size_bytes, &verdicts)?;
+                let length_bytes = self.chunks.judge_inline(inline, &file.extents, self.feature_level())?;
+                check_extents(&file.extents, size_bytes, &inserted([(0, Ok(length_bytes))].into_iter()))?;
             }
             None => check_extents(&file.extents, size_bytes, verdicts)?,
         }

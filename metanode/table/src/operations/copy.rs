@@ -5,9 +5,7 @@ use super::attributes::may_have_size;
 use super::namespace::with_attr;
 use crate::level::HISTORY_LEVEL;
 use crate::records::Run;
-use crate::state::chunks::inline::weight;
-use crate::state::extents::PAGE;
-use crate::state::snapshots::overlay::STEPS_MAX;
+use crate::state::{PAGE, STEPS_MAX, weight};
 use crate::{Outcome, Table};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, CopyRange, MutateResponse};
@@ -17,7 +15,7 @@ use holdfast_proto::snapshots::{live, tag_of};
 const EXTENTS_MAX: usize = 1024;
 
 impl Table {
-    pub(crate) fn copy_range(&mut self, op: &CopyRange, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(super) fn copy_range(&mut self, op: &CopyRange, now_ns: i64) -> Outcome<MutateResponse> {
         let id = InodeId(op.inode);
         let stop = self.count_saved(id, |_| op.offset..op.offset.saturating_add(op.length_bytes)).and_then(|it| it.1);
         let (runs, covered_bytes) = self.plan_copy(op, stop.map_or(u64::MAX, |stop| stop - op.offset))?;

@@ -6,7 +6,7 @@
 
 use crate::level::{OBJECTS_LEVEL, STRICT_LEVEL};
 use crate::records::Run;
-use crate::state::extents::{Editor, Effect, ExtentMaps};
+use crate::state::{Editor, Effect, ExtentMaps};
 use crate::{Broken, Outcome, Table, broken};
 use holdfast_common::{ChunkId, InodeFlags, InodeId};
 use holdfast_proto::meta::{ExpireHolds, FreeDead, MutateResponse, ReapOrphans};
@@ -41,12 +41,12 @@ impl Table {
     }
 
     /// Most pieces that one entry may take away; without a bound before feature level 1.
-    pub(crate) fn pieces_budget(&self) -> usize {
+    pub(super) fn pieces_budget(&self) -> usize {
         if self.feature_level() >= STRICT_LEVEL { self.pieces_max.0 } else { usize::MAX }
     }
 
     /// Changes a file's map, and applies the effects. Chunks that are left without live bytes go to `emptied`.
-    pub(crate) fn edit_map<T>(
+    pub(super) fn edit_map<T>(
         &mut self,
         inode: InodeId,
         emptied: &mut Vec<ChunkId>,
@@ -69,7 +69,7 @@ impl Table {
 
     /// Removes what is mapped in `from..to`, byte-precise, and frees chunks that nothing names any more; beyond the bound the
     /// leader does.
-    pub(crate) fn unmap(&mut self, inode: InodeId, from: u64, to: u64, now_ns: i64) -> Outcome<()> {
+    pub(super) fn unmap(&mut self, inode: InodeId, from: u64, to: u64, now_ns: i64) -> Outcome<()> {
         let mut emptied = Vec::new();
         let stop = self.charge_saved(inode, |maps| maps.base_span(inode, from, to));
         let mut budget = if stop.is_some() { 0 } else { self.pieces_budget() };
@@ -91,7 +91,7 @@ impl Table {
     }
 
     /// Counts a new reference.
-    pub(crate) fn refer(&mut self, run: Run) -> Result<(), Broken> {
+    pub(super) fn refer(&mut self, run: Run) -> Result<(), Broken> {
         self.note_referenced(run.chunk);
         self.chunks.acquire(run.chunk, run.length_bytes.into())
     }
@@ -107,7 +107,7 @@ impl Table {
     }
 
     /// Frees orphans, or as much of them as the bound on extents allows; the rest stays an orphan.
-    pub(crate) fn reap_orphans(&mut self, op: &ReapOrphans, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(super) fn reap_orphans(&mut self, op: &ReapOrphans, now_ns: i64) -> Outcome<MutateResponse> {
         let mut budget = usize::try_from(op.max_extents).unwrap_or(usize::MAX);
         for id in op.inodes.iter().copied().map(InodeId) {
             if !self.namespace.orphans().contains(&id) {

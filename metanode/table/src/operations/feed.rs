@@ -2,8 +2,7 @@
 
 use crate::Table;
 use crate::level::LIMITS_LEVEL;
-use crate::state::view::View;
-use crate::state::view::paths::{PATH_BYTES_MAX, is_upload};
+use crate::state::{PATH_BYTES_MAX, View, is_upload};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::effects::{Effect, Use};

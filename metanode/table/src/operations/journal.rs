@@ -1,23 +1,23 @@
 //! Notes changes in the journal, and shows them to the leader's background work.
 
 use crate::Table;
-use crate::state::journal::ChangeLog;
-use crate::tree::hasher::{Digest, Hasher};
+use crate::state::ChangeLog;
+use crate::tree::{Digest, Hasher};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::classes::Preference;
 
 impl Table {
-    pub(crate) fn note_referenced(&mut self, chunk: ChunkId) {
+    pub(super) fn note_referenced(&mut self, chunk: ChunkId) {
         let (extents_count, now_ns) = (self.extents_count(), self.last_time_ns());
         self.journal.0.referenced.note(chunk, extents_count, now_ns);
     }
 
-    pub(crate) fn note_released(&mut self, chunk: ChunkId) {
+    pub(super) fn note_released(&mut self, chunk: ChunkId) {
         let (extents_count, now_ns) = (self.extents_count(), self.last_time_ns());
         self.journal.0.released.note(chunk, extents_count, now_ns);
     }
 
-    pub(crate) fn note_preference(&mut self, id: InodeId) {
+    pub(super) fn note_preference(&mut self, id: InodeId) {
         if self.namespace.inodes().get(&id).is_some_and(|inode| inode.mapped_pages > 0) {
             self.journal.0.preferences_ns = Some(self.last_time_ns());
         }
@@ -25,7 +25,7 @@ impl Table {
 
     /// To be called before an inode's times may change. `given_ns` is the earliest new time, unless that is the present.
     /// A later time changes nothing for a file that has not yet left its class.
-    pub(crate) fn note_redating(&mut self, id: InodeId, given_ns: Option<i64>) {
+    pub(super) fn note_redating(&mut self, id: InodeId, given_ns: Option<i64>) {
         let (storage, now_ns) = (self.storage(), self.last_time_ns());
         if storage.classes.iter().all(|class| class.transition.is_none()) {
             return;

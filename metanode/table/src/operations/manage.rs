@@ -1,7 +1,6 @@
-//! The policy and the barrier, and the entry point of administrative changes.
+//! Dispatches administrative changes, and reports the volume's rules and its due background work.
 
-use crate::level::RULES_LEVEL;
-use crate::state::volume::clock::Present;
+use crate::state::Present;
 use crate::{Outcome, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::{Code, Event, MutateResponse};
@@ -9,11 +8,6 @@ use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Policy, Replica, Rules};
 
 impl Table {
-    /// Whether the feature level allows modes, quotas, trash and snapshots.
-    pub fn has_rules(&self) -> bool {
-        self.feature_level() >= RULES_LEVEL
-    }
-
     /// The mode, and the settings of the trash, the feed and replication.
     #[must_use]
     pub fn policy(&self) -> &Policy {

@@ -2,7 +2,7 @@
 
 use crate::Table;
 use crate::level::ESCAPING_LEVEL;
-use crate::records::key::NameProbe;
+use crate::records::NameProbe;
 use holdfast_common::InodeId;
 use holdfast_common::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_proto::RECORD_XATTR;
@@ -20,7 +20,7 @@ impl Table {
     }
 
     /// After a rename. A version keeps its key when it moves into or out of `.s3`.
-    pub(crate) fn note_rename(&mut self, op: &Rename, now_ns: i64) {
+    pub(super) fn note_rename(&mut self, op: &Rename, now_ns: i64) {
         let Some(store) = self.store_with_lifecycle() else { return };
         let places = [(InodeId(op.parent), &op.name), (InodeId(op.new_parent), &op.new_name)];
         let [former, new] = places.map(|(parent, name)| self.view().dentry(parent, name).map(|it| it.inode));
@@ -32,7 +32,7 @@ impl Table {
     }
 
     /// After a file has got a further name.
-    pub(crate) fn note_link(&mut self, id: InodeId, now_ns: i64) {
+    pub(super) fn note_link(&mut self, id: InodeId, now_ns: i64) {
         if self.store_with_lifecycle().is_some() {
             self.set_move_time(id, now_ns);
         }

@@ -1,10 +1,8 @@
-//! Names: create, link, unlink, and the dentry plumbing under them and rename.
+//! Creates, links and unlinks, and the changes of names and inodes that other operations share.
 
 use crate::level::LIMITS_LEVEL;
-use crate::records::item::Part;
-use crate::records::key::{NameKey, NameProbe, dentry_probe};
-use crate::records::{Body, Dentry, Inode, root_directory};
-use crate::state::namespace::missing_inode;
+use crate::records::{Body, Dentry, Inode, NameKey, NameProbe, Part, dentry_probe, root_directory};
+use crate::state::missing_inode;
 use crate::tree::Unpacked;
 use crate::{Broken, Outcome, Table, broken};
 use holdfast_common::limits::{DIRECTORY_BYTES, FIRST_COOKIE, LINKS_MAX, SYMLINK_BYTES_MAX};
@@ -33,7 +31,7 @@ impl Table {
     }
 
     /// The inode gets the `reserved` number, or else the next one.
-    pub(crate) fn create_named(
+    pub(super) fn create_named(
         &mut self,
         op: &CreateNode,
         reserved: Option<InodeId>,
@@ -86,7 +84,7 @@ impl Table {
     }
 
     /// Refuses an operation before it changes anything, if it needs more inode numbers than are left.
-    pub(crate) fn check_inodes_left(&self, count: u32) -> Result<(), Code> {
+    pub(super) fn check_inodes_left(&self, count: u32) -> Result<(), Code> {
         let last = InodeId(self.next_inode().0.saturating_add(count.into()) - 1);
         if tag_of(last) != 0 && self.feature_level() >= LIMITS_LEVEL { Err(Code::NoSpace) } else { Ok(()) }
     }
@@ -160,7 +158,7 @@ impl Table {
     }
 
     /// Takes one name's link away; the last one makes an orphan, unless the trash has it: only the leader knows who has it open.
-    pub(crate) fn drop_link(&mut self, id: InodeId, parent: InodeId, now_ns: i64) -> Result<Attr, Broken> {
+    pub(super) fn drop_link(&mut self, id: InodeId, parent: InodeId, now_ns: i64) -> Result<Attr, Broken> {
         let ctime_ns = self.view().change_time(id, now_ns);
         let mut inode = self.known_mut(id)?;
         inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
@@ -222,7 +220,7 @@ impl Table {
     }
 
     /// Lets quotas, the trash and snapshots note an inode that is about to change.
-    pub(crate) fn before_change(&mut self, id: InodeId) {
+    pub(super) fn before_change(&mut self, id: InodeId) {
         if self.trash.has(id) {
             self.scratch.trashed.insert(id);
         }
@@ -239,7 +237,7 @@ impl Table {
     }
 }
 
-pub(crate) fn with_attr(attr: Attr) -> MutateResponse {
+pub(super) fn with_attr(attr: Attr) -> MutateResponse {
     MutateResponse { attr: Some(attr), ..MutateResponse::default() }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::Table;
 use crate::level::LOCK_LEVEL;
-use crate::state::volume::clock::MILLISECOND_NS;
+use crate::state::MILLISECOND_NS;
 use holdfast_common::InodeId;
 use holdfast_proto::object::Lock;
 use holdfast_proto::snapshot::LockRecord;
@@ -36,7 +36,7 @@ impl Table {
     }
 
     /// Enforces the lock in a file's record, in place of the former one. The caller has checked that change.
-    pub(crate) fn enforce_lock(&mut self, id: InodeId, sender_ms: Option<i64>, now_ns: i64) {
+    pub(super) fn enforce_lock(&mut self, id: InodeId, sender_ms: Option<i64>, now_ns: i64) {
         let former = self.locks.release(id, &mut self.namespace).unwrap_or_default();
         let is_lockable =
             self.feature_level() >= LOCK_LEVEL && self.namespace.inodes().get(&id).is_some_and(|it| it.nlink > 0);

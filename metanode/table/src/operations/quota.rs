@@ -4,9 +4,7 @@ pub(crate) mod shortage;
 mod uncharged;
 
 use crate::sabotage::Sabotage;
-use crate::state::extents::PAGE;
-use crate::state::quotas::{COUNTED, Footprint, directory_of};
-use crate::state::sessions::reservations::is_valid;
+use crate::state::{COUNTED, Footprint, PAGE, directory_of, is_valid_payer};
 use crate::{Broken, Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};
@@ -33,11 +31,11 @@ impl Table {
     /// Books what an entry has changed. False if an account has grown beyond a limit.
     pub(crate) fn book(&mut self, before: BTreeMap<InodeId, Footprint>) -> Result<bool, Broken> {
         let changed = before.into_iter().map(|(id, former)| (id, former, self.footprint(id))).collect();
-        self.quotas.book(changed, &self.sessions.reservations())
+        self.quotas.book(changed, self.sessions.reservations())
     }
 
     /// Must precede every change of an inode's size, owner or names.
-    pub(crate) fn note_footprint(&mut self, id: InodeId) {
+    pub(super) fn note_footprint(&mut self, id: InodeId) {
         if self.quotas.len() > 0 && !self.scratch.footprints.contains_key(&id) {
             let footprint = self.footprint(id);
             self.scratch.footprints.insert(id, footprint);
@@ -45,7 +43,7 @@ impl Table {
     }
 
     /// Whether an operation with these effects is undone if it exceeds a quota.
-    pub(crate) fn is_limited(&self, effects: &[Effect<'_>]) -> bool {
+    pub(super) fn is_limited(&self, effects: &[Effect<'_>]) -> bool {
         let may_charge = |effect: &Effect<'_>| match *effect {
             Effect::Inode(_, how) => match how {
                 Use::Link | Use::Allocate | Use::Zero(_) | Use::Copy(_) => true,
@@ -64,7 +62,7 @@ impl Table {
         self.quotas.len() > 0 && effects.iter().any(may_charge)
     }
 
-    pub(crate) fn set_quota(&mut self, wanted: &Quota) -> Outcome<()> {
+    pub(super) fn set_quota(&mut self, wanted: &Quota) -> Outcome<()> {
         let Some(mut quota) = self.quotas.set_limits(wanted)? else { return Ok(()) };
         if let Some(directory) = directory_of(&quota)
             && self.view().is_empty_directory(self.view().live_directory(directory.0)?)
@@ -84,7 +82,7 @@ impl Table {
         Some(())
     }
 
-    pub(crate) fn remove_quota(&mut self, account: Account) -> Option<Quota> {
+    pub(super) fn remove_quota(&mut self, account: Account) -> Option<Quota> {
         let quota = self.quotas.remove(account)?;
         directory_of(&quota).into_iter().for_each(|directory| self.namespace.ancestry_mut().count_scope(directory, -1));
         Some(quota)
@@ -97,11 +95,11 @@ impl Table {
 
     /// The accounts in which a writer of this file reserves space.
     pub fn payer_of(&self, inode: InodeId) -> Bytes {
-        self.quotas.payer(self.footprint(inode), &self.sessions.reservations())
+        self.quotas.payer(self.footprint(inode), self.sessions.reservations())
     }
 
     /// Whether the mapped pages, these many more, and `reserved_bytes` stay inside the quota.
-    pub(crate) fn fits_quota(&self, reserved_bytes: u64, more_pages: u64) -> bool {
+    pub(super) fn fits_quota(&self, reserved_bytes: u64, more_pages: u64) -> bool {
         let quota = self.volume.quota_bytes();
         let mapped = self.charged_pages().saturating_add(more_pages).saturating_mul(PAGE);
         quota == 0
@@ -111,12 +109,12 @@ impl Table {
     }
 
     pub(crate) fn reserve_quota(&mut self, op: &ReserveQuota, session: SessionId) -> Outcome<MutateResponse> {
-        if !is_valid(&op.payer) || !(op.payer.is_empty() || self.has_rules()) {
+        if !is_valid_payer(&op.payer) || !(op.payer.is_empty() || self.has_rules()) {
             return Err(Code::Invalid.into());
         }
         let (holder, free_bytes) = (
             (session, self.sessions.known(session)?.reserved_bytes),
-            self.quotas.free_for(&op.payer, &self.sessions.reservations()),
+            self.quotas.free_for(&op.payer, self.sessions.reservations()),
         );
         let taken_bytes = if self.volume.quota_bytes() == 0 { 0 } else { self.sessions.reservations().total_bytes() };
         let available_bytes = || self.stat_fs().available_bytes.saturating_sub(taken_bytes);
@@ -128,7 +126,7 @@ impl Table {
     }
 
     /// Turns a reservation into use. What it does not cover must fit the volume's quota.
-    pub(crate) fn consume_quota(&mut self, session: SessionId, file: &FileCommit) -> Outcome<()> {
+    pub(super) fn consume_quota(&mut self, session: SessionId, file: &FileCommit) -> Outcome<()> {
         let (id, payer) = (InodeId(file.inode), file.payer.clone().unwrap_or_default());
         let is_unchecked = file.payer.is_none() && self.quotas.len() > 0 && self.volume.unsettled_barrier().is_none();
         let ranges = file.extents.iter().map(|extent| (extent.file_offset, extent.file_offset + extent.length_bytes));
@@ -139,7 +137,7 @@ impl Table {
         let (consumed, more_bytes) = (file.quota_bytes.min(reserved), more_pages.saturating_mul(PAGE));
         if (more_bytes > consumed
             && !self.fits_quota(self.sessions.reservations().total_bytes() - consumed, more_pages))
-            || (is_unchecked && more_bytes > self.quotas.free_for(&self.payer_of(id), &self.sessions.reservations()))
+            || (is_unchecked && more_bytes > self.quotas.free_for(&self.payer_of(id), self.sessions.reservations()))
         {
             return Err(Code::Quota.into());
         }
@@ -147,7 +145,7 @@ impl Table {
     }
 
     /// Has the leader count the usage of a directory again.
-    pub(crate) fn recount_quota(&mut self, directory: InodeId) {
+    pub(super) fn recount_quota(&mut self, directory: InodeId) {
         let account = Account { kind: AccountKind::Directory.into(), id: directory.0 };
         if let Some(quota) = self.quotas.remove(account) {
             self.quotas.insert(Quota { used_bytes: 0, used_inodes: 0, counted_below: 0, ..quota });

@@ -3,7 +3,7 @@
 
 use super::repack::Remnant;
 use crate::level::{HASHES_LEVEL, STORAGE_LEVEL};
-use crate::records::item::Item;
+use crate::records::Item;
 use crate::{Denial, Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{ChunkId, InodeId, SessionId};

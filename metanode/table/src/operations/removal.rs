@@ -10,7 +10,7 @@ use holdfast_proto::volume::{Removal, RemovedName};
 
 impl Table {
     /// Each name is an ordinary unlink, so credentials, modes, flags, Object Lock, the trash and the feed apply to it.
-    pub(crate) fn remove_names(&mut self, op: &Removal, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(super) fn remove_names(&mut self, op: &Removal, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
         let is_valid = self.feature_level() >= SUBTREES_LEVEL && op.names.len() <= Removal::NAMES_MAX;
         let by = op.requester.as_ref().filter(|_| is_valid).ok_or(Code::Invalid)?;
         let (mut scope, mut response) = (Scope::new(by, InodeId(by.top)), MutateResponse::default());

@@ -2,8 +2,7 @@
 
 use super::namespace::{Cause, with_attr};
 use crate::guards::crossing::crossed_quotas;
-use crate::records::key::{NameProbe, dentry_probe};
-use crate::records::{Body, Dentry};
+use crate::records::{Body, Dentry, NameProbe, dentry_probe};
 use crate::sabotage::Sabotage;
 use crate::{Broken, Outcome, Table, broken};
 use holdfast_common::InodeId;

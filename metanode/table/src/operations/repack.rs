@@ -1,10 +1,9 @@
-//! Chunks that the leader makes out of what is left of others (R10, decision 16): their ids, and the extents that pass to them.
+//! Repacking (R10, decision 16): finds the extents that remain in chunks, and moves them to a new chunk.
 
 use crate::level::REPACKING_LEVEL;
 use crate::records::{HOLE, Run};
 use crate::sabotage::Sabotage;
-use crate::state::chunks::inline::InlineChunk;
-use crate::state::extents::{Fragmented, intersecting};
+use crate::state::{Fragmented, InlineChunk, intersecting};
 use crate::{Broken, Outcome, Table};
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
 use holdfast_common::{ChunkId, InodeId};
@@ -47,7 +46,7 @@ impl Table {
 
     /// Leads to the new chunk what is still where it was when it was read, and answers how many bytes. A file of which something waits to be
     /// freed is left as it is, and so is what is beyond the entry's bound.
-    pub(crate) fn pass_over(
+    pub(super) fn pass_over(
         &mut self,
         step: &Move,
         chunk: &ChunkRecord,

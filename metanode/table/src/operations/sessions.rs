@@ -1,7 +1,7 @@
 //! Opens and ends sessions, and applies their commands exactly once (R8).
 
 use crate::sabotage::Sabotage;
-use crate::state::volume::holds::owner_of;
+use crate::state::hold_owner;
 use crate::{Answer, Broken, Outcome, Table, refusal};
 use bytes::Bytes;
 use holdfast_common::SessionId;
@@ -17,15 +17,11 @@ use std::sync::Arc;
 
 /// Most sessions of one table.
 const SESSIONS_MAX: usize = 1 << 16;
-
 /// Longest client key and longest description.
 const CLIENT_KEY_BYTES_MAX: usize = 1024;
-
 const DESCRIPTION_BYTES_MAX: usize = 4096;
-
 /// What the leader puts before the key of a session that has an owner.
 const OWNER_PREFIX_BYTES: usize = 17;
-
 /// Most chunk ids by one `ReserveChunks`: 256 GiB of full chunks.
 const RESERVE_CHUNKS_MAX: u32 = 1 << 16;
 
@@ -66,7 +62,7 @@ impl Table {
     }
 
     /// The first owner stays.
-    pub(crate) fn bind_session(&mut self, op: &BindSession) -> Outcome<MutateResponse> {
+    pub(super) fn bind_session(&mut self, op: &BindSession) -> Outcome<MutateResponse> {
         let id = SessionId(op.session);
         if self.sessions.get(&id).ok_or(Code::SessionExpired)?.owner.is_none() {
             let owner = self.adopt(op.owner.as_ref());
@@ -82,12 +78,7 @@ impl Table {
         Some(Arc::new(owner.clone()))
     }
 
-    pub(crate) fn close_session(&mut self, session: SessionId) -> Outcome<MutateResponse> {
-        self.end_session(session)?;
-        Ok(MutateResponse::default())
-    }
-
-    pub(crate) fn expire_sessions(&mut self, op: &ExpireSessions) -> Outcome<MutateResponse> {
+    pub(super) fn expire_sessions(&mut self, op: &ExpireSessions) -> Outcome<MutateResponse> {
         for &session in &op.sessions {
             if self.sessions.contains(&SessionId(session)) {
                 self.end_session(SessionId(session))?;
@@ -99,11 +90,11 @@ impl Table {
     pub(crate) fn end_session(&mut self, id: SessionId) -> Result<(), Broken> {
         let owner = self.sessions.remove(id)?.owner;
         owner.iter().for_each(|owner| self.namespace.ancestry_mut().count_session(owner, -1));
-        self.volume.drop_snapshot_holds(|it| owner_of(it) == Some(id));
+        self.volume.drop_snapshot_holds(|it| hold_owner(it) == Some(id));
         Ok(())
     }
 
-    pub(crate) fn reserve_chunks(&mut self, op: &ReserveChunks, session: SessionId) -> Outcome<MutateResponse> {
+    pub(super) fn reserve_chunks(&mut self, op: &ReserveChunks, session: SessionId) -> Outcome<MutateResponse> {
         if op.count == 0 || op.count > RESERVE_CHUNKS_MAX {
             return Err(Code::Invalid.into());
         }

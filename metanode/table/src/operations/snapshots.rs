@@ -1,13 +1,9 @@
 //! Takes and deletes snapshots, saves the extents that they need, and merges deleted ones.
 
-pub(crate) mod holds;
-mod rounds;
-
 use crate::level::HISTORY_LEVEL;
 use crate::records::{HOLE, Run};
 use crate::sabotage::Sabotage;
-use crate::state::extents::ExtentMaps;
-use crate::state::snapshots::catalog::Catalog;
+use crate::state::{Catalog, ExtentMaps};
 use crate::{Broken, Denial, Outcome, Table};
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::meta::Code;
@@ -37,7 +33,7 @@ impl Table {
         Ok(id)
     }
 
-    pub(crate) fn delete_snapshot(&mut self, id: u64, session: SessionId, now_ns: i64) -> Outcome<()> {
+    pub(super) fn delete_snapshot(&mut self, id: u64, session: SessionId, now_ns: i64) -> Outcome<()> {
         let is_free = !self.volume.is_snapshot_held(id, session);
         Denial::unless(is_free, Code::NotEmpty, "the snapshot is held; see 'holdfast snapshot list'")?;
         let shown = self.replica().map(|it| it.shown);
@@ -52,7 +48,7 @@ impl Table {
     }
 
     /// A schedule sets the flag too, because the leader's own entries do not wait for recalls.
-    fn mark_directory(&mut self, directory: InodeId, now_ns: i64) {
+    pub(super) fn mark_directory(&mut self, directory: InodeId, now_ns: i64) {
         let has_any = self.snapshots.in_directory(directory).next().is_some()
             || self.snapshots.schedules().any(|it| it.directory == directory.0);
         if let Some(mut inode) = self.namespace.inode_mut(directory) {
@@ -73,7 +69,7 @@ impl Table {
 
     /// A change passes the saved pieces of its range, and fills the gaps between them. This charges them to the entry.
     /// If they are too many, returns the offset at which the change must stop, which is past the start of the range.
-    pub(crate) fn charge_saved(
+    pub(super) fn charge_saved(
         &mut self,
         inode: InodeId,
         bytes: impl FnOnce(&ExtentMaps) -> Range<u64>,
@@ -117,7 +113,7 @@ impl Table {
     }
 
     /// Merges some records of a deleted snapshot into older ones. It is the oldest, so no other deleted one lies in between.
-    pub(crate) fn merge_history(&mut self, now_ns: i64) -> Outcome<()> {
+    pub(super) fn merge_history(&mut self, now_ns: i64) -> Outcome<()> {
         let Some(id) = self.snapshots.oldest_deleted() else { return Ok(()) };
         let (mut budget, mut emptied) = (MERGED_MAX.min(self.pieces_budget()), Vec::new());
         while budget > 0

@@ -2,7 +2,7 @@
 
 use crate::level::STORAGE_LEVEL;
 use crate::records::root_directory;
-use crate::state::volume::Configuration;
+use crate::state::Configuration;
 use crate::{Denial, Outcome, Table};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{Incarnation, InodeFlags, InodeId, VolumeId};

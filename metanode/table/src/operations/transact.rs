@@ -2,7 +2,7 @@
 //! ([decision 30](../../../../docs/internals/decisions/0030-s3-gateway.md)).
 
 use crate::level::OBJECTS_LEVEL;
-use crate::state::events::EVENT_BYTES_MAX;
+use crate::state::EVENT_BYTES_MAX;
 use crate::{Outcome, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;

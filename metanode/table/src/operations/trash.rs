@@ -4,10 +4,8 @@ mod limits;
 
 use super::namespace::{Cause, with_attr};
 use crate::level::TRASH_LEVEL;
-use crate::records::Body;
-use crate::records::key::dentry_probe;
-use crate::state::trash::{PURGED_MAX, Trash};
-use crate::state::view::paths::{PATH_BYTES_MAX, is_upload};
+use crate::records::{Body, dentry_probe};
+use crate::state::{PATH_BYTES_MAX, PURGED_MAX, Trash, is_upload};
 use crate::{Outcome, Table};
 use holdfast_common::limits::LINKS_MAX;
 use holdfast_common::{InodeFlags, InodeId};
@@ -22,7 +20,7 @@ fn is_kept(path: &[u8]) -> bool {
 
 impl Table {
     /// Must precede `drop_link`.
-    pub(crate) fn trash_name(
+    pub(super) fn trash_name(
         &mut self,
         parent: InodeId,
         name: &[u8],
@@ -70,7 +68,7 @@ impl Table {
     }
 
     /// Must follow every change of an inode that has, or had, an entry.
-    pub(crate) fn recount_trashed(&mut self, inode: InodeId) {
+    pub(super) fn recount_trashed(&mut self, inode: InodeId) {
         self.trash.recount(inode, self.namespace.inodes().get(&inode));
     }
 
@@ -85,7 +83,7 @@ impl Table {
         self.volume.last_trashed
     }
 
-    pub(crate) fn restore_name(&mut self, op: &Restore, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(super) fn restore_name(&mut self, op: &Restore, now_ns: i64) -> Outcome<MutateResponse> {
         op.requester.iter().try_for_each(|by| self.check_own_restore(by, op))?;
         let (id, directory) =
             (self.trash.inode_of(op.id).ok_or(Code::NotFound)?, self.view().live_directory(op.parent)?);

@@ -1,7 +1,7 @@
 //! Extended attributes, with the limits Linux has.
 
 use crate::level::{LIMITS_LEVEL, STRICT_LEVEL};
-use crate::records::key::NameProbe;
+use crate::records::NameProbe;
 use crate::{Outcome, Table};
 use holdfast_common::limits::{CAPABILITY_XATTR, XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use holdfast_common::{AclKind, InodeId};
@@ -9,7 +9,6 @@ use holdfast_proto::meta::{Code, MutateResponse, RemoveXattr, SetXattr};
 
 /// Most bytes of values on one inode: sixteen of the largest. Keeps one inode's share of memory bounded (D12).
 const XATTR_TOTAL_BYTES_MAX: usize = 16 * XATTR_VALUE_BYTES_MAX;
-
 /// Of Linux. Which of them a mount keeps is its adapter's to say.
 const NAMESPACES: [&[u8]; 4] = [b"user.", b"trusted.", b"security.", b"system."];
 
@@ -73,7 +72,7 @@ impl Table {
 
     /// A file whose content changes loses its capabilities, whoever changes it, as FUSE_HANDLE_KILLPRIV_V2 demands. This
     /// also covers a capability that another mount set after the writer's kernel had looked for one.
-    pub(crate) fn kill_capability(&mut self, id: InodeId) {
+    pub(super) fn kill_capability(&mut self, id: InodeId) {
         self.namespace.take_xattr(&mut self.snapshots, id, CAPABILITY_XATTR);
     }
 }

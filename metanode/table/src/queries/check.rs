@@ -4,11 +4,8 @@
 
 use crate::Table;
 use crate::records::{Body, HOLE};
-use crate::state::check::{Check, CheckError, CheckProgress, STEPS_COUNT, ensure};
-use crate::state::extents::{Layer, PAGE};
-use crate::state::namespace::ancestry::Ancestry;
-use crate::state::volume::holds::owner_of;
-use crate::tree::hasher::fingerprint;
+use crate::state::{Ancestry, Check, CheckError, CheckProgress, Layer, PAGE, STEPS_COUNT, ensure, hold_owner};
+use crate::tree::{fingerprint, inserted};
 use holdfast_common::limits::{FILE_BYTES_MAX, FIRST_COOKIE, SESSION_IN_FLIGHT_MAX};
 use holdfast_common::{ChunkId, InodeFlags, InodeId};
 use holdfast_proto::meta::Kind;
@@ -294,7 +291,7 @@ impl Table {
         }
         let mut chunks = stated().map(|(id, bytes)| (id, (bytes, 0)));
         loop {
-            let mut window: BTreeMap<ChunkId, (u64, u64)> = chunks.by_ref().take(WINDOW_CHUNKS).collect();
+            let mut window: BTreeMap<ChunkId, (u64, u64)> = inserted(chunks.by_ref().take(WINDOW_CHUNKS));
             ensure(!window.is_empty(), || "a snapshot or a hold names a chunk that is not there".into())?;
             for (id, bytes) in progress.scan(self.named_bytes()) {
                 if let Some((_, counted)) = window.get_mut(&id) {
@@ -330,7 +327,7 @@ impl Table {
             "client keys and sessions differ in number".into()
         })?;
         ensure(reserved == self.sessions.reservations().total_bytes(), || "reservations do not add up".into())?;
-        ranges.sort_by_key(|range| range.start);
+        ranges.sort_unstable_by_key(|range| range.start);
         for range in ranges {
             ensure(range.start >= next_free && range.start < range.end, || format!("chunk range {range:?} overlaps"))?;
             next_free = range.end;
@@ -341,13 +338,13 @@ impl Table {
         Ok(())
     }
 
-    pub(crate) fn snapshot_holds_are_consistent(&self) -> bool {
+    fn snapshot_holds_are_consistent(&self) -> bool {
         self.volume.snapshot_holds.iter().all(|it| {
-            self.snapshots.get(it.snapshot).is_some() && owner_of(it).is_none_or(|owner| self.has_session(owner))
+            self.snapshots.get(it.snapshot).is_some() && hold_owner(it).is_none_or(|owner| self.has_session(owner))
         })
     }
 
-    pub(crate) fn snapshots_are_consistent(&self) -> bool {
+    fn snapshots_are_consistent(&self) -> bool {
         if !self.snapshots.is_indexed() {
             return false;
         }
@@ -373,7 +370,7 @@ impl Table {
             })
     }
 
-    pub(crate) fn ancestry_is_consistent(&self) -> bool {
+    fn ancestry_is_consistent(&self) -> bool {
         let mut derived = Ancestry::default();
         self.quotas.directories().for_each(|directory| derived.count_scope(directory, 1));
         self.sessions

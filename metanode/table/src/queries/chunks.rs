@@ -3,11 +3,8 @@
 use crate::Table;
 use crate::level::STRICT_LEVEL;
 use crate::records::{Member, Owed};
-use crate::state::chunks::Chunks;
-use crate::state::chunks::fills::Fill;
-use crate::state::chunks::groups::Capacity;
-use crate::state::chunks::groups::index::Set;
-use crate::tree::PackedTree;
+use crate::state::{Capacity, Chunks, Fill, Set};
+use crate::tree::{PackedTree, inserted};
 use holdfast_common::{ChunkId, DiskId, GroupId};
 use holdfast_proto::meta::{BlockGroup, ChunkRecord};
 use holdfast_proto::storage::Storage;
@@ -53,12 +50,8 @@ impl Table {
     /// Every disk that may have shards, with its node, ascending: those of the block groups' slots, and those that left one.
     #[must_use]
     pub fn disks(&self) -> BTreeSet<Member> {
-        self.chunks
-            .groups()
-            .index()
-            .disks()
-            .chain(self.chunks.groups().departed().iter().map(|(disk, node)| (*node, *disk)))
-            .collect()
+        let groups = self.chunks.groups();
+        inserted(groups.index().disks().chain(groups.departed_disks()))
     }
 
     /// The chunks and block groups.
@@ -183,7 +176,6 @@ impl Table {
 
 /// Most block groups of one page, and about how many bytes of them: a frame's header holds 1 MiB.
 const GROUPS_PAGE_MAX: usize = 1024;
-
 const GROUPS_PAGE_BYTES_MAX: usize = 256 << 10;
 
 /// Block groups in the order of their last changes, and where the next page begins.

@@ -6,10 +6,8 @@
 mod escaped;
 
 use crate::Table;
-use crate::records::Dentry;
-use crate::records::key::{NameKey, NameProbe};
-use crate::state::quotas::Quotas;
-use crate::state::view::View;
+use crate::records::{Dentry, NameKey, NameProbe};
+use crate::state::{Quotas, View};
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::escaping;

@@ -1,10 +1,8 @@
 //! The leases that an operation needs on inodes and names.
 
 use crate::Table;
-use crate::records::key::dentry_probe;
-use crate::state::namespace::ancestry::Ancestry;
-use crate::state::trash::Trash;
-use crate::state::view::View;
+use crate::records::dentry_probe;
+use crate::state::{Ancestry, Trash, View};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::effects::{Effect, Use};

@@ -5,10 +5,8 @@
 use crate::guards::access::{SEARCH, WRITE};
 use crate::level::TRASH_LEVEL;
 use crate::records::Link;
-use crate::state::quotas::Quotas;
-use crate::state::trash::Trash;
-use crate::state::view::View;
-use crate::state::view::paths::PATH_BYTES_MAX;
+use crate::state::{PATH_BYTES_MAX, Quotas, Trash, View};
+use crate::tree::inserted;
 use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::{AclKind, InodeId};
@@ -100,7 +98,7 @@ impl Reach<'_> {
         let (view, by, mut report) = (self.view, self.by, Report::default());
         let directories = view.namespace.ancestry().scopes_above(directory).map(|it| (AccountKind::Directory, it.0));
         let groups = by.gids.iter().map(|gid| (AccountKind::Group, u64::from(*gid)));
-        let accounts: BTreeSet<_> = directories.chain(groups).chain([(AccountKind::User, by.uid.into())]).collect();
+        let accounts: BTreeSet<_> = inserted(directories.chain(groups).chain([(AccountKind::User, by.uid.into())]));
         for (index, (kind, id)) in (0_u64..).zip(accounts).skip_while(|(index, _)| *index < from) {
             let Some(quota) = self.quotas.of(kind, id) else { continue };
             if report.encoded_len() > PAGE_BYTES_MAX || self.steps > PAGE_STEPS_MAX {
@@ -132,7 +130,7 @@ impl Reach<'_> {
 }
 
 impl Table {
-    pub(crate) fn personal_query(&self, by: &Requester, subject: Subject, from: u64) -> Result<Report, Code> {
+    pub(super) fn personal_query(&self, by: &Requester, subject: Subject, from: u64) -> Result<Report, Code> {
         if self.feature_level() < TRASH_LEVEL {
             return Err(Code::NotSupported);
         }

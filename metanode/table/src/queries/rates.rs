@@ -1,4 +1,4 @@
-//! Stores rate limits, which clients enforce (decision 20).
+//! The rate limits of sessions, which clients enforce (decision 20).
 
 use crate::Table;
 use holdfast_common::SessionId;

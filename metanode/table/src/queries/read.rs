@@ -2,9 +2,7 @@
 
 use crate::Table;
 use crate::records::{Body, Session};
-use crate::state::snapshots::overlay::STEPS_MAX;
-use crate::state::view::DirectoryPage;
-use crate::state::volume::Configuration;
+use crate::state::{Configuration, DirectoryPage, STEPS_MAX};
 use bytes::Bytes;
 use holdfast_common::limits::{PAGE_BYTES, WALK_NAMES_MAX};
 use holdfast_common::{FileOffset, InodeId, SessionId};

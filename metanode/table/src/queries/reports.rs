@@ -1,7 +1,7 @@
 //! Answers queries about the policy, quotas, trash and snapshots, in pages.
 
 use crate::Table;
-use crate::records::item::Item;
+use crate::records::Item;
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::Code;

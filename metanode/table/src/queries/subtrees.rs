@@ -3,9 +3,8 @@
 use super::shown::Shown;
 use crate::guards::access::{READ, SEARCH};
 use crate::level::SUBTREES_LEVEL;
-use crate::records::key::NameProbe;
-use crate::records::{Body, Inode};
-use crate::state::view::View;
+use crate::records::{Body, Inode, NameProbe};
+use crate::state::View;
 use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};

@@ -1,7 +1,7 @@
 //! How records are hashed for the [digest](crate::format::digest).
 
 use super::{Body, Chunk, Dentry, Group, Inode, Owed, Run, Session, Slot};
-use crate::tree::hasher::{Digest, Hasher};
+use crate::tree::{Digest, Hasher};
 use std::ops::Range;
 
 impl Digest for Inode {

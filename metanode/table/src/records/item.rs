@@ -1,7 +1,6 @@
 //! The records of an inode as keys and values of one kind, so that history is kept in one way for all. Both are stored in checkpoints.
 
-use crate::tree::hasher::{Digest, Hasher};
-use crate::tree::{NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
+use crate::tree::{Digest, Hasher, NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;

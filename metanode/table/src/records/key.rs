@@ -1,8 +1,7 @@
 //! Keys made of an inode and a name: the inode's eight big-endian bytes, then the name, so that byte order is
 //! (inode, name) order and a lookup borrows a key from the stack.
 
-use crate::tree::hasher::{Digest, Hasher};
-use crate::tree::{NUMBER_BYTES_MAX, Pack, Probe, Reader, Unpack, Writer};
+use crate::tree::{Digest, Hasher, NUMBER_BYTES_MAX, Pack, Probe, Reader, Unpack, Writer};
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::meta::Code;

@@ -1,33 +1,38 @@
 //! Chunks, their references, and the ids that they may have.
 
-pub(crate) mod accept;
-pub(crate) mod census;
-pub(crate) mod fills;
-pub(crate) mod groups;
+mod accept;
+mod census;
+mod fills;
+mod groups;
 pub(crate) mod holds;
 pub(crate) mod inline;
-pub(crate) mod invariants;
-pub(crate) mod membership;
-pub(crate) mod owed;
-pub(crate) mod shards;
+mod invariants;
+mod membership;
+mod owed;
+mod shards;
 #[cfg(test)]
 mod tests;
 
+pub use census::{Census, Wanting};
+pub use fills::{Fill, SparseCursor, stripe_bytes};
+pub(crate) use groups::{Capacity, Set};
+pub use groups::{Cause, Groups, Health, Lacks, SlotKey, Wound};
+pub(crate) use inline::{InlineChunk, detached, stored_inline, weight};
+pub use owed::Placed;
+pub use shards::{PageLimits, SlotPage};
+
 use super::{Next, getters};
 use crate::level::REPACKING_LEVEL;
-use crate::records::convert::narrow_u8;
-use crate::records::{Chunk, Owed};
+use crate::records::{Chunk, Owed, narrow_u8};
 use crate::sabotage::Sabotage;
 use crate::tree::{PackedTree, Tree, paged};
 use crate::{Broken, Outcome, RestoreError, broken};
 use census::Stripes;
 use fills::Fills;
-use groups::Groups;
 use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Nonce, Uncompared};
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::snapshot::{ChunkState, Header};
 use holds::Holds;
-use inline::InlineChunk;
 
 /// Chunk ids that the leader takes at a time.
 pub const TAKEN_CHUNKS: u64 = 64;
@@ -236,5 +241,9 @@ impl Chunks {
         self.by_group.insert((chunk.group, id), ());
         self.all.insert(id, chunk);
         Ok(())
+    }
+
+    fn live(&self, id: ChunkId) -> Option<Chunk> {
+        self.all.get(&id).filter(|chunk| chunk.live_bytes > 0)
     }
 }

@@ -46,7 +46,7 @@ impl Inventory {
     }
 
     /// The node of a disk that answered.
-    pub(crate) fn node_of(&self, disk: DiskId) -> Option<NodeId> {
+    pub(super) fn node_of(&self, disk: DiskId) -> Option<NodeId> {
         self.listed.get(&disk).copied()
     }
 

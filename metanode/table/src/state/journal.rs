@@ -8,6 +8,7 @@ const EXTENTS_PER_ENTRY: usize = 8;
 const ENTRIES_MIN: usize = 256;
 const ENTRIES_MAX: usize = 1 << 20;
 
+/// Its logs are independent of each other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
     pub(crate) referenced: ChangeLog<ChunkId>,

@@ -1,11 +1,9 @@
 //! The Object Locks that are in force, and their end ([decision 31](../../../../docs/internals/decisions/0031-object-lock.md)).
 
 use super::namespace::Namespace;
-use super::volume::Volume;
-use super::volume::clock::{MILLISECOND_NS, Present};
+use super::volume::{MILLISECOND_NS, Present, Volume};
 use crate::level::LOCK_LEVEL;
-use crate::tree::PackedTree;
-use crate::tree::hasher::{Digest, Hasher};
+use crate::tree::{Digest, Hasher, PackedTree};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Kind;

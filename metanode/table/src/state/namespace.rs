@@ -1,18 +1,16 @@
 //! Inodes, their names and their extended attributes.
 
-pub(crate) mod ancestry;
+mod ancestry;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use ancestry::Ancestry;
+
 use super::snapshots::Snapshots;
 use super::{Next, getters};
-use crate::records::convert::inode_record;
-use crate::records::item::{Item, Part};
-use crate::records::key::{NameKey, NameProbe};
-use crate::records::{Body, Dentry, Inode, Link};
+use crate::records::{Body, Dentry, Inode, Item, Link, NameKey, NameProbe, Part, inode_record};
 use crate::tree::{PackedTree, Paged, Unpacked};
 use crate::{Broken, RestoreError, broken};
-use ancestry::Ancestry;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::DirectoryEntry;

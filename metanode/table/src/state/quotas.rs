@@ -5,9 +5,8 @@
 #[cfg(test)]
 mod tests;
 
-use super::sessions::reservations::{ACCOUNTS_MAX, Reservations, accounts};
-use crate::tree::hasher::{Digest, Hasher};
-use crate::tree::{PackedTree, Tree};
+use super::sessions::{ACCOUNTS_MAX, Reservations, accounts};
+use crate::tree::{Digest, Hasher, PackedTree, Tree, inserted};
 use crate::{Broken, Denial, Outcome, broken};
 use bytes::Bytes;
 use holdfast_common::InodeId;
@@ -96,10 +95,13 @@ impl Quotas {
     }
 
     pub(crate) fn payer(&self, footprint: Footprint, reserved: &Reservations) -> Bytes {
-        let mut all = Vec::from_iter(footprint.accounts);
-        all.sort_by_cached_key(|account| self.free_bytes(*account, reserved));
-        all.truncate(ACCOUNTS_MAX);
-        all.sort_unstable();
+        let mut all = footprint.accounts;
+        if all.len() > ACCOUNTS_MAX {
+            let mut by_free =
+                Vec::from_iter(all.into_iter().map(|account| (self.free_bytes(account, reserved), account)));
+            by_free.sort_unstable();
+            all = inserted(by_free.into_iter().take(ACCOUNTS_MAX).map(|(_, account)| account));
+        }
         all.into_iter().flat_map(u64::to_le_bytes).collect()
     }
 
@@ -107,7 +109,7 @@ impl Quotas {
     pub(crate) fn footprint(&self, uid: u32, gid: u32, scopes: impl Iterator<Item = InodeId>, bytes: u64) -> Footprint {
         let owners = [key(AccountKind::User, uid.into()), key(AccountKind::Group, gid.into())];
         let all = scopes.map(|it| key(AccountKind::Directory, it.0)).chain(owners);
-        Footprint { accounts: all.filter(|it| self.accounts.contains(it)).collect(), bytes }
+        Footprint { accounts: inserted(all.filter(|it| self.accounts.contains(it))), bytes }
     }
 
     /// Books the footprints of inodes before and after a change. False if an account has grown beyond a limit.
@@ -175,9 +177,9 @@ impl Quotas {
         let (mut next, mut counting) = (self.clone(), self.counting.iter().map(|(key, ())| key).peekable());
         let Some(&(start, _)) = counting.peek() else { return next };
         let behind = std::iter::from_fn(|| counting.next_if(|(at, _)| *at == start)).take(budget);
-        let mut found: BTreeMap<u64, Quota> = behind
-            .filter_map(|(_, account)| Some((account, next.remove(self.accounts.get(&account)?.account?)?)))
-            .collect();
+        let mut found: BTreeMap<u64, Quota> = inserted(
+            behind.filter_map(|(_, account)| Some((account, next.remove(self.accounts.get(&account)?.account?)?))),
+        );
         let ahead = counting.map(|(at, _)| at).find(|at| *at > start).unwrap_or(COUNTED);
         let mut inodes = inodes_from(InodeId(start)).take_while(|(id, _)| id.0 < ahead);
         for (_, Footprint { accounts, bytes }) in inodes.by_ref().take(budget) {
@@ -212,7 +214,7 @@ impl Quotas {
 
     /// Whether the usage equals the sum of these footprints.
     pub(crate) fn add_up_to(&self, all: impl Iterator<Item = (InodeId, Footprint)>) -> bool {
-        let mut left: BTreeMap<_, _> = self.accounts_from(0).collect();
+        let mut left: BTreeMap<_, _> = inserted(self.accounts_from(0));
         for (id, Footprint { accounts, bytes }) in all.take_while(|_| self.len() > 0) {
             for account in accounts {
                 let Some(quota) = left.get_mut(&account).filter(|it| id.0 < it.counted_below) else { continue };

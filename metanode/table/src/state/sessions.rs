@@ -1,13 +1,14 @@
-//! Sessions: fencing, replies remembered exactly once (R8), ranges of chunk ids (R3).
+//! Sessions, with their remembered replies (R8), ranges of chunk ids (R3) and reservations.
 
-pub(crate) mod reservations;
+mod reservations;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use reservations::{ACCOUNTS_MAX, Reservations, accounts, is_valid_payer};
+
 use super::{Next, getters};
 use crate::Broken;
-use crate::records::Session;
-use crate::records::convert::session_of;
+use crate::records::{Session, session_of};
 use crate::tree::{Changing, Tree};
 use bytes::Bytes;
 use holdfast_common::SessionId;
@@ -15,7 +16,6 @@ use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
 use holdfast_proto::meta::{Code, SessionOwner};
 use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshot::{Header, Reservation, SessionRecord};
-use reservations::{Reservations, is_valid};
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
@@ -111,7 +111,7 @@ impl Sessions {
     }
 
     /// Uses up a chunk id. False if the session does not own it.
-    pub(crate) fn take_chunk(&mut self, id: SessionId, chunk: u64) -> Result<bool, Broken> {
+    pub(super) fn take_chunk(&mut self, id: SessionId, chunk: u64) -> Result<bool, Broken> {
         let is_owned = self.known(id)?.chunk_ranges.iter().any(|range| range.contains(&chunk));
         if is_owned {
             self.known_mut(id)?.burn_chunk(chunk);
@@ -129,7 +129,7 @@ impl Sessions {
     }
 
     pub(crate) fn restore_reservation(&mut self, Reservation { session, payer, bytes }: &Reservation) -> Option<()> {
-        is_valid(payer).then(|| self.set_reservation(SessionId(*session), payer, *bytes).ok())?
+        is_valid_payer(payer).then(|| self.set_reservation(SessionId(*session), payer, *bytes).ok())?
     }
 }
 

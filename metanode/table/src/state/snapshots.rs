@@ -1,22 +1,22 @@
 //! Snapshots, and the former values that they read ([decision 28](../../../../docs/internals/decisions/0028-snapshots.md)).
 
-pub(crate) mod catalog;
-pub(crate) mod layers;
-pub(crate) mod overlay;
+mod catalog;
+mod layers;
+mod overlay;
 #[cfg(test)]
 mod tests;
-pub(crate) mod versions;
+mod versions;
+
+pub use catalog::Catalog;
+pub(crate) use overlay::{Overlay, STEPS_MAX};
 
 use super::extents::extent_record;
 use super::getters;
 use crate::Broken;
 use crate::level::HISTORY_LEVEL;
-use crate::records::item::{Item, Part};
-use crate::records::{HOLE, Run};
-use crate::tree::hasher::{Digest, Hasher};
-use crate::tree::paged;
+use crate::records::{HOLE, Item, Part, Run};
+use crate::tree::{Digest, Hasher, paged};
 use bytes::Bytes;
-use catalog::Catalog;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::snapshot::snapshot_record::Record;

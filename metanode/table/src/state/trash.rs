@@ -6,8 +6,7 @@ use super::extents::PAGE;
 use super::getters;
 use super::namespace::Namespace;
 use crate::records::Inode;
-use crate::tree::PackedTree;
-use crate::tree::hasher::{Digest, Hasher};
+use crate::tree::{Digest, Hasher, PackedTree};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::volume::{Purge, Remover, Trashed};
@@ -69,7 +68,7 @@ impl Trash {
         self.by_inode.at_or_before(&(inode, u64::MAX)).and_then(|((found, id), ())| (found == inode).then_some(id))
     }
 
-    pub(crate) fn ids_of(&self, inode: InodeId) -> impl Iterator<Item = u64> {
+    pub(super) fn ids_of(&self, inode: InodeId) -> impl Iterator<Item = u64> {
         self.by_inode.range(Included(&(inode, 0_u64)), Included(&(inode, u64::MAX))).map(|((_, id), ())| id)
     }
 
@@ -154,7 +153,7 @@ impl Trash {
         self.ledger.set(number, charge);
     }
 
-    pub(crate) fn charge_of(&self, number: InodeId, inode: Option<Inode>) -> Option<Charge> {
+    fn charge_of(&self, number: InodeId, inode: Option<Inode>) -> Option<Charge> {
         inode.filter(|it| it.nlink == 0).zip(self.latest_of(number)).map(|(inode, id)| Charge {
             id,
             uid: inode.uid.into(),

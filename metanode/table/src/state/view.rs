@@ -1,19 +1,20 @@
 //! Reads inodes, names and attributes, live or in a snapshot.
 
-pub(crate) mod acl;
-pub(crate) mod diff;
-pub(crate) mod objects;
-pub(crate) mod past;
-pub(crate) mod paths;
-pub(crate) mod values;
+mod acl;
+mod diff;
+mod objects;
+mod past;
+mod paths;
+mod values;
+
+pub(crate) use acl::{Acl, PERMISSIONS};
+pub(crate) use paths::{PATH_BYTES_MAX, absolute, is_upload};
 
 use super::namespace::Namespace;
 use super::snapshots::Snapshots;
 use super::volume::Volume;
 use crate::Denial;
-use crate::records::item::Part;
-use crate::records::key::{NameKey, NameProbe};
-use crate::records::{Body, Dentry, Inode};
+use crate::records::{Body, Dentry, Inode, NameKey, NameProbe, Part};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Attr, Code, CreateNode, DirectoryEntry, Kind};
@@ -185,9 +186,7 @@ impl<'a> View<'a> {
 
 /// Most entries of one page of a directory, and about how many bytes of them.
 const READ_DIRECTORY_ENTRIES_MAX: usize = 4096;
-
 const READ_DIRECTORY_BYTES_MAX: usize = 256 << 10;
-
 /// About what an entry and its attributes take besides the name.
 const ENTRY_BYTES: usize = 160;
 

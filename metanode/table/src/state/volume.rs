@@ -1,16 +1,21 @@
 //! State of the volume as a whole: its configuration, feature level, time, policy and barrier.
 
-pub(crate) mod clock;
-pub(crate) mod holds;
-pub(crate) mod replica;
-pub(crate) mod tenure;
+mod clock;
+mod holds;
+mod replica;
+mod tenure;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use clock::MILLISECOND_NS;
+pub use clock::Present;
+pub(crate) use holds::{hold_key, hold_owner};
+pub(crate) use tenure::is_tenure_refusal;
+
 use super::sessions::Sessions;
-use super::snapshots::catalog::Catalog;
+use super::snapshots::Catalog;
 use crate::level::{LIMITS_LEVEL, PAGES_LEVEL, RECLAIMING_LEVEL, names_trash_limits};
-use crate::records::convert::narrow_u8;
+use crate::records::narrow_u8;
 use crate::{Broken, Denial, Outcome, RestoreError, broken};
 use holdfast_common::limits::FEATURE_LEVEL;
 use holdfast_common::{Incarnation, InodeId, VolumeId};
@@ -20,7 +25,7 @@ use holdfast_proto::meta::Code;
 use holdfast_proto::snapshot::{Governance, Header};
 use holdfast_proto::volume::{Mode, Policy, RatePolicy, VolumeQuota};
 use prost::Message as _;
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// The volume manager's decisions about the volume.
@@ -41,7 +46,6 @@ pub struct Configuration {
 }
 
 const POLICY_BYTES_MAX: usize = 64 << 10;
-
 const FIRST_POLICY: &Policy = &Policy {
     version: 0,
     mode: 0,
@@ -55,34 +59,17 @@ const FIRST_POLICY: &Policy = &Policy {
     rates: None,
 };
 
-/// Its repeated fields keep prost from deriving `Eq`.
-#[derive(Clone, Debug, Default, PartialEq)]
-struct Shared(Arc<Governance>);
-
-impl Deref for Shared {
-    type Target = Governance;
-
-    fn deref(&self) -> &Governance {
-        &self.0
-    }
-}
-
-impl DerefMut for Shared {
-    fn deref_mut(&mut self) -> &mut Governance {
-        Arc::make_mut(&mut self.0)
-    }
-}
-
-impl Eq for Shared {}
-
 /// The stored [`Governance`] is read through [`Deref`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Volume {
     configuration: Option<Configuration>,
     feature_level: u32,
     last_time_ns: i64,
-    governance: Shared,
+    governance: Arc<Governance>,
 }
+
+/// Repeated fields keep prost from deriving it.
+impl Eq for Volume {}
 
 impl Deref for Volume {
     type Target = Governance;
@@ -93,6 +80,10 @@ impl Deref for Volume {
 }
 
 impl Volume {
+    fn stored(&mut self) -> &mut Governance {
+        Arc::make_mut(&mut self.governance)
+    }
+
     pub(crate) fn configuration(&self) -> Option<&Configuration> {
         self.configuration.as_ref()
     }
@@ -123,7 +114,7 @@ impl Volume {
         let is_tighter = new.quota_bytes > 0 && !(1..=new.quota_bytes).contains(&self.quota_bytes());
         if is_tighter && sessions.len() > 0 && self.feature_level >= RECLAIMING_LEVEL {
             self.change_rules(sessions);
-            self.governance.is_quota_pending = true;
+            self.stored().is_quota_pending = true;
         }
         self.configuration = Some(new);
     }
@@ -134,20 +125,20 @@ impl Volume {
             Some(configuration) if configuration.incarnation < incarnation => configuration.incarnation = incarnation,
             _ => return broken(format!("it is of no incarnation before {incarnation}")),
         }
-        if let Some(TableClock { timeline: Some(timeline), .. }) = &mut self.governance.clock {
+        if let Some(TableClock { timeline: Some(timeline), .. }) = &mut self.stored().clock {
             timeline.reading = None;
         }
         Ok(())
     }
 
     pub(crate) fn raise_barrier(&mut self, sessions: &Sessions) {
-        self.governance.barrier = self.barrier.saturating_add(1);
-        self.governance.barrier_sessions_below = sessions.next_id();
+        self.stored().barrier = self.barrier.saturating_add(1);
+        self.stored().barrier_sessions_below = sessions.next_id();
     }
 
     pub(crate) fn change_rules(&mut self, sessions: &Sessions) {
         self.raise_barrier(sessions);
-        self.governance.unsettled_barrier = self.barrier;
+        self.stored().unsettled_barrier = self.barrier;
     }
 
     pub(crate) fn pass_barrier(&mut self, number: u64) -> Result<(), Code> {
@@ -155,32 +146,32 @@ impl Volume {
             return Err(Code::Invalid);
         }
         if number >= self.unsettled_barrier {
-            self.governance.is_quota_pending = false;
-            (self.governance.unsettled_barrier, self.governance.commit_mode) = (0, self.policy().mode);
+            self.stored().is_quota_pending = false;
+            (self.stored().unsettled_barrier, self.stored().commit_mode) = (0, self.policy().mode);
         }
         Ok(())
     }
 
     /// Returns the id of a new trash entry.
     pub(crate) fn take_trash_id(&mut self) -> u64 {
-        self.governance.last_trashed = self.last_trashed.saturating_add(1);
+        self.stored().last_trashed = self.last_trashed.saturating_add(1);
         self.last_trashed
     }
 
     pub(crate) fn note_purged(&mut self, removed_ns: i64) {
-        self.governance.purged_ns = self.purged_ns.max(removed_ns);
+        self.stored().purged_ns = self.purged_ns.max(removed_ns);
     }
 
     pub(crate) fn set_last_snapshot(&mut self, id: u64) {
-        self.governance.last_snapshot = id;
+        self.stored().last_snapshot = id;
     }
 
     pub(crate) fn note_snapshots_changed(&mut self, now_ns: i64) {
-        self.governance.snapshots_changed_ns = self.time_after(now_ns, || Some(self.snapshots_changed_ns));
+        self.stored().snapshots_changed_ns = self.time_after(now_ns, || Some(self.snapshots_changed_ns));
     }
 
     pub(crate) fn set_dedupe(&mut self, state: State) {
-        self.governance.dedupe = Some(state);
+        self.stored().dedupe = Some(state);
     }
 
     /// Returns the configuration in the header, which the volume has only if the header is marked as configured.
@@ -206,13 +197,13 @@ impl Volume {
 
     /// `None` if the record is impossible. An import brings the parts of a source's settings in further records.
     pub(crate) fn restore(&mut self, mut record: Governance) -> Option<()> {
-        if self.governance == Shared::default() {
-            *self.governance = record;
+        if *self.governance == Governance::default() {
+            self.governance = Arc::new(record);
             return Some(());
         }
         let parts = std::mem::take(&mut record.source_settings);
         let is_part = self.feature_level >= LIMITS_LEVEL && record == Governance::default();
-        is_part.then(|| self.governance.source_settings.extend(parts))
+        is_part.then(|| self.stored().source_settings.extend(parts))
     }
 
     /// The barrier of the last change of rules, until it is passed.
@@ -238,8 +229,8 @@ impl Volume {
         if rules(old) != rules(new) {
             self.change_rules(sessions);
         }
-        self.governance.commit_mode = self.governance.commit_mode.min(new.mode);
-        self.governance.policy = Some(Policy {
+        self.stored().commit_mode = self.governance.commit_mode.min(new.mode);
+        self.stored().policy = Some(Policy {
             version: new.version.wrapping_add(1),
             rates: self.rates_to_store(new),
             ..self.with_trash_limits(new)

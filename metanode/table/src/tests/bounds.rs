@@ -2,7 +2,7 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::FEATURE_LEVEL;
-use crate::state::extents::{Layer, PiecesMax};
+use crate::state::{Layer, PiecesMax};
 use holdfast_common::{ChunkId, FileOffset};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{

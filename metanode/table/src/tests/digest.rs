@@ -3,8 +3,7 @@
 
 use super::persistence::{full_table, image};
 use super::{Fixture, ROOT, create};
-use crate::records::key::NameProbe;
-use crate::records::{Body, Slot};
+use crate::records::{Body, NameProbe, Slot};
 use crate::{HEALING_LEVEL, Member, Table};
 use bytes::Bytes;
 use holdfast_common::{DiskId, GroupId, InodeId, NodeId};

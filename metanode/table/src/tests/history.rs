@@ -2,9 +2,8 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::level::HISTORY_LEVEL;
-use crate::records::item::Part;
-use crate::state::extents::PiecesMax;
-use crate::state::snapshots::overlay::STEPS_MAX;
+use crate::records::Part;
+use crate::state::{PiecesMax, STEPS_MAX};
 use bytes::Bytes;
 use holdfast_common::meter::records_read;
 use holdfast_common::{FileOffset, InodeId};

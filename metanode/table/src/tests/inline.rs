@@ -2,8 +2,8 @@
 
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::level::INLINE_LEVEL;
+use crate::state::PiecesMax;
 use crate::state::chunks::inline::INLINE_ROOM_BYTES;
-use crate::state::extents::PiecesMax;
 use crate::{Table, frees};
 use holdfast_common::limits::INLINE_BYTES_MAX;
 use holdfast_common::{FileOffset, Random};

@@ -2,7 +2,7 @@
 
 use super::{Fixture, ROOT, chunk, command, create, file_commit};
 use crate::records::Owed;
-use crate::state::extents::PiecesMax;
+use crate::state::PiecesMax;
 use crate::{FEATURE_LEVEL, RestoreError, Table};
 use holdfast_common::{ChunkId, DiskId};
 use holdfast_proto::meta::mutation::Op;

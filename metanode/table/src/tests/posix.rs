@@ -1,7 +1,7 @@
 //! Operations of feature levels 8 and 10, where no mount can show them. The room `posix` shows the rest, and holds on ext4 too.
 
 use super::{Fixture, ROOT, chunk, file_commit};
-use crate::state::extents::PiecesMax;
+use crate::state::PiecesMax;
 use holdfast_common::limits::LINKS_MAX;
 use holdfast_common::{AclKind, FileOffset, Random};
 use holdfast_proto::meta::mutation::Op;

@@ -4,7 +4,7 @@ use super::claims::apply_claimed;
 use super::model::{Cell, Model, Node, Reply};
 use super::{Fixture, chunk, command};
 use crate::Table;
-use crate::state::extents::{Layer, PiecesMax};
+use crate::state::{Layer, PiecesMax};
 use holdfast_common::test_size::short_or_long;
 use holdfast_common::{FileOffset, InodeId, Random};
 use holdfast_proto::meta::mutation::Op;

@@ -3,7 +3,7 @@
 use super::{Fixture, ROOT, chunk, file_commit};
 use crate::TAKEN_CHUNKS;
 use crate::sabotage::Sabotage;
-use crate::state::extents::PiecesMax;
+use crate::state::PiecesMax;
 use holdfast_common::{ChunkId, FileOffset};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{

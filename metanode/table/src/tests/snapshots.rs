@@ -2,7 +2,7 @@
 
 use super::{Fixture, ROOT, chunk, create, file_commit, remap, repack};
 use crate::Table;
-use crate::state::extents::PiecesMax;
+use crate::state::PiecesMax;
 use bytes::Bytes;
 use holdfast_common::test_size::short_or_long;
 use holdfast_common::{FileOffset, InodeId, Random};

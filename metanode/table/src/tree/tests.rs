@@ -3,8 +3,7 @@
 use super::btree::{ByteTree, KEY_BYTES_MAX};
 use super::stored::{StoredTree, memory_source};
 use super::{Bounded, PackedTree, Reader, Tree, Unpack, Writer};
-use crate::records::item::{Item, Part};
-use crate::records::key::NameProbe;
+use crate::records::{Item, NameProbe, Part};
 use crate::tree::hasher::hash_key;
 use bytes::Bytes;
 use holdfast_common::limits::NAME_BYTES_MAX;

@@ -1,6 +1,7 @@
 //! Gives a copy the settings of the table that it replaces, and describes the changes of access and protection that remain
 //! ([decision 29](../../../../../docs/internals/decisions/0029-replication.md)). It runs in the importer, never in apply.
 
+use crate::tree::inserted;
 use crate::{Outcome, Table};
 use holdfast_common::{AclKind, InodeFlags, InodeId, SessionId};
 use holdfast_proto::RECORD_XATTR;
@@ -138,7 +139,7 @@ impl Table {
         };
         let [old, new] = [&*self, current].map(|table| {
             let shared = table.quotas.accounts_from(0).filter(|(_, it)| is_shared(it));
-            BTreeMap::from_iter(
+            inserted::<BTreeMap<_, _>, _>(
                 shared.map(|(key, it)| (key, Quota { used_bytes: 0, used_inodes: 0, counted_below: 0, ..it })),
             )
         });

@@ -1,8 +1,8 @@
 //! Explains a refusal by a quota, so that the leader can tell used quota from quota that it can reclaim (decision 26).
 
 use crate::Table;
-use crate::state::extents::PAGE;
-use crate::state::sessions::reservations::accounts;
+use crate::state::{PAGE, accounts};
+use crate::tree::inserted;
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;
@@ -32,7 +32,7 @@ impl Table {
         let plain_bytes = self.sessions.known(session).ok()?.reserved_bytes;
         let (demand, own_bytes): (Demand, u64) = match op {
             Op::ReserveQuota(op) => (
-                accounts(&op.payer).chain([VOLUME_ACCOUNT]).map(|account| (account, (op.bytes, 0))).collect(),
+                inserted(accounts(&op.payer).chain([VOLUME_ACCOUNT]).map(|account| (account, (op.bytes, 0)))),
                 self.sessions.reservations().held(session, plain_bytes, &op.payer),
             ),
             op => (self.demand(op, session)?, 0),
@@ -71,14 +71,14 @@ impl Table {
         trial.scratch.is_trial = true;
         trial.dispatch(op, &op.effects(), session, self.last_time_ns()).ok()?;
         let footprints = std::mem::take(&mut trial.scratch).footprints;
-        let touched: BTreeSet<u64> = footprints.keys().flat_map(|id| trial.footprint(*id).accounts).collect();
+        let touched: BTreeSet<u64> = inserted(footprints.keys().flat_map(|id| trial.footprint(*id).accounts));
         trial.book(footprints).ok()?;
         let growth = |account| {
             let ((old, _), (new, _)) = (self.account(account)?, trial.account(account)?);
             let bytes = new.used_bytes.saturating_sub(old.used_bytes);
             Some((account, (bytes, new.used_inodes.saturating_sub(old.used_inodes))))
         };
-        Some(touched.into_iter().chain([VOLUME_ACCOUNT]).filter_map(growth).collect())
+        Some(inserted(touched.into_iter().chain([VOLUME_ACCOUNT]).filter_map(growth)))
     }
 
     /// Reduces shortages by the quota that freeing an inode would return.

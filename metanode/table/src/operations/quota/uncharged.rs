@@ -2,7 +2,7 @@
 
 use crate::level::RECLAIMING_LEVEL;
 use crate::records::Inode;
-use crate::state::extents::PAGE;
+use crate::state::PAGE;
 use crate::{Broken, Outcome, Table};
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::Code;

@@ -1,9 +1,7 @@
 //! The bounds of the trash: its retention, its size limit, the shares of quotas, and the volume's quota (decision 27).
 
 use crate::level::TRASH_LEVEL;
-use crate::state::extents::PAGE;
-use crate::state::trash::PURGED_MAX;
-use crate::state::volume::clock::Present;
+use crate::state::{PAGE, PURGED_MAX, Present};
 use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId};
@@ -69,13 +67,13 @@ impl Table {
     }
 
     /// The quotas whose shares an entry counts against.
-    pub(crate) fn payer_of_name(&self, parent: InodeId, inode: InodeId) -> Bytes {
+    pub(super) fn payer_of_name(&self, parent: InodeId, inode: InodeId) -> Bytes {
         let has_shares = self.quotas.len() > 0 && self.feature_level() >= TRASH_LEVEL;
         let Some(inode) = has_shares.then(|| self.namespace.inodes().get(&inode)).flatten() else {
             return Bytes::new();
         };
         let footprint = self.quotas.footprint(inode.uid, inode.gid, self.namespace.ancestry().scopes_above(parent), 0);
-        self.quotas.payer(footprint, &self.sessions.reservations())
+        self.quotas.payer(footprint, self.sessions.reservations())
     }
 
     /// Whether an inode has left the trash, and is still exempt from the quotas of owners and directories.

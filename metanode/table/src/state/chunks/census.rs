@@ -5,8 +5,7 @@
 
 use super::Chunks;
 use crate::records::{Chunk, Group, Member};
-use crate::tree::PackedTree;
-use crate::tree::counts::adjust;
+use crate::tree::{PackedTree, adjust, inserted};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, DiskId, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,7 +75,7 @@ impl Chunks {
     pub fn census(&self, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> Census {
         let narrow = |shards: u64| u32::try_from(shards).expect("a number of shards");
         let whole = |((width, parity), count)| (((narrow(width), narrow(parity)), narrow(width)), count);
-        let mut census = Census { chunks: self.stripes.by_width.iter().map(whole).collect(), damaged: BTreeMap::new() };
+        let mut census = Census { chunks: inserted(self.stripes.by_width.iter().map(whole)), damaged: BTreeMap::new() };
         for (id, group) in self.groups.index().troubled(&serves) {
             let served = slots_where(group, &serves);
             if served.count_ones() as usize == group.slots.len() {
@@ -92,8 +91,8 @@ impl Chunks {
                 );
             }
         }
-        for id in wanting.values().flatten().collect::<BTreeSet<_>>() {
-            let Some((chunk, served, there)) = self.shards_there(*id, &serves, wanting) else { continue };
+        for id in inserted::<BTreeSet<ChunkId>, _>(wanting.values().flatten().copied()) {
+            let Some((chunk, served, there)) = self.shards_there(id, &serves, wanting) else { continue };
             if there < served {
                 let wanted = (set_of(chunk.slots.iter().copied()).count_ones(), chunk.parity_shards.into());
                 census.shift(wanted, (served, there), 1);
@@ -124,7 +123,7 @@ impl Chunks {
         serves: &impl Fn(Member) -> bool,
         wanting: &Wanting,
     ) -> Option<(Chunk, u32, u32)> {
-        let chunk = self.all.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
+        let chunk = self.live(id)?;
         let group = self.groups.index().get(&chunk.group)?;
         let served = set_of(chunk.slots.iter().copied()) & slots_where(group, serves);
         let wanted = slots_where(group, |(_, disk)| wanting.get(&disk).is_some_and(|chunks| chunks.contains(&id)));

@@ -2,8 +2,7 @@
 
 use super::Chunks;
 use crate::records::Chunk;
-use crate::tree::PackedTree;
-use crate::tree::counts::{Counts, adjust};
+use crate::tree::{Counts, PackedTree, adjust};
 use holdfast_common::ChunkId;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, ENCODED_BYTES_MAX};
 use holdfast_erasure::Geometry;
@@ -171,7 +170,7 @@ impl Chunks {
     }
 
     /// Whether the totals and the index match the chunks. Builds no second index.
-    pub(crate) fn fills_add_up(&self) -> bool {
+    pub(super) fn fills_add_up(&self) -> bool {
         let (mut count, mut is_listed) = (0, true);
         let totals = self.recount_fills(|fills| {
             for (key, ()) in std::mem::take(&mut fills.sparse).iter() {

@@ -1,9 +1,12 @@
 //! Block groups, their layouts, and the disks that have left them.
 
-pub(crate) mod index;
-pub(crate) mod slots;
+mod index;
+mod slots;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use index::Set;
+pub use slots::{Cause, Health, Lacks, SlotKey, Wound};
 
 use crate::level::{HEALING_LEVEL, STRICT_LEVEL};
 use crate::records::{Group, Member, Slot};
@@ -14,7 +17,7 @@ use holdfast_common::{DiskId, Epoch, GroupId, NodeId, Uncompared};
 use holdfast_proto::meta::{AddGroups, BlockGroup, Code, GroupSlot, GroupState, MutateResponse, SetGroupState};
 use holdfast_proto::snapshot::{DepartedRecord, GroupRecord, Header};
 use holdfast_proto::storage::Storage;
-use index::{Index, Set};
+use index::Index;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -135,7 +138,7 @@ impl Groups {
     }
 
     /// Membership or state of a block group changed: clients are to fetch it again.
-    pub(crate) fn group_changed(&mut self, id: GroupId, level: u32) -> Result<(), Broken> {
+    fn group_changed(&mut self, id: GroupId, level: u32) -> Result<(), Broken> {
         self.version += 1;
         if level < STRICT_LEVEL {
             return Ok(());
@@ -217,17 +220,17 @@ impl Groups {
     }
 
     /// An estimate of the bytes in each slot of a block group.
-    pub(crate) fn slot_bytes(&self, group: &Group) -> u64 {
+    fn slot_bytes(&self, group: &Group) -> u64 {
         group.used_bytes / self.storage.layout(group.layout).map_or(1, |layout| layout.data_shards.max(1).into())
     }
 
     /// Whether a block group has no chunks, not even freed ones, and no class uses its layout.
-    pub(crate) fn is_obsolete(&self, group: &Group) -> bool {
+    fn is_obsolete(&self, group: &Group) -> bool {
         group.used_bytes == 0 && self.storage.live_classes().all(|(_, class)| class.layout != group.layout)
     }
 
     /// Releases the disks of an obsolete block group. Those without another slot are remembered, because they may still have orphans.
-    pub(crate) fn retire_group(&mut self, id: GroupId) -> Outcome<()> {
+    fn retire_group(&mut self, id: GroupId) -> Outcome<()> {
         let group = self.index.get(&id).filter(|group| self.is_obsolete(group)).ok_or(Code::Changed)?.clone();
         // The volume manager knows only `retired_below`, so the groups of a layout retire in order.
         if self.retired_below().get(group.layout as usize) != Some(&id.0) {

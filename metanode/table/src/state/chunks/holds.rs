@@ -6,10 +6,8 @@
 
 use super::Chunks;
 use crate::level::HOLDS_LEVEL;
-use crate::state::volume::Volume;
-use crate::state::volume::clock::Present;
-use crate::tree::Tree;
-use crate::tree::hasher::{Digest, Hasher};
+use crate::state::volume::{Present, Volume};
+use crate::tree::{Digest, Hasher, Tree};
 use crate::{Broken, Outcome, RestoreError};
 use holdfast_common::ChunkId;
 use holdfast_proto::meta::change_hold::Change;
@@ -228,7 +226,7 @@ impl Chunks {
     pub fn hold_list(&self, full_percent: u64) -> HoldList {
         let shown = |(id, hold): (&u64, &Hold)| ExportHold { expires_ns: hold.end_ns(), ..hold.wire(*id) };
         let mut holds: Vec<ExportHold> = self.holds.by_id.iter().map(shown).collect();
-        holds.sort_by_key(|hold| hold.created_ns);
+        holds.sort_unstable_by_key(|hold| (hold.created_ns, hold.hold));
         let held = self.fills(ChunkId::default()).take_while(|(chunk, _)| *chunk < self.holds.below);
         let sparse = held.filter(|(chunk, fill)| {
             !self.holds.retained.contains(chunk) && fill.needed_bytes * 100 < fill.stored_bytes * full_percent

@@ -6,7 +6,7 @@
 
 use super::Chunks;
 use crate::level::{FIRST_SYNC_LEVEL, INLINE_LEVEL};
-use crate::tree::hasher::{Digest, Hasher};
+use crate::tree::{Digest, Hasher};
 use crate::{Broken, RestoreError, broken};
 use bytes::Bytes;
 use holdfast_common::limits::INLINE_BYTES_MAX;
@@ -87,13 +87,13 @@ impl Chunks {
         id
     }
 
-    pub(crate) fn insert_inline(&mut self, id: ChunkId, chunk: InlineChunk) {
+    fn insert_inline(&mut self, id: ChunkId, chunk: InlineChunk) {
         self.inline_bytes += weight(&chunk.inline);
         self.inline.insert(id, chunk);
     }
 
     /// Extents have come or gone.
-    pub(crate) fn count_inline(&mut self, id: ChunkId, added_bytes: u64, gone_bytes: u64) -> Result<(), Broken> {
+    pub(super) fn count_inline(&mut self, id: ChunkId, added_bytes: u64, gone_bytes: u64) -> Result<(), Broken> {
         let live_bytes = self.inline.get(&id).and_then(|chunk| chunk.live_bytes.checked_add(added_bytes));
         match live_bytes.and_then(|bytes| bytes.checked_sub(gone_bytes)) {
             None => return broken(format!("chunk {id} is not there, or has fewer live bytes than its extents")),

@@ -10,7 +10,6 @@ use holdfast_common::{ChunkId, DiskId, GroupId, NodeId};
 use holdfast_proto::control::GroupMember;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::Included;
 
 /// Evidence about the member of one slot.
 #[derive(Debug)]
@@ -97,11 +96,8 @@ impl Chunks {
             Evidence { slot: *slot, told, needed_count: 0, found: BTreeMap::new(), is_contradicted: false }
         };
         let mut slots: Vec<Evidence> = group.slots.iter().enumerate().map(evidence).collect();
-        let chunks = self.by_group.range(Included(&(id, ChunkId(0))), Included(&(id, ChunkId(u64::MAX))));
-        for ((_, id), ()) in chunks {
-            if let Some(chunk) = self.all.get(&id).filter(|chunk| chunk.live_bytes > 0) {
-                count_shards(&mut slots, &chunk, &inventory.copies(id, chunk.nonce).collect::<Vec<_>>(), inventory);
-            }
+        for (id, chunk) in self.live_in(id, ChunkId(0), ChunkId(u64::MAX)) {
+            count_shards(&mut slots, &chunk, &inventory.copies(id, chunk.nonce).collect::<Vec<_>>(), inventory);
         }
         slots
     }
@@ -109,8 +105,9 @@ impl Chunks {
     /// Whether enough shards were found to read a chunk.
     pub(crate) fn is_found(&self, id: ChunkId, inventory: &Inventory) -> bool {
         self.all.get(&id).is_some_and(|chunk| {
-            let shards: BTreeSet<u8> = inventory.copies(id, chunk.nonce).map(|(shard, _)| shard).collect();
-            shards.len() >= usize::from(chunk.data_shards)
+            let mut found = [false; 256];
+            inventory.copies(id, chunk.nonce).for_each(|(shard, _)| found[usize::from(shard)] = true);
+            found.iter().filter(|it| **it).count() >= usize::from(chunk.data_shards)
         })
     }
 }

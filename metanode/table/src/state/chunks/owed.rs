@@ -32,7 +32,7 @@ impl Chunks {
     }
 
     /// Members that did not confirm owe the highest of the chunks: one number a disk, however long it stays away.
-    pub(crate) fn note_owed(&mut self, op: &ForgetChunks, level: u32) {
+    fn note_owed(&mut self, op: &ForgetChunks, level: u32) {
         let known = op.chunks.iter().copied().filter(|chunk| *chunk < self.next.0).max();
         let Some(chunk) = known.map(ChunkId).filter(|_| level >= OWED_LEVEL) else { return };
         if self.breaks(Sabotage::OwedNotWritten) {

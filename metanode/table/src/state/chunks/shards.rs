@@ -1,7 +1,9 @@
 //! The shards of live chunks, by slot and by disk.
 
 use super::Chunks;
-use super::groups::slots::SlotKey;
+use super::groups::SlotKey;
+use crate::records::Chunk;
+use crate::tree::inserted;
 use holdfast_common::proof::ShardName;
 use holdfast_common::{ChunkId, DiskId, GroupId};
 use holdfast_proto::meta::ChunkRecord;
@@ -42,9 +44,7 @@ impl Chunks {
 
     /// Shards of live chunks in a slot.
     pub fn shards_of(&self, (group, slot): (GroupId, u8)) -> impl Iterator<Item = ShardName> {
-        let range = (Bound::Included((group, ChunkId(0))), Bound::Included((group, ChunkId(u64::MAX))));
-        self.by_group.range(range.0.as_ref(), range.1.as_ref()).filter_map(move |((_, id), ())| {
-            let chunk = self.all.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
+        self.live_in(group, ChunkId(0), ChunkId(u64::MAX)).filter_map(move |(id, chunk)| {
             let shard = u8::try_from(chunk.slots.iter().position(|of| *of == slot)?).ok()?;
             Some(ShardName { chunk: id, shard, nonce: chunk.nonce })
         })
@@ -62,7 +62,7 @@ impl Chunks {
     ) -> Vec<(ChunkRecord, usize)> {
         let mut lacked = Vec::new();
         let keep_lowest = |lacked: &mut Vec<(ChunkRecord, usize)>| {
-            lacked.sort_by_key(|(chunk, _)| chunk.chunk);
+            lacked.sort_unstable_by_key(|(chunk, _)| chunk.chunk);
             lacked.truncate(most);
         };
         for (group, slot) in slots {
@@ -71,9 +71,7 @@ impl Chunks {
             if member.is_none_or(|member| member.1 != disk) || to <= after {
                 continue;
             }
-            let range = (Bound::Excluded((*group, after)), Bound::Included((*group, to)));
-            let of_slot = self.by_group.range(range.0.as_ref(), range.1.as_ref()).filter_map(|((_, id), ())| {
-                let chunk = self.all.get(&id).filter(|chunk| chunk.live_bytes > 0)?;
+            let of_slot = self.live_in(*group, after, to).filter_map(|(id, chunk)| {
                 let shard = chunk.slots.iter().position(|of| of == slot)?;
                 let name = ShardName { chunk: id, shard: u8::try_from(shard).ok()?, nonce: chunk.nonce };
                 (!there.contains(&name)).then(|| (chunk.record(id), shard))
@@ -99,7 +97,7 @@ impl Chunks {
     /// Whether anything refers to a chunk.
     #[must_use]
     pub fn is_live(&self, chunk: ChunkId) -> bool {
-        self.all.get(&chunk).is_some_and(|chunk| chunk.live_bytes > 0)
+        self.live(chunk).is_some()
     }
 
     /// Live chunks behind one, ascending, and whether others follow.
@@ -112,7 +110,18 @@ impl Chunks {
 
     /// Count of files that have inline chunks.
     pub fn inline_files_count(&self) -> usize {
-        self.inline.iter().map(|(_, chunk)| chunk.inode).collect::<BTreeSet<_>>().len()
+        inserted::<BTreeSet<_>, _>(self.inline.iter().map(|(_, chunk)| chunk.inode)).len()
+    }
+
+    /// The live chunks of a block group above `after`, up to `to`.
+    pub(super) fn live_in(
+        &self,
+        group: GroupId,
+        after: ChunkId,
+        to: ChunkId,
+    ) -> impl Iterator<Item = (ChunkId, Chunk)> {
+        let ids = self.by_group.range(Bound::Excluded(&(group, after)), Bound::Included(&(group, to)));
+        ids.filter_map(|((_, id), ())| Some((id, self.live(id)?)))
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) use edit::{Editor, Effect};
 use super::intervals::Intervals;
 use super::runs::{PAGE, Runs, extent_record, intersecting, run};
 use crate::records::Run;
-use crate::tree::hasher::{Digest, Hasher};
+use crate::tree::{Digest, Hasher};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshot::snapshot_record::Record;

@@ -4,8 +4,7 @@ use super::Namespace;
 use crate::RestoreError;
 use crate::level::OWNERS_LEVEL;
 use crate::records::Link;
-use crate::tree::PackedTree;
-use crate::tree::hasher::{Digest, Hasher, fingerprint};
+use crate::tree::{Digest, Hasher, PackedTree, adjust, fingerprint};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::SessionOwner;
 use holdfast_proto::snapshot::OrphanScope;
@@ -58,12 +57,7 @@ impl Ancestry {
     pub(crate) fn count_pin(&mut self, inode: InodeId, change: i64) {
         let mut pending = vec![inode];
         while let Some(inode) = pending.pop() {
-            let former = self.pins.get(&inode).unwrap_or(0);
-            let count = former.saturating_add_signed(change);
-            match count {
-                0 => _ = self.pins.remove(&inode),
-                _ => self.pins.insert(inode, count),
-            }
+            let (former, count) = adjust(&mut self.pins, inode, change);
             if (former == 0) != (count == 0) {
                 pending.extend(self.links(inode, Link::default()).map(|(parent, _)| parent));
             }
@@ -99,10 +93,7 @@ impl Ancestry {
     }
 
     pub(crate) fn count_scope(&mut self, directory: InodeId, change: i64) {
-        match self.scopes.get(&directory).unwrap_or(0).saturating_add_signed(change) {
-            0 => _ = self.scopes.remove(&directory),
-            count => self.scopes.insert(directory, count),
-        }
+        adjust(&mut self.scopes, directory, change);
     }
 
     pub(crate) fn count_session(&mut self, owner: &SessionOwner, change: i64) {

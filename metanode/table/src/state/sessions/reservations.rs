@@ -1,7 +1,6 @@
 //! Bytes that sessions reserve before they accept writes (R29). A payer is a list of accounts; the empty one has only the volume's quota.
 
-use crate::tree::hasher::{Digest, Hasher};
-use crate::tree::{Bounded, PackedTree};
+use crate::tree::{Bounded, Digest, Hasher, PackedTree};
 use crate::{Broken, broken};
 use bytes::Bytes;
 use holdfast_common::SessionId;
@@ -26,7 +25,7 @@ pub(crate) fn accounts(payer: &[u8]) -> impl Iterator<Item = u64> {
     payer.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-pub(crate) fn is_valid(payer: &[u8]) -> bool {
+pub(crate) fn is_valid_payer(payer: &[u8]) -> bool {
     payer.len() <= 8 * ACCOUNTS_MAX && accounts(payer).is_sorted_by(|one, next| one < next)
 }
 

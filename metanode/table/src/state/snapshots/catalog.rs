@@ -1,10 +1,8 @@
 //! The snapshots and schedules of a volume, and their limits.
 
 use crate::level::HISTORY_LEVEL;
-use crate::records::key::dentry_probe;
-use crate::tree::counts::adjust;
-use crate::tree::hasher::{Digest, Hasher};
-use crate::tree::{Bounded, PackedTree, Tree};
+use crate::records::dentry_probe;
+use crate::tree::{Bounded, Digest, Hasher, PackedTree, Tree, adjust};
 use crate::{Denial, Outcome};
 use bytes::Bytes;
 use holdfast_common::InodeId;
@@ -72,19 +70,8 @@ pub struct Catalog {
 
 impl Digest for Catalog {
     fn feed(&self, to: &mut Hasher) {
-        let Self {
-            snapshots,
-            schedules,
-            by_tag: _,
-            kept: _,
-            by_directory: _,
-            by_name: _,
-            origins: _,
-            retired: _,
-            deleted: _,
-        } = self;
-        snapshots.feed(to);
-        schedules.feed(to);
+        self.snapshots.feed(to);
+        self.schedules.feed(to);
     }
 }
 

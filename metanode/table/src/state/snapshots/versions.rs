@@ -3,9 +3,8 @@
 //! A value saved under a snapshot's id holds for that snapshot, and for older ones back to the next that has its own.
 
 use super::catalog::Catalog;
-use crate::records::item::{Item, Part};
-use crate::tree::PackedTree;
-use crate::tree::hasher::{Digest, Hasher};
+use crate::records::{Item, Part};
+use crate::tree::{Digest, Hasher, PackedTree};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshot::VersionRecord;

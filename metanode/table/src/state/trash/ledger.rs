@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 use std::ops::Bound::{Excluded, Included};
 
 /// The pool of the whole trash. The others have the numbers of their accounts, and no account has this one.
-pub(crate) const WHOLE: u64 = 0;
+pub(super) const WHOLE: u64 = 0;
 /// Smaller files are not indexed by size.
 const LARGE_BYTES: u64 = 1 << 20;
 

@@ -3,8 +3,7 @@
 //! An ACL is an extended attribute in Linux's form. It counts only while its inode has the flag of its kind.
 
 use super::View;
-use crate::records::Inode;
-use crate::records::key::NameProbe;
+use crate::records::{Inode, NameProbe};
 use bytes::Bytes;
 use holdfast_common::{AclKind, InodeId};
 use holdfast_proto::meta::Code;

@@ -1,8 +1,8 @@
 //! The changes between two snapshots: the records saved under the older one and those in between.
 
 use super::View;
-use crate::records::item::{Item, Part};
-use crate::state::snapshots::overlay::{Overlay, STEPS_MAX};
+use crate::records::{Item, Part};
+use crate::state::snapshots::{Overlay, STEPS_MAX};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Code;

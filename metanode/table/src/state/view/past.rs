@@ -1,10 +1,7 @@
 //! Reads inodes and names by tagged numbers: those in a snapshot, and the `.snapshots` directories.
 
 use super::View;
-use crate::records::convert::inode_of;
-use crate::records::item::{Item, Part};
-use crate::records::key::{NameKey, NameProbe};
-use crate::records::{Body, Dentry, Inode, root_directory};
+use crate::records::{Body, Dentry, Inode, Item, NameKey, NameProbe, Part, inode_of, root_directory};
 use bytes::Bytes;
 use holdfast_common::limits::FIRST_COOKIE;
 use holdfast_common::{InodeFlags, InodeId};
@@ -52,7 +49,7 @@ impl<'a> View<'a> {
         }
     }
 
-    pub(crate) fn past_inode(self, id: InodeId) -> Option<Inode> {
+    pub(super) fn past_inode(self, id: InodeId) -> Option<Inode> {
         if tag_of(id) == INDEX_TAG {
             return self.index_inode(live(id));
         }
@@ -88,7 +85,7 @@ impl<'a> View<'a> {
         })
     }
 
-    pub(crate) fn past_dentry(self, directory: InodeId, name: &[u8]) -> Option<Dentry> {
+    pub(super) fn past_dentry(self, directory: InodeId, name: &[u8]) -> Option<Dentry> {
         match tag_of(directory) {
             INDEX_TAG => self.snapshots.named(live(directory), name).filter(|it| is_listed(it)).map(root_dentry),
             _ => dentry_of(directory, self.value(directory, Part::Name, name)?),

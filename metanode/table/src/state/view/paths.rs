@@ -2,8 +2,7 @@
 
 use super::View;
 use crate::level::{LIMITS_LEVEL, REPLICA_LEVEL};
-use crate::records::Link;
-use crate::records::item::{Item, Part};
+use crate::records::{Item, Link, Part};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};

@@ -1,7 +1,7 @@
 //! The values of items, now and in snapshots.
 
 use super::View;
-use crate::records::item::{Item, Part};
+use crate::records::{Item, Part};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use std::collections::BTreeSet;

@@ -5,6 +5,7 @@ use super::Volume;
 use crate::level::CLOCK_LEVEL;
 use holdfast_proto::clock::{Reading, TableClock, Timeline};
 use holdfast_proto::timeline::CORRECTION_NS_MIN;
+use std::sync::Arc;
 
 /// An implausibly early clock is followed after this long: the volume may have been created under a wrong one.
 const BEHIND_NS_MAX: i64 = 600 * 1_000_000_000;
@@ -65,7 +66,7 @@ impl Volume {
         let mut now_ns = time_ns.max(self.last_time_ns().saturating_add(1));
         let is_kept = self.feature_level() >= CLOCK_LEVEL && self.configuration.is_some();
         let Some(reading) = reading.filter(|_| is_kept) else { return now_ns };
-        let mut clock = self.governance.clock.take().unwrap_or_else(|| {
+        let mut clock = self.stored().clock.take().unwrap_or_else(|| {
             let ((newest_ns, origin_ns), last_ns) = (origins(), self.last_time_ns);
             let trusted_ns = newest_ns.unwrap_or(i64::MAX).min(time_ns).min(last_ns);
             TableClock { timeline: Some(Timeline::after(last_ns, trusted_ns)), origin_ns, ..TableClock::default() }
@@ -90,13 +91,13 @@ impl Volume {
             }
         }
         timeline.record(now_ns);
-        self.governance.clock = Some(clock);
+        self.stored().clock = Some(clock);
         now_ns
     }
 
     /// Also moves the times that schedules and warnings count from.
     fn set_time_back(&mut self, now_ns: i64) {
-        let governance = &mut *self.governance;
+        let governance = Arc::make_mut(&mut self.governance);
         let mut times = vec![&mut self.last_time_ns, &mut governance.purged_ns];
         if let Some(dedupe) = &mut governance.dedupe {
             times.extend([&mut dedupe.scheduled_ns, &mut dedupe.succeeded_ns]);

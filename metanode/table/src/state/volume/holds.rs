@@ -10,12 +10,12 @@ use holdfast_proto::snapshots::ROLLBACK_HOLD;
 use holdfast_proto::volume::SnapshotHold;
 
 /// The session that the hold ends with.
-pub(crate) fn owner_of(hold: &SnapshotHold) -> Option<SessionId> {
+pub(crate) fn hold_owner(hold: &SnapshotHold) -> Option<SessionId> {
     (!hold.is_lasting).then_some(SessionId(hold.session))
 }
 
-pub(crate) fn key_of(hold: &SnapshotHold) -> (u64, &str, u64, Option<SessionId>) {
-    (hold.snapshot, &hold.name, hold.directory, owner_of(hold))
+pub(crate) fn hold_key(hold: &SnapshotHold) -> (u64, &str, u64, Option<SessionId>) {
+    (hold.snapshot, &hold.name, hold.directory, hold_owner(hold))
 }
 
 impl Volume {
@@ -25,7 +25,7 @@ impl Volume {
 
     /// Whether a hold keeps this session from deleting the snapshot.
     pub fn is_snapshot_held(&self, id: u64, deleter: SessionId) -> bool {
-        self.governance.snapshot_holds.iter().any(|it| it.snapshot == id && owner_of(it) != Some(deleter))
+        self.governance.snapshot_holds.iter().any(|it| it.snapshot == id && hold_owner(it) != Some(deleter))
     }
 
     pub(crate) fn rewrites(&self) -> impl Iterator<Item = &SnapshotHold> {
@@ -48,18 +48,18 @@ impl Volume {
             return Err(Code::NotSupported.into());
         }
         let hold = SnapshotHold { session: if hold.session == 0 { caller.0 } else { hold.session }, ..hold.clone() };
-        self.drop_snapshot_holds(|it| key_of(it) == key_of(&hold));
+        self.drop_snapshot_holds(|it| hold_key(it) == hold_key(&hold));
         Ok(())
     }
 
     pub(crate) fn drop_snapshot_holds(&mut self, matches: impl Fn(&SnapshotHold) -> bool) {
         if self.governance.snapshot_holds.iter().any(&matches) {
-            self.governance.snapshot_holds.retain(|it| !matches(it));
+            self.stored().snapshot_holds.retain(|it| !matches(it));
         }
     }
 
     /// Those of rollbacks and restores must come first.
     pub(crate) fn set_snapshot_holds(&mut self, all: Vec<SnapshotHold>) {
-        self.governance.snapshot_holds = all;
+        self.stored().snapshot_holds = all;
     }
 }

@@ -1,4 +1,4 @@
-//! The table's part in replication: a replica's own snapshots, its source's settings, and the undoing of a round
+//! The state of a replica: its mode for each session, and its source's settings
 //! ([decision 29](../../../../../docs/internals/decisions/0029-replication.md)).
 
 use super::Volume;
@@ -48,7 +48,7 @@ impl Volume {
 
     pub(crate) fn drop_unused_settings(&mut self) {
         let id = self.settings_id();
-        self.governance.source_settings.retain(|it| it.id == id);
+        self.stored().source_settings.retain(|it| it.id == id);
     }
 
     pub(crate) fn store_settings(&mut self, part: &SettingsPart, session: SessionId) -> Outcome<()> {
@@ -67,7 +67,7 @@ impl Volume {
         if part.index == 0 {
             self.drop_unused_settings();
         }
-        self.governance.source_settings.push(SettingsPart { data: Bytes::copy_from_slice(&part.data), ..*part });
+        self.stored().source_settings.push(SettingsPart { data: Bytes::copy_from_slice(&part.data), ..*part });
         Ok(())
     }
 

@@ -53,11 +53,11 @@ impl Volume {
     ) {
         if let Some(tenure) = tenure {
             let open: Vec<u64> = self.tenure_sessions(sessions).chain([opened]).map(|id| id.0).collect();
-            self.governance.tenure_sessions = open;
-            self.governance.tenure = tenure.token;
+            self.stored().tenure_sessions = open;
+            self.stored().tenure = tenure.token;
         } else if fenced.is_some_and(|id| self.governance.tenure_sessions.contains(&id.0)) {
             // An evicted holder would otherwise reconnect before its successor could begin.
-            self.governance.tenure = 0;
+            self.stored().tenure = 0;
         }
     }
 }

@@ -16,7 +16,7 @@ impl Volume {
             configuration: &mut self.configuration,
             feature_level: &mut self.feature_level,
             last_time_ns: &mut self.last_time_ns,
-            governance: &mut self.governance,
+            governance: Arc::make_mut(&mut self.governance),
         }
     }
 }

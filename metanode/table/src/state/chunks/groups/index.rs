@@ -1,9 +1,7 @@
 //! The block groups, with the indexes and totals that spare heartbeats and upkeep a walk over them (decision 16).
 
 use crate::records::{Group, Member, Slot};
-use crate::tree::counts::{Counts, adjust};
-use crate::tree::hasher::Digest;
-use crate::tree::{PackedTree, Tree, Unpack};
+use crate::tree::{Counts, Digest, PackedTree, Tree, Unpack, adjust};
 use holdfast_common::{DiskId, GroupId, NodeId};
 use holdfast_proto::meta::GroupState;
 use std::collections::BTreeSet;
@@ -55,7 +53,7 @@ impl Set {
 impl Group {
     /// The state that fits its contents, if it has another. A full group reopens only when a quarter is free, so that it does not switch
     /// with every chunk.
-    pub(crate) fn due_state(&self) -> Option<GroupState> {
+    pub(super) fn due_state(&self) -> Option<GroupState> {
         match self.state {
             GroupState::GroupOpen if self.used_bytes >= self.capacity_bytes => Some(GroupState::GroupFull),
             GroupState::GroupFull if self.used_bytes < self.capacity_bytes - self.capacity_bytes / 4 => {
@@ -161,7 +159,7 @@ impl Index {
     }
 
     /// The groups in which a disk is a member, a former one or the next one.
-    pub(crate) fn of_disk(&self, disk: DiskId) -> impl Iterator<Item = GroupId> {
+    pub(super) fn of_disk(&self, disk: DiskId) -> impl Iterator<Item = GroupId> {
         let (from, to) = (((disk.0, 0), FIRST), ((disk.0, u64::MAX), LAST));
         self.by_disk.range(Included(&from), Included(&to)).map(|((_, id), ())| id)
     }
@@ -173,7 +171,7 @@ impl Index {
     }
 
     /// These groups, ascending and each once.
-    pub(crate) fn select(&self, ids: impl Iterator<Item = GroupId>) -> Vec<(GroupId, &Group)> {
+    pub(super) fn select(&self, ids: impl Iterator<Item = GroupId>) -> Vec<(GroupId, &Group)> {
         BTreeSet::from_iter(ids).into_iter().filter_map(|id| Some((id, self.all.get(&id)?))).collect()
     }
 
@@ -184,7 +182,7 @@ impl Index {
     }
 
     /// The number and the free space of a layout's open groups with enough members.
-    pub(crate) fn open_totals(&self, layout: u32, members_min: u64) -> [u64; 2] {
+    pub(super) fn open_totals(&self, layout: u32, members_min: u64) -> [u64; 2] {
         let (from, to) = ((u64::from(layout), members_min), (u64::from(layout), u64::MAX));
         [&self.open_counts, &self.open_bytes].map(|totals| {
             totals.range(Included(&from), Included(&to)).map(|(_, total)| total).fold(0, u64::saturating_add)

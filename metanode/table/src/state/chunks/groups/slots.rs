@@ -307,16 +307,16 @@ impl Groups {
 
     /// Whether a shard's slot has a member.
     pub fn has_member(&self, chunk: &ChunkRecord, shard: usize) -> bool {
-        let group = self.index.get(&GroupId(chunk.group));
-        let slot = chunk.slots.get(shard).and_then(|slot| group?.slots.get(usize::from(*slot)));
-        slot.is_some_and(|slot| slot.member.is_some())
+        self.slot_of(chunk, shard).is_some_and(|slot| slot.member.is_some())
     }
 
     /// Disks that may have a shard of a chunk, the one that has it most surely first.
     pub fn disks_of(&self, chunk: &ChunkRecord, shard: usize) -> impl Iterator<Item = Member> {
-        let group = self.index.get(&GroupId(chunk.group));
-        let slot = chunk.slots.get(shard).and_then(|slot| group?.slots.get(usize::from(*slot)));
-        slot.into_iter().flat_map(Slot::disks)
+        self.slot_of(chunk, shard).into_iter().flat_map(Slot::disks)
+    }
+
+    fn slot_of(&self, chunk: &ChunkRecord, shard: usize) -> Option<&Slot> {
+        self.index.get(&GroupId(chunk.group))?.slots.get(usize::from(*chunk.slots.get(shard)?))
     }
 
     /// Rises when a disk enters or leaves a slot. It is 0 after the table was loaded.

@@ -3,8 +3,7 @@
 //! The indexes are derived, and only guide repacking. Checkpoints store them, so the constants here are part of that format.
 
 use crate::records::{HOLE, Run};
-use crate::tree::PackedTree;
-use crate::tree::counts::{Counts, adjust};
+use crate::tree::{Counts, PackedTree, adjust};
 use holdfast_common::{ChunkId, InodeId};
 use holdfast_proto::snapshots::tag_of;
 use std::ops::Bound::{Excluded, Included, Unbounded};

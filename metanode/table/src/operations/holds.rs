@@ -1,6 +1,6 @@
 //! Takes holds on snapshots.
 
-use crate::state::volume::holds::{key_of, owner_of};
+use crate::state::{hold_key, hold_owner};
 use crate::{Denial, Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
@@ -10,15 +10,10 @@ use holdfast_proto::volume::{Snapshot, SnapshotHold};
 
 /// With these limits, all holds fit one answer. The two kinds are limited separately, so that readers cannot block a rollback.
 const NAME_BYTES_MAX: usize = 100;
-
 const LASTING_MAX: usize = 1024;
-
 const OF_SESSIONS_MAX: usize = 3072;
-
 const OF_ONE_SESSION_MAX: usize = 64;
-
 const OF_MOUNTS_MAX: usize = 2048;
-
 const MOUNT_HOLD: &str = "mount";
 
 impl Table {
@@ -29,7 +24,7 @@ impl Table {
         abandoned.find_map(|it| self.view().path_of(InodeId(it.directory)).zip(self.snapshots.get(it.snapshot)))
     }
 
-    pub(crate) fn hold_snapshot(&mut self, wanted: &SnapshotHold, session: SessionId) -> Outcome<()> {
+    pub(super) fn hold_snapshot(&mut self, wanted: &SnapshotHold, session: SessionId) -> Outcome<()> {
         if !self.volume.has_snapshot_holds() {
             return Err(Code::NotSupported.into());
         }
@@ -41,7 +36,7 @@ impl Table {
             return Err(Code::Invalid.into());
         }
         let mut all = self.volume.snapshot_holds.clone();
-        all.retain(|it| key_of(it) != key_of(&new));
+        all.retain(|it| hold_key(it) != hold_key(&new));
         if new.directory != 0 {
             let top = self.view().live_directory(new.directory)?;
             let is_covered = |it: &SnapshotHold| self.namespace.ancestry().is_within(InodeId(it.directory), top);
@@ -53,7 +48,7 @@ impl Table {
             all.retain(|it| it.directory == 0 || (!is_covered(it) && self.view().live_directory(it.directory).is_ok()));
         }
         let similar_count = all.iter().filter(|it| it.is_lasting == new.is_lasting).count();
-        let own_count = all.iter().filter(|it| owner_of(it) == Some(session)).count();
+        let own_count = all.iter().filter(|it| hold_owner(it) == Some(session)).count();
         let fits = match new.is_lasting {
             true => similar_count < LASTING_MAX,
             false => similar_count < OF_SESSIONS_MAX && own_count < OF_ONE_SESSION_MAX,
@@ -66,7 +61,7 @@ impl Table {
     }
 
     /// Any credential can take this hold. So a session has one, and all together leave room for the holds of commands.
-    pub(crate) fn hold_mounted(&mut self, top: InodeId, session: SessionId) -> Outcome<()> {
+    pub(super) fn hold_mounted(&mut self, top: InodeId, session: SessionId) -> Outcome<()> {
         let snapshot = self.snapshots.snapshot_of(top).ok_or(Code::NotFound)?.id;
         let is_mount = |it: &SnapshotHold| !it.is_lasting && it.name == MOUNT_HOLD;
         let others = self.volume.snapshot_holds.iter().filter(|it| is_mount(it) && it.session != session.0);

@@ -15,14 +15,23 @@ pub(crate) struct Raw<'a> {
 
 impl Chunks {
     pub(crate) fn raw(&mut self) -> Raw<'_> {
-        Raw {
-            next_chunk: &mut self.next.0,
-            floor: &mut self.floor,
-            taken: &mut self.taken,
-            chunks: &mut self.all,
-            freed: &mut self.freed,
-            owed: &mut self.owed,
-            fills: &mut self.fills,
-        }
+        // A new field that the replicas share belongs in `Table::digest`.
+        let Self {
+            next,
+            floor,
+            taken,
+            all,
+            freed,
+            owed,
+            fills,
+            groups: _,
+            by_group: _,
+            stripes: _,
+            inline: _,
+            inline_bytes: _,
+            holds: _,
+            broken_rule: _,
+        } = self;
+        Raw { next_chunk: &mut next.0, floor, taken, chunks: all, freed, owed, fills }
     }
 }

@@ -15,15 +15,19 @@ pub(crate) struct Raw<'a> {
 
 impl Namespace {
     pub(crate) fn raw(&mut self) -> Raw<'_> {
-        Raw {
-            next_inode: &mut self.next_inode.0,
-            mapped_pages: &mut self.mapped_pages,
-            inodes: &mut self.inodes,
-            dentries: &mut self.dentries,
-            cookies: &mut self.cookies,
-            xattrs: &mut self.xattrs,
-            orphans: &mut self.orphans,
-        }
+        // A new field that the replicas share belongs in `Table::digest`.
+        let Self {
+            next_inode,
+            mapped_pages,
+            inodes,
+            dentries,
+            cookies,
+            xattrs,
+            orphans,
+            uncharged_pages: _,
+            ancestry: _,
+        } = self;
+        Raw { next_inode: &mut next_inode.0, mapped_pages, inodes, dentries, cookies, xattrs, orphans }
     }
 
     /// Adds a link to the index alone.

@@ -12,11 +12,8 @@ pub(crate) struct Raw<'a> {
 
 impl Sessions {
     pub(crate) fn raw(&mut self) -> Raw<'_> {
-        Raw {
-            next_session: &mut self.next.0,
-            sessions: &mut self.by_id,
-            client_keys: &mut self.by_key,
-            reservations: &mut self.reservations,
-        }
+        // A new field that the replicas share belongs in `Table::digest`.
+        let Self { next, by_id, by_key, reservations } = self;
+        Raw { next_session: &mut next.0, sessions: by_id, client_keys: by_key, reservations }
     }
 }

@@ -12,11 +12,8 @@ pub(crate) struct Raw<'a> {
 
 impl Volume {
     pub(crate) fn raw(&mut self) -> Raw<'_> {
-        Raw {
-            configuration: &mut self.configuration,
-            feature_level: &mut self.feature_level,
-            last_time_ns: &mut self.last_time_ns,
-            governance: Arc::make_mut(&mut self.governance),
-        }
+        // A new field that the replicas share belongs in `Table::digest`.
+        let Self { configuration, feature_level, last_time_ns, governance } = self;
+        Raw { configuration, feature_level, last_time_ns, governance: Arc::make_mut(governance) }
     }
 }

@@ -13,12 +13,8 @@ pub(crate) struct Raw<'a> {
 
 impl Groups {
     pub(crate) fn raw(&mut self) -> Raw<'_> {
-        Raw {
-            next_group: &mut self.next.0,
-            groups_version: &mut self.version,
-            groups: &mut self.index,
-            group_changes: &mut self.changes,
-            departed: &mut self.departed,
-        }
+        // A new field that the replicas share belongs in `Table::digest`.
+        let Self { next, version, index, changes, departed, storage: _, slot_versions: _ } = self;
+        Raw { next_group: &mut next.0, groups_version: version, groups: index, group_changes: changes, departed }
     }
 }

@@ -129,8 +129,8 @@ pub enum RestoreError {
     Malformed(&'static str),
 }
 
-impl From<prost::DecodeError> for RestoreError {
-    fn from(_: prost::DecodeError) -> Self {
+impl From<holdfast_proto::DecodeError> for RestoreError {
+    fn from(_: holdfast_proto::DecodeError) -> Self {
         Self::Malformed("a record does not decode")
     }
 }

@@ -7,6 +7,7 @@ use crate::{COMMAND_VERSION, Table};
 use bytes::Bytes;
 use holdfast_common::limits::{FEATURE_LEVEL, GROUP_CAPACITY_BYTES};
 use holdfast_common::{ChunkId, FileOffset, InodeId, Random};
+use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     AddGroups, BlockGroup, ChunkRecord, Code, Commit, Configure, CreateNode, Extent, FileCommit, GroupSlot, Kind,
@@ -15,7 +16,6 @@ use holdfast_proto::meta::{
 use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshot::ExtentRecord;
 use holdfast_proto::snapshot::snapshot_record::Record;
-use prost::Message;
 use std::ops::Range;
 
 const FILE_BYTES: u32 = 16 << 10;

@@ -121,7 +121,7 @@ impl Table {
     pub fn apply(&mut self, command: &TableCommand) -> Result<MutateResponse, Broken> {
         match self.answer(command)? {
             Answer::Fresh(response) | Answer::FreshEncoded(response, _) => Ok(response),
-            Answer::Remembered(bytes) => prost::Message::decode(bytes.as_ref())
+            Answer::Remembered(bytes) => holdfast_proto::Wire::decode(bytes.as_ref())
                 .or_else(|error| broken(format!("a remembered reply does not decode: {error}"))),
         }
     }
@@ -132,7 +132,7 @@ impl Table {
     /// As [`Table::apply`].
     pub fn apply_encoded(&mut self, command: &TableCommand) -> Result<Bytes, Broken> {
         Ok(match self.answer(command)? {
-            Answer::Fresh(response) => prost::Message::encode_to_vec(&response).into(),
+            Answer::Fresh(response) => holdfast_proto::Wire::encode_to_vec(&response).into(),
             Answer::FreshEncoded(_, bytes) | Answer::Remembered(bytes) => bytes,
         })
     }

@@ -15,11 +15,11 @@ use crate::state::stored_inline;
 use crate::{RestoreError, Table};
 use blocks::{BlockReader, BlockWriter, VERSION_PAGED, VERSION_PLAIN, VERSION_WITH_LEVEL};
 use bytes::{Buf, Bytes};
+use holdfast_proto::Wire;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{
     ChunkState, DentryRecord, DepartedRecord, Governance, GroupRecord, Header, OwedRecord, SnapshotRecord, XattrRecord,
 };
-use prost::Message;
 use std::io::{self, Read, Write};
 
 impl Table {

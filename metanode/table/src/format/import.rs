@@ -9,11 +9,11 @@ use crate::tree::inserted;
 use crate::{Broken, RestoreError, Table};
 use bytes::{Buf, Bytes};
 use holdfast_common::{ChunkId, Incarnation};
+use holdfast_proto::Wire;
 use holdfast_proto::control::Group;
 use holdfast_proto::meta::{Code, Import};
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{Governance, Header, SnapshotRecord};
-use prost::Message;
 use std::collections::BTreeMap;
 
 /// Bytes after which a piece ends. With the longest record on top it fits a frame's header, and is applied in some milliseconds.
@@ -67,7 +67,7 @@ impl Table {
             while piece.len() < PIECE_BYTES
                 && let Some(record) = records.next()
             {
-                piece.extend(SnapshotRecord { record: Some(record) }.encode_length_delimited_to_vec());
+                SnapshotRecord { record: Some(record) }.encode_length_delimited(&mut piece);
             }
             let (records, digest_before) =
                 (Some(Bytes::from(piece)).filter(|piece| !piece.is_empty())?, so_far.digest());

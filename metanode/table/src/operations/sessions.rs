@@ -6,13 +6,13 @@ use crate::{Answer, Broken, Outcome, Table, refusal};
 use bytes::Bytes;
 use holdfast_common::SessionId;
 use holdfast_common::limits::SESSION_LEASE_MS;
+use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     BindSession, Code, ExpireSessions, MutateResponse, OpenSession, ReserveChunks, SessionOwner,
 };
 use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshot::SessionRecord;
-use prost::Message;
 use std::sync::Arc;
 
 /// Most sessions of one table.

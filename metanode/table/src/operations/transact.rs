@@ -5,9 +5,9 @@ use crate::level::OBJECTS_LEVEL;
 use crate::state::EVENT_BYTES_MAX;
 use crate::{Outcome, Table};
 use holdfast_common::{InodeId, SessionId};
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Event, MutateResponse, NameGuard, StateGuard, Transact};
-use prost::Message as _;
 
 /// A key has up to 512 components, and a new directory takes two steps.
 const STEPS_MAX: usize = 2048;

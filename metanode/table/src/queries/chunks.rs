@@ -6,9 +6,9 @@ use crate::records::{Member, Owed};
 use crate::state::{Capacity, Chunks, Fill, Set};
 use crate::tree::{PackedTree, inserted};
 use holdfast_common::{ChunkId, DiskId, GroupId};
+use holdfast_proto::Wire;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord};
 use holdfast_proto::storage::Storage;
-use prost::Message;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 

@@ -4,8 +4,8 @@ use crate::Table;
 use crate::records::Body;
 use bytes::Bytes;
 use holdfast_common::{FileOffset, InodeId};
+use holdfast_proto::Wire;
 use holdfast_proto::meta::{DirectoryEntry, Grant, Kind};
-use prost::Message;
 
 /// A file within both bounds comes with its map, so that reading it asks no metanode.
 const MAPPED_BYTES_MAX: u64 = 4 << 20;

@@ -10,9 +10,9 @@ use crate::records::{Dentry, NameKey, NameProbe};
 use crate::state::{Quotas, View};
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
+use holdfast_proto::Wire as _;
 use holdfast_proto::escaping;
 use holdfast_proto::meta::{Code, KeyEntry, KeyPage, Kind, ListKeys, Resolve};
-use prost::Message as _;
 use std::iter::Peekable;
 use std::ops::Bound::{Included, Unbounded};
 

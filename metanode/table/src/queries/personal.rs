@@ -10,11 +10,11 @@ use crate::tree::inserted;
 use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::{AclKind, InodeId};
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::DIRECTORY_NAME;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{AccountKind, Inspection, Policy, Report, Requester, Restore, Summary, Trashed};
-use prost::Message as _;
 use std::collections::BTreeSet;
 
 /// With one more entry, a page still fits into an ioctl.

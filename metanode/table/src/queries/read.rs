@@ -6,8 +6,8 @@ use crate::state::{Configuration, DirectoryPage, STEPS_MAX};
 use bytes::Bytes;
 use holdfast_common::limits::{PAGE_BYTES, WALK_NAMES_MAX};
 use holdfast_common::{FileOffset, InodeId, SessionId};
+use holdfast_proto::Wire;
 use holdfast_proto::meta::{Attr, Code, Extent, FileMap, FsStat, Kind, SessionInfo, SessionOwner};
-use prost::Message;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -107,7 +107,7 @@ impl Table {
                 let record = self.chunk_record(run.chunk).or_else(|| self.chunks.inline_record(run.chunk));
                 let record = record.ok_or(Code::TableStopped)?;
                 inline_bytes += record.inline.as_ref().map_or(0, |inline| inline.data.len());
-                inline_bytes += record.encoding.as_ref().map_or(0, Message::encoded_len);
+                inline_bytes += record.encoding.as_deref().map_or(0, Wire::encoded_len);
                 records_bytes += record.encoded_len();
                 map.chunks.push(record);
             }

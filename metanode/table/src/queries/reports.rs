@@ -4,17 +4,17 @@ use crate::Table;
 use crate::records::Item;
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
+use holdfast_proto::Wire;
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Report, Summary};
-use prost::Message;
 
 const PAGE_ITEMS_MAX: usize = 2048;
 /// A frame's header holds 1 MiB.
 const PAGE_BYTES_MAX: usize = 256 << 10;
 
 /// The first items, and the key of the next one.
-fn page<K: AsRef<[u8]>, T: Message>(all: impl Iterator<Item = (K, T)>) -> (Vec<T>, Option<Bytes>) {
+fn page<K: AsRef<[u8]>, T: Wire>(all: impl Iterator<Item = (K, T)>) -> (Vec<T>, Option<Bytes>) {
     let (mut items, mut bytes) = (Vec::new(), 0);
     for (key, item) in all {
         if items.len() == PAGE_ITEMS_MAX || bytes > PAGE_BYTES_MAX {

@@ -8,11 +8,11 @@ use crate::state::View;
 use crate::{Denial, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::{Attr, Code, Kind};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Removal, Report, Requester, TreeEntry, TreeListing, Usage};
-use prost::Message as _;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 

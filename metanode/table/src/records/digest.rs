@@ -126,7 +126,7 @@ impl Digest for Session {
             (inodes.start, inodes.end).feed(to);
         }
         if let Some(owner) = owner {
-            to.bytes(&prost::Message::encode_to_vec(&**owner));
+            to.bytes(&holdfast_proto::Wire::encode_to_vec(&**owner));
         }
     }
 }

@@ -5,9 +5,9 @@ use super::{Body, Chunk, Dentry, Inode, Run};
 use crate::tree::{FIELD_BYTES_MAX, NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
 use holdfast_common::limits::{SHARDS_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::{ChunkId, Epoch, GroupId, InodeFlags, InodeId, Nonce};
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::storage::Encoding;
-use prost::Message as _;
 
 impl Pack for Kind {
     fn pack(&self, to: &mut Writer) {
@@ -162,7 +162,7 @@ impl Unpack for Box<Encoding> {
     const BYTES_MAX: usize = NUMBER_BYTES_MAX + FIELD_BYTES_MAX;
 
     fn unpack(from: &mut Reader<'_>) -> Self {
-        Self::decode(from.bytes()).expect("it was written from an encoding")
+        Self::new(Encoding::decode(from.bytes()).expect("it was written from an encoding"))
     }
 }
 

@@ -6,8 +6,8 @@ use crate::RestoreError;
 use crate::level::OBJECTS_LEVEL;
 use crate::tree::{PackedTree, paged};
 use bytes::Bytes;
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::Event;
-use prost::Message as _;
 use std::ops::Bound::{Excluded, Unbounded};
 
 pub(crate) const EVENTS_MAX: u64 = 1 << 16;
@@ -39,7 +39,7 @@ impl Events {
     pub(crate) fn after(&self, sequence: u64) -> impl Iterator<Item = Event> {
         self.encoded
             .range(Excluded(&sequence), Unbounded)
-            .map(|(_, bytes)| Event::decode(bytes).expect("the table has encoded it"))
+            .map(|(_, bytes)| Event::decode_shared(&bytes).expect("the table has encoded it"))
     }
 
     pub(crate) fn restore_event(&mut self, event: &Event, level: u32) -> Result<(), RestoreError> {

@@ -6,10 +6,10 @@ use crate::level::LOCK_LEVEL;
 use crate::tree::{Digest, Hasher, PackedTree};
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::object::Lock;
 use holdfast_proto::snapshot::LockRecord;
-use prost::Message as _;
 use std::ops::Bound::{Included, Unbounded};
 
 /// Retention periods that one entry examines.
@@ -39,7 +39,7 @@ impl Digest for Locks {
 }
 
 fn decode(stored: Bytes) -> LockRecord {
-    LockRecord::decode(stored).expect("the table has encoded it")
+    LockRecord::decode_shared(&stored).expect("the table has encoded it")
 }
 
 impl Locks {

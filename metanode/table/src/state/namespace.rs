@@ -13,9 +13,9 @@ use crate::tree::{PackedTree, Paged, Unpacked};
 use crate::{Broken, RestoreError, broken};
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::DirectoryEntry;
 use holdfast_proto::snapshot::{DentryRecord, Header, XattrRecord};
-use prost::Message as _;
 use std::ops::Bound;
 use std::ops::Bound::{Included, Unbounded};
 

@@ -19,12 +19,12 @@ use crate::records::narrow_u8;
 use crate::{Broken, Denial, Outcome, RestoreError, broken};
 use holdfast_common::limits::FEATURE_LEVEL;
 use holdfast_common::{Incarnation, InodeId, VolumeId};
+use holdfast_proto::Wire as _;
 use holdfast_proto::clock::TableClock;
 use holdfast_proto::dedupe::State;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshot::{Governance, Header};
 use holdfast_proto::volume::{Mode, Policy, RatePolicy, VolumeQuota};
-use prost::Message as _;
 use std::ops::Deref;
 use std::sync::Arc;
 

@@ -293,7 +293,7 @@ impl Groups {
         let (mut pages, mut groups) = (0, 0);
         loop {
             let page = table.groups_since(self.cursor);
-            let bytes: usize = page.groups.iter().map(prost::Message::encoded_len).sum();
+            let bytes: usize = page.groups.iter().map(holdfast_proto::Wire::encoded_len).sum();
             assert!(bytes < 512 << 10, "a page of {bytes} bytes");
             (pages, groups) = (pages + 1, groups + page.groups.len());
             self.cursor = page.cursor;

@@ -5,13 +5,13 @@ use crate::records::Owed;
 use crate::state::PiecesMax;
 use crate::{FEATURE_LEVEL, RestoreError, Table};
 use holdfast_common::{ChunkId, DiskId};
+use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     AddGroups, AssignSlot, Code, Fallocate, FillSlot, ForgetChunks, Kind, Mutation, RaiseFeatureLevel, ReserveChunks,
     ReserveQuota, SetAttr, SetXattr, Unlink, VacateSlot,
 };
 use holdfast_proto::record::TableCommand;
-use prost::Message;
 
 #[test]
 fn the_bytes_of_a_command_are_pinned() {

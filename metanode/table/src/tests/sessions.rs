@@ -21,7 +21,7 @@ fn a_repeated_create_answers_as_the_first_time() {
     assert_eq!(first.code(), Code::Ok);
     let again = TableCommand { time_ns: command.time_ns + 5, ..command };
     assert_eq!(fixture.table.apply(&again).unwrap(), first);
-    assert_eq!(fixture.table.apply_encoded(&again).unwrap(), prost::Message::encode_to_vec(&first));
+    assert_eq!(fixture.table.apply_encoded(&again).unwrap(), holdfast_proto::Wire::encode_to_vec(&first));
 }
 
 #[test]

@@ -160,7 +160,7 @@ fn a_map_of_the_longest_chunk_records_fits_a_frame() {
     let files = vec![FileCommit { extents, ..file_commit(inode, 0, 4096, 0) }];
     assert_eq!(fixture.ok(Op::Commit(Commit { chunks, files })).commits[0].code(), Code::Ok);
     let (_, map) = fixture.table.read_map(inode.into(), holdfast_common::FileOffset(0), 4096, 0).unwrap();
-    assert!(prost::Message::encoded_len(&map) < holdfast_transport::HEADER_BYTES_MAX as usize);
+    assert!(holdfast_proto::Wire::encoded_len(&map) < holdfast_transport::HEADER_BYTES_MAX as usize);
     assert_eq!(map.covered_bytes, map.extents.len() as u64);
 }
 

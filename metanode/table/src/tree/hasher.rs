@@ -123,7 +123,7 @@ macro_rules! feed_as_encoded {
     ($($type:ty),*) => {
         $(impl Digest for $type {
             fn feed(&self, to: &mut Hasher) {
-                to.bytes(&prost::Message::encode_to_vec(self));
+                to.bytes(&holdfast_proto::Wire::encode_to_vec(self));
             }
         })*
     };

@@ -5,8 +5,8 @@
 use crate::core::{Moment, OpId, RequestId};
 use holdfast_common::InodeId;
 use holdfast_common::limits::BATCH_CHANGES_MAX;
+use holdfast_proto::Wire;
 use holdfast_proto::meta::{Batch, Deferred};
-use prost::Message;
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -73,7 +73,7 @@ impl Journal {
         let unsent = || self.entries.range(self.sent_count..).map(|entry| &entry.change);
         unsent().len() < BATCH_CHANGES_MAX
             && unsent().rev().any(|change| change.new_inode == inode.0)
-            && unsent().map(Message::encoded_len).sum::<usize>() < BATCH_BYTES_MAX
+            && unsent().map(Wire::encoded_len).sum::<usize>() < BATCH_BYTES_MAX
     }
 
     pub(crate) fn hurry(&mut self, position: u64) {

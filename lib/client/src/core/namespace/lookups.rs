@@ -6,11 +6,11 @@ use crate::kernel::Paging;
 use crate::{Error, FileHandle};
 use holdfast_common::limits::{LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_common::{InodeId, Rights};
+use holdfast_proto::Wire;
 use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::{Attr, Code, FileMap, Kind, ReadResponse, mutation, read_request};
 use holdfast_proto::snapshots::DIRECTORY_NAME;
-use prost::Message;
 use smallvec::SmallVec;
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ impl Cache {
                 // An orphan may be on its way out.
                 let file = facts(op.inode).filter(|facts| facts.attr.kind() == Kind::File && facts.attr.nlink > 0)?;
                 (response.attr, response.map) =
-                    (Some(file.attr), FileMap::decode(&*file.map).ok().filter(|map| map.covered_bytes > 0));
+                    (Some(file.attr), FileMap::decode(&file.map).ok().filter(|map| map.covered_bytes > 0));
             }
             _ => return None,
         }

@@ -3,8 +3,8 @@
 use super::extent_map::ExtentMap;
 use crate::core::OpId;
 use holdfast_common::InodeId;
+use holdfast_proto::Wire;
 use holdfast_proto::meta::{ChunkRecord, Extent, FileMap};
-use prost::Message;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
@@ -71,7 +71,7 @@ impl CachedMap {
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        self.extents.held_bytes() + self.early.iter().map(Message::encoded_len).sum::<usize>()
+        self.extents.held_bytes() + self.early.iter().map(Wire::encoded_len).sum::<usize>()
     }
 
     /// Repeated calls empty the map.

@@ -3,11 +3,11 @@
 //! of `snapshot.proto`, none cut by a block's end.
 
 use crate::RestoreError;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use holdfast_common::checksum::{crc32c, crc32c_append};
+use holdfast_proto::Wire;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{End, SnapshotRecord};
-use prost::Message;
 use std::io::{self, Read, Write};
 
 const MAGIC: &[u8; 8] = b"HFTABLE\n";
@@ -25,7 +25,7 @@ const BLOCK_BYTES_MAX: u32 = 512 << 20;
 /// Writes records, many to a block.
 pub(super) struct BlockWriter<'a> {
     to: &'a mut dyn Write,
-    block: BytesMut,
+    block: Vec<u8>,
     records_count: u64,
 }
 
@@ -34,7 +34,7 @@ impl<'a> BlockWriter<'a> {
     pub(super) fn start(to: &'a mut dyn Write, version: u32) -> io::Result<Self> {
         to.write_all(MAGIC)?;
         to.write_all(&version.to_le_bytes())?;
-        Ok(Self { to, block: BytesMut::with_capacity(2 * BLOCK_BYTES), records_count: 0 })
+        Ok(Self { to, block: Vec::with_capacity(2 * BLOCK_BYTES), records_count: 0 })
     }
 
     /// Writes a block of other bytes, before any record.
@@ -45,12 +45,12 @@ impl<'a> BlockWriter<'a> {
 
     pub(super) fn put(&mut self, record: Record) -> io::Result<()> {
         self.records_count += 1;
-        self.append(record)?;
+        self.append(record);
         if self.block.len() >= BLOCK_BYTES { self.flush() } else { Ok(()) }
     }
 
-    fn append(&mut self, record: Record) -> io::Result<()> {
-        SnapshotRecord { record: Some(record) }.encode_length_delimited(&mut self.block).map_err(io::Error::other)
+    fn append(&mut self, record: Record) {
+        SnapshotRecord { record: Some(record) }.encode_length_delimited(&mut self.block);
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -63,7 +63,7 @@ impl<'a> BlockWriter<'a> {
     }
 
     pub(super) fn finish(mut self) -> io::Result<()> {
-        self.append(Record::End(End { records_count: self.records_count }))?;
+        self.append(Record::End(End { records_count: self.records_count }));
         self.flush()?;
         self.to.flush()
     }

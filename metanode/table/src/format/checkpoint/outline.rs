@@ -4,9 +4,9 @@ use super::blocks::BlockReader;
 use crate::{RestoreError, Table};
 use bytes::Buf;
 use holdfast_common::ChunkId;
+use holdfast_proto::Wire;
 use holdfast_proto::snapshot::SnapshotRecord;
 use holdfast_proto::snapshot::snapshot_record::Record;
-use prost::Message;
 use std::io::Read;
 
 /// Facts about a snapshot whose blocks are intact and whose records are complete.

@@ -4,10 +4,10 @@ use super::{EXAMINED_MAX, KEY_BYTES_MAX, Keys, PAGE_BYTES_MAX, common_prefix};
 use crate::level::ESCAPING_LEVEL;
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::Wire as _;
 use holdfast_proto::escaping;
 use holdfast_proto::escaping::{DIRECTORY, SEGMENT_BYTES};
 use holdfast_proto::meta::{Code, EscapedPath, KeyEntry, KeyPage, Kind, ListKeys};
-use prost::Message as _;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -5,14 +5,14 @@ use crate::records::{Body, Dentry, Inode, Item, NameKey, NameProbe, Part, inode_
 use bytes::Bytes;
 use holdfast_common::limits::FIRST_COOKIE;
 use holdfast_common::{InodeFlags, InodeId};
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::{DirectoryEntry, Kind};
 use holdfast_proto::snapshot::InodeRecord;
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
 use holdfast_proto::volume::Snapshot;
-use prost::Message as _;
 
 fn dentry_of(directory: InodeId, value: Bytes) -> Option<Dentry> {
-    let entry = DirectoryEntry::decode(value).ok()?;
+    let entry = DirectoryEntry::decode_shared(&value).ok()?;
     Some(Dentry { inode: tagged(tag_of(directory), InodeId(entry.inode)), kind: entry.kind(), cookie: entry.cookie })
 }
 
@@ -53,7 +53,7 @@ impl<'a> View<'a> {
         if tag_of(id) == INDEX_TAG {
             return self.index_inode(live(id));
         }
-        let mut inode = inode_of(&InodeRecord::decode(self.value(id, Part::Inode, &[])?).ok()?).ok()?.1;
+        let mut inode = inode_of(&InodeRecord::decode_shared(&self.value(id, Part::Inode, &[])?).ok()?).ok()?.1;
         // Changes of these two are not saved.
         inode.atime_ns = inode.mtime_ns;
         inode.flags -= InodeFlags::SNAPSHOTS;

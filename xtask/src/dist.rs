@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: Arguments, parts: &[Part]) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn build() -> Result<PathBuf> {
+pub(crate) fn build() -> Result<PathBuf> {
     command::build(&["--locked", "--profile", "dist", "--package", "holdfast"])?;
     Ok(command::tests_directory()?.with_file_name("dist").join("holdfast"))
 }

@@ -48,7 +48,7 @@ enum Task {
     Check,
     /// Install what is missing, lint, build, and run every test with fixed seeds
     Test(test::Arguments),
-    /// The long forms with a fresh seed: seed campaigns, injected bugs, torture, kernels, soak and fuzzing; takes hours
+    /// The long forms with a fresh seed: seed campaigns, injected bugs, torture, kernels, soak and fuzzing; takes hours, and resumes
     Long(long::Arguments),
     /// Check the house rules alone; takes seconds
     House,
@@ -142,7 +142,7 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().task {
         Task::Check => enter_root().map(|()| test::check()),
         Task::Test(arguments) => enter_root().map(|()| test::run(&arguments)),
-        Task::Long(arguments) => enter_root().map(|()| long::run(&arguments)),
+        Task::Long(arguments) => enter_root().and_then(|()| long::run(&arguments)),
         Task::House => enter_root().and_then(|()| house::run()),
         Task::Bench(arguments) => bench::run(&arguments),
         Task::Heal(arguments) => heal::run(&arguments),
@@ -171,7 +171,7 @@ fn main() -> ExitCode {
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::Soak(arguments) => soak::run(&arguments),
-        Task::Torture { filters } => enter_root().map(|()| long::torture(&filters)),
+        Task::Torture { filters } => enter_root().and_then(|()| long::torture(&filters)),
     };
     match outcome {
         Ok(code) => code,

@@ -72,6 +72,12 @@ impl Run {
         self
     }
 
+    /// Limits the run to one of so many shares of its tests, counted from 1.
+    pub(crate) fn partition(mut self, share: u32, shares: u32) -> Self {
+        self.command.arg(format!("--partition=hash:{share}/{shares}"));
+        self
+    }
+
     /// Overrides the profile's number of tests or suites that run at once.
     pub(crate) fn jobs(mut self, jobs: Option<u16>) -> Self {
         self.command.args(jobs.map(|jobs| format!("--test-threads={jobs}")));

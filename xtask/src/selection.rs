@@ -1,4 +1,4 @@
-//! The options with which `cargo xtask test` and `cargo xtask long` select what they run.
+//! The options with which `cargo xtask test` selects what it runs.
 
 /// Parts and tests of a run. `P` lists the parts.
 #[derive(clap::Args)]
@@ -6,7 +6,7 @@ pub(crate) struct Selection<P: clap::ValueEnum + Send + Sync + 'static> {
     /// Run only this part; may be repeated
     #[arg(long, value_enum)]
     only: Vec<P>,
-    /// End-to-end suites that run at once [default: 4, and 2 in their long form]
+    /// End-to-end suites that run at once [default: 4]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) jobs: Option<u16>,
     /// Run only the tests whose names contain one of these words, or the end-to-end suites of these names

@@ -12,13 +12,17 @@ pub(crate) struct Selection {
     skip: Vec<String>,
     /// Words of [`crate::variables::FILTER`]: names of suites, and parts of tests' names.
     inherited: (Vec<String>, Vec<String>),
+    /// Its words after `!`: parts of the names of tests that do not run.
+    excluded: Vec<String>,
 }
 
 impl Selection {
     /// `inherited` is the value of [`crate::variables::FILTER`].
     pub(crate) fn parse(mut words: impl Iterator<Item = String>, inherited: &str, suites: &[&str]) -> Self {
-        let inherited = inherited.split_whitespace().map(str::to_owned).partition(|word| suites.contains(&&**word));
-        let mut selection = Self { inherited, ..Self::default() };
+        let excluded = inherited.split_whitespace().filter_map(|word| word.strip_prefix('!')).map(str::to_owned);
+        let included = inherited.split_whitespace().filter(|word| !word.starts_with('!')).map(str::to_owned);
+        let inherited = included.partition(|word| suites.contains(&&**word));
+        let mut selection = Self { inherited, excluded: excluded.collect(), ..Self::default() };
         while let Some(word) = words.next() {
             match word.as_str() {
                 "--list" => selection.list = true,
@@ -42,6 +46,7 @@ impl Selection {
             && (suites.is_empty() || suites.iter().any(|name| name == suite))
             && (parts.is_empty() || parts.iter().any(|part| test.contains(part.as_str())))
             && (self.filters.is_empty() || self.filters.iter().any(matches))
+            && !self.excluded.iter().any(|part| test.contains(part.as_str()))
             && !self.skip.iter().any(matches)
     }
 }
@@ -61,6 +66,11 @@ mod tests {
         assert!(!wants("posix --exact rename", ""));
         assert!(!wants("posix --skip rename", ""));
         assert!(!wants("--ignored --list", ""));
+    }
+
+    #[test]
+    fn an_inherited_word_after_an_exclamation_mark_excludes_tests() {
+        assert!(wants("--exact posix", "!link") && !wants("--exact posix", "!link !rename"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub(crate) const PLAIN_DIRECTORY: &str = "HOLDFAST_TEST_ON";
 /// Binary under test, instead of `target/tests/holdfast`.
 pub(crate) const BINARY: &str = "HOLDFAST_BIN";
 
-/// Words that select tests when nextest runs the suites: names of suites, and parts of tests' names.
+/// Words that select tests when nextest runs the suites: names of suites, and parts of tests' names. `!WORD` excludes tests.
 pub(crate) const FILTER: &str = "HOLDFAST_TEST_FILTER";
 
 /// Seed of all random choices, instead of the fixed one.

@@ -23,8 +23,8 @@ const CLAIMS: &[Claim] = &claims![
 const FILES_PERCENT: u64 = 85;
 /// Damaged places that are reported, without another wish.
 const DAMAGES: usize = 8;
-/// Those of `cargo xtask torture`.
-const WHOLE_DAMAGES: usize = 500;
+/// Those of one round of the long form.
+const WHOLE_DAMAGES: usize = 250;
 
 pub(crate) fn claims() -> Vec<Claim> {
     CLAIMS.to_vec()

@@ -36,7 +36,7 @@ pub(crate) fn claims() -> Vec<Claim> {
 }
 
 fn sequences() -> u64 {
-    short_or_long(10, 10_000)
+    short_or_long(10, 2000)
 }
 
 fn pjdfstest_finds_no_fault(room: &mut Room) {

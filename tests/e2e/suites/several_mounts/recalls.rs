@@ -34,7 +34,7 @@ pub(crate) fn claims() -> Vec<Claim> {
 }
 
 fn storm_time() -> Duration {
-    seconds(if std::env::var_os(variables::WHOLE).is_some() { 3600 } else { 10 })
+    seconds(if std::env::var_os(variables::WHOLE).is_some() { 1800 } else { 10 })
 }
 
 fn signal_datanodes(cluster: &Cluster, indices: Range<u64>, signal: Signal) {

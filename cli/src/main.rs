@@ -28,7 +28,7 @@ use anyhow::Result;
 use clap::CommandFactory as _;
 use holdfast_host::config;
 use holdfast_host::roles::Refused;
-use holdfast_process::{allocator, block_on, identity, logging, signals, stdio};
+use holdfast_process::{allocator, block_on, identity, logging, name_service, signals, stdio};
 
 use crate::args::{Cli, Command};
 use crate::common::location::BadArgument;
@@ -45,6 +45,7 @@ fn main() -> ExitCode {
     // Started again as a role through /proc/self/exe, the process would be listed as "exe".
     let _ = nix::sys::prctl::set_name(c"holdfast");
     allocator::keep_buffers();
+    name_service::use_builtin_services();
     holdfast_common::build::set_commit(env!("HOLDFAST_BUILT_COMMIT"));
     match Cli::from_process().and_then(run).and_then(|code| stdio::finish().map(|()| code)) {
         Ok(code) => code,

@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use holdfast_admin::text::show_path;
 use holdfast_admin::volume::{COUNTED, quota_state};
 use holdfast_common::InodeId;
+use holdfast_process::name_service::external_account;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
@@ -90,11 +91,17 @@ fn parse_count(text: &str) -> Result<u64> {
 }
 
 fn parse_user(text: &str) -> Result<u32> {
-    text.parse().or_else(|_| Ok(User::from_name(text)?.context("no such user on this host")?.uid.as_raw()))
+    text.parse().or_else(|_| {
+        let id = User::from_name(text)?.map(|user| user.uid.as_raw());
+        id.or_else(|| Some(external_account("passwd", text)?.1)).context("no such user on this host")
+    })
 }
 
 fn parse_group(text: &str) -> Result<u32> {
-    text.parse().or_else(|_| Ok(Group::from_name(text)?.context("no such group on this host")?.gid.as_raw()))
+    text.parse().or_else(|_| {
+        let id = Group::from_name(text)?.map(|group| group.gid.as_raw());
+        id.or_else(|| Some(external_account("group", text)?.1)).context("no such group on this host")
+    })
 }
 
 const HEAD: [&str; 7] = ["KIND", "NAME", "USED", "LIMIT", "INODES", "INODE LIMIT", "STATE"];
@@ -235,12 +242,17 @@ impl Row {
 
     fn name(&self, volume: &str) -> String {
         let id = u32::try_from(self.account().id).unwrap_or(u32::MAX);
+        let external = |database| Some(external_account(database, &id.to_string())?.0);
         let known = match self.account().kind() {
             AccountKind::Directory => {
                 Some(format!("{volume}/{}", show_path(&self.path)).trim_end_matches('/').to_owned())
             }
-            AccountKind::User => User::from_uid(id.into()).ok().flatten().map(|it| it.name),
-            AccountKind::Group => Group::from_gid(id.into()).ok().flatten().map(|it| it.name),
+            AccountKind::User => {
+                User::from_uid(id.into()).ok().flatten().map(|it| it.name).or_else(|| external("passwd"))
+            }
+            AccountKind::Group => {
+                Group::from_gid(id.into()).ok().flatten().map(|it| it.name).or_else(|| external("group"))
+            }
         };
         known.unwrap_or_else(|| id.to_string())
     }

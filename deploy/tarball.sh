@@ -10,4 +10,6 @@ name=holdfast-$("$program" --version | cut -d ' ' -f 2)-linux-$(uname -m)
 install -D -m 755 "$program" "$work/$name/holdfast"
 strip --strip-debug "$work/$name/holdfast"
 cp -R --no-preserve=mode LICENSE README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs deploy "$work/$name"
+# A static binary contains glibc.
+[ ! -e /usr/share/common-licenses/LGPL-2.1 ] || install -m 644 /usr/share/common-licenses/LGPL-2.1 "$work/$name/LICENSE.glibc"
 tar --sort=name --owner=0 --group=0 --numeric-owner -C "$work" -czf "$out/$name.tar.gz" "$name"

@@ -12,22 +12,44 @@ jobs:
     uses: ./.github/workflows/ci.yml
 
   build:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        include:
+          - runner: ubuntu-24.04
+            parts: tarball deb rpm image charts installer
+          - runner: ubuntu-24.04-arm
+            parts: tarball deb rpm image
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     container:
-      # The binary must not need a newer C library than that of Debian 12.
+      # The binary contains the C library of this image.
       image: rust:1.95-bookworm
-      options: --privileged
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
+        if: contains(matrix.parts, 'charts')
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Check the tag against the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: cargo xtask dist --out target/files
+      - name: Build the files
+        run: >
+          cargo xtask dist ${{ matrix.parts }} --out target/files
+          --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
+      - name: Install the tarball, and write to a mount
+        timeout-minutes: 5
+        shell: bash
+        run: |
+          sh deploy/install.sh --from target/files
+          holdfast up --dir "$RUNNER_TEMP/cluster" --mount /mnt/demo &
+          until mountpoint -q /mnt/demo; do kill -0 $!; sleep 1; done
+          dd if=/usr/local/bin/holdfast of=/mnt/demo/file bs=1M conv=fsync
+          dd if=/mnt/demo/file bs=1M iflag=direct | cmp - /usr/local/bin/holdfast
+          kill $!
+          wait $!
       - uses: actions/upload-artifact@v4
         with:
-          name: files
+          name: ${{ matrix.runner }}
           path: target/files
 
   publish:
@@ -39,8 +61,13 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
-          name: files
-          path: files
+          path: artifacts
+      - name: Merge the files and their checksums
+        run: |
+          mkdir files
+          sort -k 2 artifacts/*/SHA256SUMS > files/SHA256SUMS
+          mv artifacts/*/holdfast* artifacts/*/install.sh files
+          cd files && sha256sum --check SHA256SUMS
       - name: Create a draft with this version's part of the changelog
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,8 +1,8 @@
 //! `cargo xtask dist`: the files of a release. The scripts in `deploy/` pack them.
 
-use crate::command::{self, require};
+use crate::command::{self, cargo, require};
 use crate::install;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf, absolute};
 use std::process::{Command, ExitCode};
@@ -14,21 +14,39 @@ pub(crate) enum Part {
     Tarball,
     /// The Debian package
     Deb,
+    /// The RPM
+    Rpm,
     /// An OCI image archive; needs root
     Image,
     /// The Helm charts
     Charts,
+    /// The install script
+    Installer,
 }
+
+/// The scripts in `deploy/` that pack the binary.
+const SCRIPTS: [(Part, &str); 4] =
+    [(Part::Tarball, "tarball.sh"), (Part::Deb, "debian/build.sh"), (Part::Rpm, "rpm.sh"), (Part::Image, "image.sh")];
 
 /// Options of `cargo xtask dist` and `cargo xtask package`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// The program to pack [default: built with the profile `dist`]
+    /// The program to pack [default: a static one, built with the profile `dist`]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Directory for the files
     #[arg(long, value_name = "DIR", default_value = "target")]
     out: PathBuf,
+    /// Where the files will be published [default: the install script needs --from]
+    #[arg(long, value_parser = parse_url)]
+    url: Option<String>,
+}
+
+/// The address is pasted into a shell script, between single quotes.
+fn parse_url(text: &str) -> Result<String> {
+    ensure!(text.starts_with("https://") || text.starts_with("http://"), "expected an HTTP or HTTPS address");
+    ensure!(text.chars().all(|it| it.is_ascii_graphic() && it != '\''), "percent-encode spaces and quotes");
+    Ok(text.trim_end_matches('/').to_owned())
 }
 
 pub(crate) fn run(arguments: Arguments, parts: &[Part]) -> Result<ExitCode> {
@@ -37,6 +55,9 @@ pub(crate) fn run(arguments: Arguments, parts: &[Part]) -> Result<ExitCode> {
     // Before the build, so that a missing tool is reported at once.
     if parts.contains(&Part::Image) {
         install::tools_of_image()?;
+    }
+    if parts.contains(&Part::Rpm) {
+        install::tools_of_rpm()?;
     }
     let helm = parts.contains(&Part::Charts).then(|| install::conda_program(install::HELM)).transpose()?;
     let binary = binary.map_or_else(build, Ok)?;
@@ -47,8 +68,7 @@ pub(crate) fn run(arguments: Arguments, parts: &[Part]) -> Result<ExitCode> {
         fs::remove_dir_all(&staging)?;
     }
     fs::create_dir_all(&staging).with_context(|| format!("cannot create {}", staging.display()))?;
-    let scripts = [(Part::Tarball, "tarball.sh"), (Part::Deb, "debian/build.sh"), (Part::Image, "image.sh")];
-    for (_, script) in scripts.iter().filter(|(part, _)| parts.contains(part)) {
+    for (_, script) in SCRIPTS.iter().filter(|(part, _)| parts.contains(part)) {
         require(Command::new("sh").arg(Path::new("deploy").join(script)).args([&binary, &staging]))?;
     }
     if let Some(helm) = helm {
@@ -56,7 +76,11 @@ pub(crate) fn run(arguments: Arguments, parts: &[Part]) -> Result<ExitCode> {
             require(Command::new(&helm).arg("package").arg(chart?.path()).arg("--destination").arg(&staging))?;
         }
     }
-    require(Command::new("sh").args(["-c", "sha256sum holdfast* > SHA256SUMS"]).current_dir(&staging))?;
+    if parts.contains(&Part::Installer) {
+        let from = format!("\nfrom='{}'\n", arguments.url.unwrap_or_default());
+        fs::write(staging.join("install.sh"), fs::read_to_string("deploy/install.sh")?.replace("\nfrom=''\n", &from))?;
+    }
+    require(Command::new("sh").args(["-c", "sha256sum * > SHA256SUMS"]).current_dir(&staging))?;
     for file in fs::read_dir(&staging)?.collect::<Result<Vec<_>, _>>()? {
         let path = out.join(file.file_name());
         fs::rename(file.path(), &path)?;
@@ -66,13 +90,26 @@ pub(crate) fn run(arguments: Arguments, parts: &[Part]) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Builds the binary for this machine's architecture, linked statically with glibc.
 pub(crate) fn build() -> Result<PathBuf> {
-    command::build(&["--locked", "--profile", "dist", "--package", "holdfast"])?;
-    Ok(command::tests_directory()?.with_file_name("dist").join("holdfast"))
+    // With a named target, the flags do not apply to procedural macros, which cannot be static.
+    let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
+    let flags = format!("{} -C target-feature=+crt-static", std::env::var("RUSTFLAGS").unwrap_or_default());
+    let arguments = ["build", "--locked", "--profile", "dist", "--package", "holdfast", "--target", &target];
+    require(cargo().args(arguments).env("RUSTFLAGS", flags.trim()).env_remove("CARGO_ENCODED_RUSTFLAGS"))?;
+    Ok(command::tests_directory()?.with_file_name(target).join("dist/holdfast"))
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn an_address_cannot_leave_its_quotes_in_the_install_script() {
+        assert_eq!(super::parse_url("https://example.com/v1/").unwrap(), "https://example.com/v1");
+        for text in ["example.com", "https://example.com/it's", "https://example.com/a\nb"] {
+            assert!(super::parse_url(text).is_err(), "{text}");
+        }
+    }
+
     #[test]
     fn the_charts_and_the_changelog_have_the_version_of_the_binary() {
         let (root, version) = (concat!(env!("CARGO_MANIFEST_DIR"), "/.."), env!("CARGO_PKG_VERSION"));

@@ -29,6 +29,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("fusermount3", "fuse3"),
     ("systemd-sysusers", "systemd-standalone-sysusers"),
     ("dpkg-shlibdeps", "dpkg-dev"),
+    ("rpmbuild", "rpm"),
     ("unshare", "util-linux"),
     ("shellcheck", "shellcheck"),
     ("jq", "jq"),
@@ -152,6 +153,11 @@ pub(crate) fn tools_of_long() -> Result<()> {
 /// Programs that build the OCI image.
 pub(crate) fn tools_of_image() -> Result<()> {
     debian_packages(&[("mmdebstrap", "mmdebstrap"), ("umoci", "umoci")])
+}
+
+/// Programs that build the RPM.
+pub(crate) fn tools_of_rpm() -> Result<()> {
+    debian_packages(&[("rpmbuild", "rpm")])
 }
 
 /// Programs of `tests/pods/node.sh`. Returns their directory.

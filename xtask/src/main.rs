@@ -118,7 +118,7 @@ enum Task {
     /// Build the files of a release, with their checksums
     Dist {
         /// Kinds of files
-        #[arg(value_enum, default_values = ["tarball", "deb", "image", "charts"])]
+        #[arg(value_enum, default_values = ["tarball", "deb", "rpm", "image", "charts", "installer"])]
         parts: Vec<dist::Part>,
         #[command(flatten)]
         arguments: dist::Arguments,

@@ -1,4 +1,4 @@
-//! The commands of the README and the manual that run on one machine, the Debian package, and less common set-ups.
+//! The commands of the README and the manual that run on one machine, the files of a release, and less common set-ups.
 
 use holdfast_tests::command::holdfast_binary;
 use holdfast_tests::hosts::Hosts;
@@ -22,6 +22,8 @@ const CLAIMS: &[Claim] = &claims![
     180 => a_volume_is_recovered_to_the_state_before_an_entry_that_panics,
     600 => the_files_of_a_release_match_their_checksums_and_mount_a_volume,
     300 => the_package_is_installed_and_removed,
+    300 => the_rpm_is_installed_upgraded_and_removed,
+    300 => the_install_script_installs_only_a_verified_tarball,
     90 => mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root,
     90 => a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated,
     120 => roles_run_one_by_one_from_a_file_and_a_mounted_volume_is_taken_away_by_force,
@@ -31,6 +33,8 @@ const CLAIMS: &[Claim] = &claims![
 const CONSOLE: &str = "console";
 const DRILL: &str = "drill";
 const FAILED_ENTRY: &str = "failed-entry";
+const INSTALLER: &str = "installer";
+const RPM: &str = "rpm";
 const TOUR: &str = "tour";
 const README: &str = "readme";
 const S3: &str = "s3";
@@ -125,7 +129,8 @@ fn pack(task: &[&str], out: &Path) {
     let mut xtask = Command::new(holdfast_binary().with_file_name("xtask"));
     xtask.args(task).arg("--binary").arg(holdfast_binary()).arg("--out").arg(out);
     // Compression takes most of the time.
-    xtask.envs(short_or_long(vec![("DPKG_DEB_COMPRESSOR_LEVEL", "1"), ("GZIP", "-1")], Vec::new()));
+    let fast = vec![("DPKG_DEB_COMPRESSOR_LEVEL", "1"), ("RPM_COMPRESSOR_LEVEL", "0"), ("GZIP", "-1")];
+    xtask.envs(short_or_long(fast, Vec::new()));
     let output = xtask.output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }
@@ -146,7 +151,7 @@ fn the_files_of_a_release_match_their_checksums_and_mount_a_volume(_: &mut Room)
     } else {
         pack(&["dist", "tarball"], &host.path("/srv/home/files"));
     }
-    assert_eq!(host.ok("cd files; sha256sum --check SHA256SUMS").lines().count(), if is_long { 5 } else { 1 });
+    assert_eq!(host.ok("cd files; sha256sum --check SHA256SUMS").lines().count(), if is_long { 7 } else { 1 });
     host.ok(
         "mkdir tarball; tar -C tarball --strip-components=1 -xf files/*.tar.gz; ls tarball/deploy/holdfast.service",
     );
@@ -188,6 +193,18 @@ fn the_package_is_installed_and_removed(_: &mut Room) {
     host.ok("dpkg --purge holdfast");
     installed.iter().for_each(|path| host.refuses(&format!("ls {path}"), "No such file"));
     host.ok("test -e /var/lib/holdfast/metanode/superblock");
+}
+
+fn the_rpm_is_installed_upgraded_and_removed(_: &mut Room) {
+    let mut hosts = Hosts::new(1);
+    pack(&["dist", "rpm"], &hosts.host(1).path("/srv/home"));
+    hosts.host(1).ok(&manual::script(RPM));
+}
+
+fn the_install_script_installs_only_a_verified_tarball(_: &mut Room) {
+    let mut hosts = Hosts::new(1);
+    pack(&["dist", "tarball", "installer", "--url", "http://127.0.0.1:8000"], &hosts.host(1).path("/srv/home/files"));
+    hosts.host(1).ok(&manual::script(INSTALLER));
 }
 
 fn mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root(_: &mut Room) {

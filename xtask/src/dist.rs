@@ -94,7 +94,9 @@ pub(crate) fn run(arguments: Arguments, parts: &[Part]) -> Result<ExitCode> {
 pub(crate) fn build() -> Result<PathBuf> {
     // With a named target, the flags do not apply to procedural macros, which cannot be static.
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let flags = format!("{} -C target-feature=+crt-static", std::env::var("RUSTFLAGS").unwrap_or_default());
+    // On arm64, glibc's static library reaches only 4,096 entries of the global offset table, and position-independent code can add more.
+    let model = if cfg!(target_arch = "aarch64") { "-C relocation-model=static" } else { "" };
+    let flags = format!("{} -C target-feature=+crt-static {model}", std::env::var("RUSTFLAGS").unwrap_or_default());
     let arguments = ["build", "--locked", "--profile", "dist", "--package", "holdfast", "--target", &target];
     require(cargo().args(arguments).env("RUSTFLAGS", flags.trim()).env_remove("CARGO_ENCODED_RUSTFLAGS"))?;
     Ok(command::tests_directory()?.with_file_name(target).join("dist/holdfast"))

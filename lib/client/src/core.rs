@@ -253,7 +253,7 @@ pub(crate) struct Seek {
     at: FileOffset,
 }
 
-/// What an operation does after a wait.
+/// The continuation of an operation that is waiting.
 #[derive(Debug)]
 pub(crate) enum Then {
     Nothing,

@@ -79,7 +79,7 @@ pub(super) struct Part {
     pub(super) work: Work,
 }
 
-/// What a part runs, with its seed and its size.
+/// The tests of a part, with their seed and size.
 #[derive(Debug)]
 pub(super) enum Work {
     Unit { seed: u64, share: u32, shares: u32 },

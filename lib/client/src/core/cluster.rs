@@ -1,4 +1,4 @@
-//! What the mount knows of the cluster: block groups, addresses, the health of disks, storage classes (decision 17) and the network's delay.
+//! The mount's view of the cluster: block groups, addresses, the health of disks, storage classes (decision 17) and the network's delay.
 
 pub(crate) mod depth;
 mod discovery;

@@ -1,4 +1,4 @@
-//! What one process of a mount leaves for the next: the ledger's records for a crash, and the saved state for an upgrade.
+//! Formats of a mount's handover: the ledger's records for a crash, and the saved state for an upgrade.
 
 pub(crate) mod records;
 pub(crate) mod saved;

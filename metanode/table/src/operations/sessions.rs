@@ -20,7 +20,7 @@ const SESSIONS_MAX: usize = 1 << 16;
 /// Longest client key and longest description.
 const CLIENT_KEY_BYTES_MAX: usize = 1024;
 const DESCRIPTION_BYTES_MAX: usize = 4096;
-/// What the leader puts before the key of a session that has an owner.
+/// Length of the prefix that the leader adds to the key of a session with an owner.
 const OWNER_PREFIX_BYTES: usize = 17;
 /// Most chunk ids by one `ReserveChunks`: 256 GiB of full chunks.
 const RESERVE_CHUNKS_MAX: u32 = 1 << 16;

@@ -86,7 +86,7 @@ impl Core {
         self.session.losses_count += 1;
         self.files.touched.push(Key::Session(id));
 
-        // What programs lose (R21, R22).
+        // Deferred changes, unflushed data, cached pages and locks (R21, R22).
         self.drop_journal();
         self.drop_unflushed();
         self.drop_all_pages();
@@ -94,7 +94,7 @@ impl Core {
         // Caches. Mutations in flight may or may not have been applied, and other mounts may have written since.
         self.enter_term(0);
         self.files.inodes().for_each(|inode| inode.doubt());
-        // What the table and the disks kept for the session. Requests that start from here on wait for the next one.
+        // The session's state in the table and on the disks. Requests that start from here on wait for the next one.
         let mutations = self.requests.end_session();
         self.session.phase = Phase::Opening;
         self.session.inodes.end_session();

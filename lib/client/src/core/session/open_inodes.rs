@@ -100,7 +100,7 @@ impl OpenInodes {
         self.counts.keys().map(|inode| inode.0).collect()
     }
 
-    /// What is open stays open, and is listed for the next session.
+    /// Open inodes stay open, and are listed for the next session.
     pub(super) fn end_session(&mut self) {
         self.released.clear();
         self.sent.clear();

@@ -167,7 +167,7 @@ impl Core {
             let known = cover.granted(&own, code, self.now);
             covers.extend((known == Granted::Known).then_some(cover));
             answered.insert(layout, known);
-            // What each data shard could store if the disks granted all their free space.
+            // The capacity of each data shard, if the disks granted all their free space.
             own.iter_mut().for_each(|(_, grant)| grant.granted_bytes = grant.file_system_free_bytes);
             let mut free = Cover::default();
             free.granted(&own, code, self.now);

@@ -1,4 +1,4 @@
-//! What the other tests assert of the accounts.
+//! An assertion about the accounts, shared by the other tests.
 
 use crate::core::tests::bench::Bench;
 use crate::core::writing::admission::Admission;

@@ -9,11 +9,11 @@ use holdfast_common::DiskId;
 use holdfast_node::StartError::Own;
 use holdfast_node::{NodeSuperblock, is_rotating, locate, queue_depth};
 use holdfast_proto::node::DiskLocation;
+use holdfast_serving::task::{Blocking, spawn_blocking};
 use holdfast_storage::descriptors::{self, Descriptors};
 use holdfast_storage::{Directory, DirectoryLock, HUNG_TICKS, LockError, RealDirectory};
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
-use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
 use crate::disk::{Disk, ReadOptions};
@@ -141,7 +141,7 @@ pub fn check_disk(directory: &Path, disk: &Path) -> Result<(), StartError> {
 pub(crate) enum Claim {
     Held(Box<Claimed>),
     Failed(StartError),
-    Running(JoinHandle<Result<Claimed, StartError>>),
+    Running(Blocking<Result<Claimed, StartError>>),
 }
 
 /// A configured path as a start finds it.

@@ -4,6 +4,7 @@
 //! From then on the node serves without it: its address may have changed, which it says in the background.
 
 use holdfast_security::Keyring;
+use holdfast_serving::task::spawn_blocking;
 use std::future::ready;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -106,7 +107,7 @@ pub async fn add_disk(directory: &Path, disk: &Path) -> Result<(), StartError> {
             _ => check_empty(&disk).and_then(|()| format_disk(&disk, &node)),
         }
     };
-    tokio::task::spawn_blocking(add).await?
+    spawn_blocking(add).await?
 }
 
 fn format_disk(disk: &Path, node: &NodeSuperblock) -> Result<(), StartError> {
@@ -313,7 +314,7 @@ async fn identify(
         Ok(response) => {
             let (config, superblock) = (config.clone(), superblock.clone());
             let persist = move || persist_ids(&config, &superblock, &response, found);
-            let (superblock, found) = tokio::task::spawn_blocking(persist).await??;
+            let (superblock, found) = spawn_blocking(persist).await??;
             Ok((superblock, found, true))
         }
         Err(status) if is_final(&status) => Err(StartError::Refused(status.message().to_owned())),

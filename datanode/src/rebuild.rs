@@ -9,13 +9,12 @@ pub(crate) mod tests;
 
 pub use reads::PendingReads;
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, Nonce, OrderedMap};
 use std::iter::Enumerate;
 
 use bytes::Bytes;
 use holdfast_chunk::{Fault, OwnShard, Recovery};
 use holdfast_common::limits::{PAGE_BYTES, SOURCES_MAX};
-use holdfast_common::{NodeId, Nonce};
 use holdfast_proto::data::{LostShard, ReadShardsRequest, ReadShardsResponse, ShardRange, ShardSource};
 
 use crate::store::types::{Outcome, Purpose, Put, SessionKey, ShardError, ShardKey, ShardMeta, VolumeKey};
@@ -136,7 +135,7 @@ pub(crate) struct Order {
     /// Shards whose turn has not come.
     waiting: Enumerate<std::vec::IntoIter<LostShard>>,
     /// Shards on their way, by number; those that have come need no source any more.
-    active: BTreeMap<usize, Option<Rebuild>>,
+    active: OrderedMap<usize, Option<Rebuild>>,
     reads: PendingReads,
     work: Vec<Work>,
     results: Vec<Result<(), ShardError>>,
@@ -156,7 +155,7 @@ impl Order {
             volume,
             at_once_max,
             waiting,
-            active: BTreeMap::new(),
+            active: OrderedMap::new(),
             reads: PendingReads::default(),
             work: Vec::new(),
             results,

@@ -1,7 +1,8 @@
 //! Carries out what orders to rebuild shards ([`crate::rebuild`]) and to repack chunks ([`crate::repack`]) decide: reads from other
 //! datanodes, and puts here and there.
 
-use std::collections::BTreeMap;
+use holdfast_common::OrderedMap;
+use holdfast_serving::task::Boxed;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,7 +39,7 @@ pub(crate) struct Rebuilder {
     repack_turns: Semaphore,
     /// Of repacking, which uses the node and none of its disks in particular.
     pub(crate) pace: Pace,
-    disks: Mutex<BTreeMap<u64, Arc<DiskBudget>>>,
+    disks: Mutex<OrderedMap<u64, Arc<DiskBudget>>>,
     reads: PendingReads,
 }
 
@@ -63,7 +64,7 @@ enum Done {
     Put(u8, Option<PutShardResponse>),
 }
 
-type Addresses = BTreeMap<u64, SocketAddr>;
+type Addresses = OrderedMap<u64, SocketAddr>;
 
 fn addresses(nodes: &[SourceNode]) -> Addresses {
     nodes.iter().filter_map(|node| Some((node.node, node.address.parse().ok()?))).collect()
@@ -163,7 +164,7 @@ impl Rebuilder {
                     Work::Came(number, came) => {
                         let disk = disk.clone();
                         let put = async move { disk.write(Request::Put(came.put()), deadline).await };
-                        under_way.spawn(async move { Done::Stored(number, put.await) });
+                        under_way.spawn::<Boxed<_>>(Box::pin(async move { Done::Stored(number, put.await) }));
                     }
                 }
             }
@@ -197,7 +198,9 @@ impl Rebuilder {
                 Some(Ok(Done::Encoded(result))) => {
                     for put in repack.encoded(result) {
                         let (links, address) = (Arc::clone(&self.links), addresses.get(&put.node.0).copied());
-                        under_way.spawn(async move { Done::Put(put.shard, store(&links, address, put).await) });
+                        under_way.spawn::<Boxed<_>>(Box::pin(async move {
+                            Done::Put(put.shard, store(&links, address, put).await)
+                        }));
                     }
                 }
                 Some(Ok(Done::Put(shard, answer))) => repack.stored(shard, answer.as_ref()),
@@ -210,7 +213,8 @@ impl Rebuilder {
 
     fn read(&self, under_way: &mut JoinSet<Done>, addresses: &Addresses, read: SourceRead) {
         let (links, address) = (Arc::clone(&self.links), addresses.get(&read.node.0).copied());
-        under_way.spawn(async move { Done::Read(read.ticket, ask(&links, address, &read).await) });
+        under_way
+            .spawn::<Boxed<_>>(Box::pin(async move { Done::Read(read.ticket, ask(&links, address, &read).await) }));
     }
 }
 

@@ -3,12 +3,11 @@
 
 mod encoding;
 
-use std::collections::BTreeSet;
+use holdfast_common::{ChunkId, NodeId, Nonce, OrderedSet};
 
 use bytes::Bytes;
 use holdfast_common::checksum::crc32c;
 use holdfast_common::proof::Claim;
-use holdfast_common::{ChunkId, NodeId, Nonce};
 use holdfast_proto::data::{
     InlinePart, PutShardRequest, PutShardResponse, ReadShardsResponse, RepackRequest, RepackResponse, Status,
 };
@@ -52,7 +51,7 @@ pub(crate) struct Repack {
     /// Waits for the reads.
     job: Option<Box<Job>>,
     /// Shards that are not durable yet; `None` until the job has ended.
-    putting: Option<BTreeSet<u8>>,
+    putting: Option<OrderedSet<u8>>,
     failure: Option<Denied>,
     /// Without its status.
     response: RepackResponse,
@@ -155,7 +154,7 @@ impl Repack {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.putting.as_ref().is_some_and(BTreeSet::is_empty)
+        self.putting.as_ref().is_some_and(OrderedSet::is_empty)
     }
 
     /// The answer to the order as it stands.

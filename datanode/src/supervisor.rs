@@ -14,10 +14,10 @@ use holdfast_node::{
     Complaint, DiskWatch, EVENT_TARGET, NodeSuperblock, VolumeManager, remaining_files, until_settled,
 };
 use holdfast_proto::control::disk_detail::Fault;
+use holdfast_serving::task::spawn_blocking;
 use holdfast_storage::Responsiveness::{Hung, Stalled};
 use holdfast_storage::descriptors::Descriptors;
 use tokio::sync::{oneshot, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::bays::Bay;

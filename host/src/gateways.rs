@@ -10,7 +10,7 @@ pub mod nbd;
 pub mod s3;
 mod supervised;
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -92,7 +92,7 @@ pub(crate) fn check_addresses(gateways: &[Supervised], others: impl Iterator<Ite
 }
 
 /// The credentials and TLS files that the gateways read. Some need not exist.
-pub(crate) fn files(config: &Config) -> BTreeSet<PathBuf> {
+pub(crate) fn files(config: &Config) -> OrderedSet<PathBuf> {
     let (mut tls, mut identities) = (Vec::new(), Vec::new());
     for section in &config.nbd {
         tls.extend([&section.tls_cert, &section.tls_key, &section.tls_client_ca]);

@@ -20,7 +20,7 @@ use crate::machine::incarnation_of;
 use crate::platform::{Platform, Replica, within};
 use catalog::Catalog;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{InodeId, SessionId, Term, VolumeId};
+use holdfast_common::{InodeId, OrderedSet, SessionId, Term, VolumeId};
 use holdfast_consensus::{Advice, ReadError, Role};
 use holdfast_metrics::serial::Held;
 use holdfast_proto::control::{FlushReport, UnreachedDisk};
@@ -31,7 +31,6 @@ use holdfast_proto::storage::Conversion;
 use holdfast_table::{Sabotage, Table, Wanting};
 use lanes::Lanes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -56,9 +55,9 @@ pub struct Context<P: Platform> {
     /// Something happened that the volume manager waits for: the next heartbeat goes at once.
     pub report: Notify,
     /// Tables of which there may be something new to report.
-    pub(crate) stirred: Mutex<BTreeSet<VolumeId>>,
+    pub(crate) stirred: Mutex<OrderedSet<VolumeId>>,
     /// Times at which tables have work even if nothing changes, in nanoseconds since the epoch.
-    alarms: Mutex<BTreeSet<(i64, VolumeId)>>,
+    alarms: Mutex<OrderedSet<(i64, VolumeId)>>,
     catalog: RwLock<Catalog<P>>,
 }
 
@@ -96,7 +95,7 @@ impl<P: Platform> Context<P> {
 /// Accessors for the simulation's checks.
 impl<P: Platform> Context<P> {
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
-    pub fn shunned(&self, volume: VolumeId) -> BTreeSet<SessionId> {
+    pub fn shunned(&self, volume: VolumeId) -> OrderedSet<SessionId> {
         self.loaded(volume).map(|hosted| hosted.attendance.read().shunned.clone()).unwrap_or_default()
     }
 

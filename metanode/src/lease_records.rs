@@ -2,9 +2,8 @@
 //!
 //! The locks here are leaves: each is released before another is taken. No decision is made here.
 
-use holdfast_common::{InodeId, Rights, SessionId};
+use holdfast_common::{InodeId, Order, OrderedMap, OrderedSet, Rights, SessionId};
 use holdfast_metrics::serial::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,15 +27,15 @@ pub(crate) struct Lease {
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Stripe {
-    leases: BTreeMap<Key, Lease>,
-    inodes: BTreeMap<SessionId, BTreeSet<InodeId>>,
+    leases: OrderedMap<Key, Lease>,
+    inodes: OrderedMap<SessionId, OrderedSet<InodeId>>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     stripes: [OnceLock<Box<Mutex<Stripe>>>; LEASE_STRIPES],
     /// The leases with rights beyond [`READING`]. Only they can conflict with a lookup.
-    writers: BTreeMap<Key, Rights>,
+    writers: OrderedMap<Key, Rights>,
     count: AtomicUsize,
 }
 
@@ -54,7 +53,7 @@ impl Records {
     }
 
     pub(crate) fn count_of(&self, session: SessionId) -> usize {
-        self.stripe(session).lock().inodes.get(&session).map_or(0, BTreeSet::len)
+        self.stripe(session).lock().inodes.get(&session).map_or(0, OrderedSet::len)
     }
 
     /// The lowest inodes that a session has leased.
@@ -78,7 +77,7 @@ impl Records {
             let leases = stripe.leases.range(keys(first, last));
             found.extend(leases.filter(|(_, lease)| lease.rights.intersects(with)).map(|(key, _)| *key));
         }
-        found.sort();
+        found.order();
         found
     }
 

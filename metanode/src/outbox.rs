@@ -10,6 +10,7 @@ use holdfast_node::pieces::{self, ShipFailed};
 use holdfast_proto::Wire;
 use holdfast_proto::method::{RAFT_MESSAGES, RAFT_SNAPSHOT};
 use holdfast_proto::raft::{GroupMessage as Head, RaftBatch, SnapshotPiece};
+use holdfast_serving::task;
 use holdfast_transport::{BODY_BYTES_MAX, Client, RpcError};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -72,16 +73,19 @@ impl Outbox for RaftOutbox {
 
     fn send_snapshot(&self, to: NodeId, message: GroupMessage, file: PathBuf) {
         let shared = Arc::clone(&self.shared);
-        self.runtime.spawn(async move {
-            let group = message.group;
-            let sent = shared.ship(to, message, file).await;
-            if let Err(why) = &sent {
-                tracing::warn!(%group, %to, %why, "a snapshot was not delivered");
-            }
-            if let Some(node) = shared.node.get().and_then(Weak::upgrade) {
-                node.report_snapshot(group, to, sent.is_ok());
-            }
-        });
+        task::spawn(
+            &self.runtime,
+            Box::pin(async move {
+                let group = message.group;
+                let sent = shared.ship(to, message, file).await;
+                if let Err(why) = &sent {
+                    tracing::warn!(%group, %to, %why, "a snapshot was not delivered");
+                }
+                if let Some(node) = shared.node.get().and_then(Weak::upgrade) {
+                    node.report_snapshot(group, to, sent.is_ok());
+                }
+            }),
+        );
     }
 }
 

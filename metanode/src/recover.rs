@@ -12,6 +12,7 @@ use holdfast_common::NodeId;
 use holdfast_consensus::{ExpectedLog, examine_log, set_log_aside};
 use holdfast_node::{NodeSuperblock, VolumeManager, claim, is_final};
 use holdfast_proto::control::RenewRequest;
+use holdfast_serving::task::spawn_blocking;
 use holdfast_storage::DirectoryLock;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -62,8 +63,7 @@ pub async fn recover(config: RecoverConfig) -> Result<Recovered, RecoverFailed> 
     let security = holdfast_node::security::NodeSecurity::load(&directory).map_err(StartError::from)?;
     let volmgr = VolumeManager::remembered_in(&directory, &volmgr, security.keyring()).map_err(StartError::from)?;
     let home = directory.clone();
-    let (identity, lock) =
-        tokio::task::spawn_blocking(move || claim_lost(home, force)).await.map_err(StartError::from)??;
+    let (identity, lock) = spawn_blocking(move || claim_lost(home, force)).await.map_err(StartError::from)??;
     let NodeSuperblock { cluster, node, generation, .. } = identity;
     match volmgr.renew(RenewRequest { cluster: cluster.to_string(), node: node.0, generation, force }).await {
         Ok(()) => {}
@@ -77,7 +77,7 @@ pub async fn recover(config: RecoverConfig) -> Result<Recovered, RecoverFailed> 
         with_log(&directory, NodeSuperblock { generation: generation + 1, ..identity })?;
         Ok(Recovered { node, set_aside })
     };
-    tokio::task::spawn_blocking(renew).await.map_err(StartError::from)?
+    spawn_blocking(renew).await.map_err(StartError::from)?
 }
 
 /// Locks a directory whose log is lost. Blocks for as long as reading the log takes.

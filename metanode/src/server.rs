@@ -22,6 +22,7 @@ use holdfast_node::{
 };
 use holdfast_proto::control::Role;
 use holdfast_security::Keyring;
+use holdfast_serving::task::spawn_blocking;
 use holdfast_storage::{DirectoryLock, is_no_space};
 use holdfast_table::Sabotage;
 use holdfast_transport::{Client, ClientLimits, Server, ServerLimits};
@@ -210,7 +211,7 @@ fn open_log(
 async fn stop_log(context: &Context<RealPlatform>) {
     context.unhost_all();
     let node = Arc::clone(&context.platform.node);
-    if let Err(error) = tokio::task::spawn_blocking(move || node.shutdown()).await {
+    if let Err(error) = spawn_blocking(move || node.shutdown()).await {
         tracing::error!(%error, "the Raft log did not shut down cleanly");
     }
 }
@@ -295,7 +296,7 @@ async fn open(
     let log = identity.log.map_or(ExpectedLog::Any, ExpectedLog::Identity);
     let config = NodeConfig { log, ..NodeConfig::new(node_id) };
     let (carrier, path) = (Arc::clone(&outbox), directory.join(CONSENSUS_DIRECTORY));
-    let opened = tokio::task::spawn_blocking(move || open_log(config, &path, carrier, budget)).await?;
+    let opened = spawn_blocking(move || open_log(config, &path, carrier, budget)).await?;
     let node = opened.map_err(|error| match error.is_lost() {
         true => StartError::Own(LostLog { directory, source: error }),
         false => StartError::Open(error),

@@ -18,6 +18,7 @@ use holdfast_proto::meta::{Code, ExportResponse, MutateResponse, ReadResponse, R
 use holdfast_proto::raft::SnapshotPiece;
 use holdfast_proto::{MetaRequest, method, outdated_client};
 use holdfast_security::{Action, Caller, Keyring};
+use holdfast_serving::task::spawn_blocking;
 use holdfast_transport::{Call, Refusal, Reply, Service};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -103,9 +104,7 @@ impl MetaService {
 
     async fn snapshot_piece(&self, piece: SnapshotPiece, body: Bytes) -> Result<Reply, Refusal> {
         let context = Arc::clone(&self.context);
-        let taken =
-            tokio::task::spawn_blocking(move || context.platform.inbox.piece(&context.platform.node, &piece, &body))
-                .await;
+        let taken = spawn_blocking(move || context.platform.inbox.piece(&context.platform.node, &piece, &body)).await;
         Ok(Reply::message(&pieces::answer_of(taken.map_err(|_| Refusal::Internal)?)))
     }
 }

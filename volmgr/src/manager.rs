@@ -47,9 +47,11 @@ pub(crate) use recovery::FENCED;
 pub use response::VolmgrResponse;
 pub use sabotage::Sabotage;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use holdfast_common::{
+    ClusterId, DiskId, GroupId, Incarnation, LogIndex, NodeId, OrderedMap, OrderedSet, Term, VolumeId,
+};
+use std::collections::VecDeque;
 
-use holdfast_common::{ClusterId, DiskId, GroupId, Incarnation, LogIndex, NodeId, Term, VolumeId};
 use holdfast_proto::cluster::{ActivateVolume, ConfirmDrops, Position, RetireGroups, VolumeKey};
 use holdfast_proto::control::{Cluster, Disk, DroppedVolume, FileScrub, HeartbeatRequest, TableReport, VolumeState};
 
@@ -115,22 +117,22 @@ pub(crate) struct Manager {
     clocks: skew::Clocks,
     /// When it last proposed an entry only to record running time.
     ticked_ms: u64,
-    disks: BTreeMap<NodeId, DiskReports>,
+    disks: OrderedMap<NodeId, DiskReports>,
     /// Below their soft threshold, or not yet far enough above it.
-    full_disks: BTreeSet<DiskId>,
+    full_disks: OrderedSet<DiskId>,
     slow_disks: SlowDisks,
     disk_details: disk_details::DiskDetails,
     tables: reports::Reports,
     /// The position in the journal of volumes up to which outdated reports are forgotten.
     forgotten: usize,
     /// The highest feature level of tables that each metanode's build knows (R26).
-    feature_levels: BTreeMap<NodeId, u32>,
+    feature_levels: OrderedMap<NodeId, u32>,
     /// What each node last reported about its binary.
-    builds: BTreeMap<NodeId, levels::ReportedBuild>,
+    builds: OrderedMap<NodeId, levels::ReportedBuild>,
     /// Scrubs of the metanodes' files.
-    files: BTreeMap<NodeId, FileScrub>,
+    files: OrderedMap<NodeId, FileScrub>,
     /// Slots that no disk could take when their table asked last, with the reason and the time.
-    unfilled: BTreeMap<SlotKey, (String, u64)>,
+    unfilled: OrderedMap<SlotKey, (String, u64)>,
     choices: Choices,
     moves: Moves,
     outages: shutdown::Outages,
@@ -140,11 +142,11 @@ pub(crate) struct Manager {
     lags: lag::Lags,
     leaders: Leaders,
     /// Plans of volume managers that these know to be carried out.
-    volmgr_plans: BTreeMap<NodeId, u64>,
+    volmgr_plans: OrderedMap<NodeId, u64>,
     paces: Paces,
     pub(crate) recovery: recovery::Recovery,
     answers: Answers,
-    security_reports: BTreeMap<NodeId, security::Reported>,
+    security_reports: OrderedMap<NodeId, security::Reported>,
     key_holders: encryption::KeyHolders,
     /// Unlike the rest, they outlast a term.
     pub(crate) master_keys: MasterKeys,

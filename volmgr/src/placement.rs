@@ -19,6 +19,7 @@ pub(crate) use check::check_member;
 pub(crate) use copysets::CopySets;
 use domain::DomainKey;
 pub(crate) use domain::{Apart, Place, Spread, widest};
+use holdfast_common::{DiskId, GroupId, NodeId, Order, OrderedMap, OrderedSet};
 pub(crate) use pool::{Pool, Shortage};
 pub(crate) use replacement::{Inflow, OpenSlot, replace_member};
 pub(crate) use shares::Counts;
@@ -28,10 +29,7 @@ pub(crate) use tables::{
     place_table, resize_table,
 };
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use holdfast_common::limits::SETS_PER_DISK;
-use holdfast_common::{DiskId, GroupId, NodeId};
 
 use crate::state::Member;
 
@@ -90,7 +88,7 @@ fn place_group<'a>(
     spread: &Spread<'a>,
     (shares, sets): (&Shares, &CopySets),
 ) -> Result<Vec<Member>, TooFew> {
-    let distinct: BTreeMap<DiskId, Candidate> = candidates.iter().map(|c| (c.disk, *c)).collect();
+    let distinct: OrderedMap<DiskId, Candidate> = candidates.iter().map(|c| (c.disk, *c)).collect();
     if distinct.len() < width {
         return Err(TooFew { width, have: distinct.len() });
     }
@@ -101,7 +99,7 @@ fn place_group<'a>(
     };
     let mut left: Vec<_> = left.into_iter().map(domains_of).collect();
     // Members in each domain; a node is never taken for a wider one.
-    let mut used: BTreeMap<DomainKey<'_>, usize> = BTreeMap::new();
+    let mut used: OrderedMap<DomainKey<'_>, usize> = OrderedMap::new();
     let mut members: Vec<Member> = Vec::with_capacity(width);
     // For each disk, the sets that it shares with the members so far.
     let mut shared = Counts::new();
@@ -127,7 +125,7 @@ fn place_group<'a>(
         sets.peers_of(chosen.disk).for_each(|peer| *shared.entry(peer).or_default() += 1);
         domains
             .into_iter()
-            .collect::<BTreeSet<_>>()
+            .collect::<OrderedSet<_>>()
             .into_iter()
             .for_each(|domain| *used.entry(domain).or_default() += 1);
         members.push(chosen.member());
@@ -140,7 +138,7 @@ fn place_group<'a>(
 fn the_readiest(mut candidates: Vec<Candidate>, width: usize, spread: &Spread<'_>) -> Vec<Candidate> {
     let domains = |candidates: &[Candidate]| spread.count(spread.apart, candidates.iter().map(Candidate::member));
     let wanted = domains(&candidates).min(width);
-    candidates.sort_by_key(|candidate| (candidate.readiness, candidate.disk));
+    candidates.order_by_key(|candidate| (candidate.readiness, candidate.disk));
     for worst in [Readiness::Ready, Readiness::Leaving, Readiness::Silent] {
         let count = candidates.partition_point(|candidate| candidate.readiness <= worst);
         if count >= width && domains(&candidates[..count]) >= wanted {
@@ -148,7 +146,7 @@ fn the_readiest(mut candidates: Vec<Candidate>, width: usize, spread: &Spread<'_
             break;
         }
     }
-    candidates.sort_by_key(|candidate| candidate.disk);
+    candidates.order_by_key(|candidate| candidate.disk);
     candidates
 }
 
@@ -168,7 +166,7 @@ pub(crate) fn place_groups(
     let groups: Vec<u64> = groups.into_iter().collect();
     let mut shares = Shares::new(candidates, open, groups.len() * width);
     let mut sets = sets.fitting(candidates, width, spread);
-    let mut candidates: BTreeMap<DiskId, Candidate> = candidates.iter().map(|c| (c.disk, *c)).collect();
+    let mut candidates: OrderedMap<DiskId, Candidate> = candidates.iter().map(|c| (c.disk, *c)).collect();
     let mut placed = Vec::new();
     for group in groups.into_iter().map(GroupId) {
         let mut members = match sets.again(&candidates, width, &shares) {

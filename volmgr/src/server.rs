@@ -15,6 +15,7 @@ mod restore;
 mod route;
 mod services;
 
+use holdfast_serving::task::{self, spawn_blocking};
 use std::fs::Permissions;
 use std::future::ready;
 use std::net::SocketAddr;
@@ -197,7 +198,7 @@ impl Running {
     /// Stops the log: from then on nothing is answered but refusals.
     async fn stop_log(&self) {
         let node = Arc::clone(&self.node);
-        if let Err(error) = tokio::task::spawn_blocking(move || node.shutdown()).await {
+        if let Err(error) = spawn_blocking(move || node.shutdown()).await {
             tracing::error!(%error, "the volume manager's log did not shut down cleanly");
         }
     }
@@ -301,9 +302,9 @@ fn run(
             core.log_changes(),
             core.files().run(&directory, &duties, || files.scrub()),
             log
-        )
+        );
     };
-    let ticker = tokio::spawn(upkeep).abort_handle();
+    let ticker = task::spawn(&tokio::runtime::Handle::current(), Box::pin(upkeep)).abort_handle();
     let server = listener::serve(incoming, others.keyring().clone(), route);
     Arc::new(Running { node, server, ticker })
 }

@@ -42,12 +42,12 @@ pub(crate) use volmgrs::Volmgrs;
 use volume_map::Volumes;
 pub use volumes::check_volume_name;
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{
+    ClusterId, DiskId, Epoch, FormatNonce, GroupId, Incarnation, NodeId, OrderedMap, OrderedSet, RaftGroupId,
+    Uncompared, VolumeId,
+};
 
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{
-    ClusterId, DiskId, Epoch, FormatNonce, GroupId, Incarnation, NodeId, RaftGroupId, Uncompared, VolumeId,
-};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{ClusterCommand, ClusterReply, DiskRecord, Initialise, MinimumLevels, RemoveNode};
@@ -102,7 +102,7 @@ pub struct NodeState {
     /// Raised at each of its starts (R28).
     pub generation: u64,
     /// Of a datanode.
-    pub disks: BTreeMap<DiskId, DiskRecord>,
+    pub disks: OrderedMap<DiskId, DiskRecord>,
     /// Drawn when it was formatted; names it before it has an id.
     pub format_nonce: FormatNonce,
     /// Declared gone for good, and not started since.
@@ -112,7 +112,7 @@ pub struct NodeState {
     /// Where it stands, as people said.
     pub labels: Labels,
     /// Where its disks were last seen.
-    pub disk_locations: BTreeMap<DiskId, DiskLocation>,
+    pub disk_locations: OrderedMap<DiskId, DiskLocation>,
 }
 
 /// Where a node stands; empty where nobody said.
@@ -184,7 +184,7 @@ pub struct VolumeInfo {
     /// Random number of the request that made, restored or deleted it: a repetition is answered alike.
     pub request: u64,
     /// While it is deleted: nodes that have not confirmed yet.
-    pub drop_pending: BTreeSet<NodeId>,
+    pub drop_pending: OrderedSet<NodeId>,
 }
 
 /// State of the cluster: what the volume manager's log says, and nothing else.
@@ -195,8 +195,8 @@ pub struct ClusterState {
     next_node: u64,
     next_disk: u64,
     next_volume: u64,
-    nodes: BTreeMap<NodeId, NodeState>,
-    disk_labels: BTreeMap<DiskId, String>,
+    nodes: OrderedMap<NodeId, NodeState>,
+    disk_labels: OrderedMap<DiskId, String>,
     volumes: Volumes,
     /// Follows from the volumes.
     disk_sets: DiskSets,
@@ -218,8 +218,8 @@ impl Default for ClusterState {
             next_node: VOLMGR_NODE.0 + 1,
             next_disk: 1,
             next_volume: FIRST_VOLUME,
-            nodes: BTreeMap::new(),
-            disk_labels: BTreeMap::new(),
+            nodes: OrderedMap::new(),
+            disk_labels: OrderedMap::new(),
             volumes: Volumes::default(),
             disk_sets: DiskSets::default(),
             revision: Uncompared(0),
@@ -350,7 +350,7 @@ impl ClusterState {
 
     /// Every node, by id.
     #[must_use]
-    pub fn nodes(&self) -> &BTreeMap<NodeId, NodeState> {
+    pub fn nodes(&self) -> &OrderedMap<NodeId, NodeState> {
         &self.nodes
     }
 
@@ -368,7 +368,7 @@ impl ClusterState {
 
     /// Count of tables by metanode.
     #[must_use]
-    pub fn tables_per_node(&self) -> BTreeMap<NodeId, u64> {
+    pub fn tables_per_node(&self) -> OrderedMap<NodeId, u64> {
         self.volumes.indexes.tables_per_node.clone()
     }
 

@@ -5,12 +5,11 @@
 //! that died. What only heartbeats know dies with it; the rest is opened again from the same directories. Requests are for the one that
 //! leads ([`SteppedVolmgr::leader`]): others refuse them.
 
-use std::collections::BTreeMap;
+use holdfast_common::{ClusterId, LogIndex, NodeId, OrderedMap, Random, VolumeId};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_common::{ClusterId, LogIndex, NodeId, Random, VolumeId};
 use holdfast_consensus::{
     Advice, Founding, GroupError, GroupMessage, GroupStatus, LogFailed, NodeConfig, OpenError, ProposeError, ReadError,
     Role, SnapshotOut, StateMachine, SteppedNode, Turn,
@@ -113,9 +112,9 @@ pub struct SteppedVolmgr {
     manager: Manager,
     random: Random,
     phase: Phase,
-    talks: BTreeMap<u64, Talk>,
+    talks: OrderedMap<u64, Talk>,
     /// By tickets of the log.
-    attempts: BTreeMap<u64, Attempt>,
+    attempts: OrderedMap<u64, Attempt>,
     next_attempt: u64,
     answers: Answers,
     /// State that is shown while the Raft group is not made yet.
@@ -147,8 +146,8 @@ impl SteppedVolmgr {
             manager: Manager::new(options.cluster, me, now, options.sabotage),
             random: Random::new(options.seed),
             phase: Phase::Creating,
-            talks: BTreeMap::new(),
-            attempts: BTreeMap::new(),
+            talks: OrderedMap::new(),
+            attempts: OrderedMap::new(),
             next_attempt: 1,
             answers: Vec::new(),
             nothing: ClusterState::default(),

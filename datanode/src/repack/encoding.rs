@@ -1,9 +1,8 @@
 //! The computing of a repack order: from the pages that were read to the shards of the new chunk.
 
-use std::collections::BTreeMap;
+use holdfast_common::{ChunkId, NodeId, OrderedMap};
 
 use holdfast_chunk::{ChunkKey, Seal};
-use holdfast_common::{ChunkId, NodeId};
 use holdfast_erasure::{CodeMode, choose_stripe};
 use holdfast_proto::data::{InlinePart, Proof, PutShardRequest, Rewrite, ShardHeader, ShardSource};
 use holdfast_proto::storage::{Compression, Encoding};
@@ -18,7 +17,7 @@ pub(super) struct Form {
     compression: Compression,
     seal: Option<Seal>,
     /// At least 1 + m.
-    offered: BTreeMap<u8, ShardSource>,
+    offered: OrderedMap<u8, ShardSource>,
 }
 
 impl Form {
@@ -28,7 +27,7 @@ impl Form {
         let compression = Compression::try_from(rewrite.compression).map_err(|_| "unknown compression")?;
         let slot_of =
             |member: &ShardSource| u8::try_from(member.shard).ok().filter(|it| usize::from(*it) < mode.width());
-        let offered: BTreeMap<_, _> = members.iter().filter_map(|member| Some((slot_of(member)?, *member))).collect();
+        let offered: OrderedMap<_, _> = members.iter().filter_map(|member| Some((slot_of(member)?, *member))).collect();
         if offered.len() <= mode.m().into() || rewrite.plain_bytes == 0 {
             return Err("the new chunk needs data, and slots for its full parity");
         }

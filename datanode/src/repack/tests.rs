@@ -2,9 +2,8 @@
 
 mod rewrite;
 
-use std::collections::BTreeMap;
+use holdfast_common::{OrderedMap, Random};
 
-use holdfast_common::Random;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_erasure::{CodeMode, Geometry, encode};
 use holdfast_proto::data::{Cut, LostShard, Proof, RepackedPart, ShardData, ShardHeader, ShardRange, ShardSource};
@@ -73,8 +72,8 @@ fn plan(request: RepackRequest) -> Result<Repack, Denied> {
 }
 
 /// Carries an order out: what was put, by shard, and the answer.
-fn carry_out(mut repack: Repack, chunks: &[&Chunk], missing: &[u32]) -> (BTreeMap<u8, ShardPut>, RepackResponse) {
-    let mut puts = BTreeMap::new();
+fn carry_out(mut repack: Repack, chunks: &[&Chunk], missing: &[u32]) -> (OrderedMap<u8, ShardPut>, RepackResponse) {
+    let mut puts = OrderedMap::new();
     while !repack.has_ended() {
         let work = repack.next();
         assert!(!work.is_empty() || repack.has_ended(), "it waits for nothing");

@@ -1,11 +1,10 @@
 //! A group commit in memory: the records on their way to each segment, and what each changes once it is durable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{Buffer, OrderedMap, OrderedSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_common::Buffer;
 
 use super::index::Location;
 use super::record::{self, Body};
@@ -53,9 +52,9 @@ pub(super) struct Batch {
     pub(super) outcomes: Vec<Option<Outcome>>,
     /// Requests that another one of the batch answers too.
     pub(super) twins: Vec<(usize, usize)>,
-    pub(super) shards: BTreeMap<ShardKey, usize>,
-    pub(super) put_chunks: BTreeSet<ChunkKey>,
-    pub(super) deleted_chunks: BTreeSet<ChunkKey>,
+    pub(super) shards: OrderedMap<ShardKey, usize>,
+    pub(super) put_chunks: OrderedSet<ChunkKey>,
+    pub(super) deleted_chunks: OrderedSet<ChunkKey>,
     pub(super) small: Lane,
     pub(super) small_buffer: Vec<u8>,
     pub(super) bulk: Lane,

@@ -4,12 +4,10 @@
 //! an earlier one of the same batch (a delete of a chunk just put) ends the batch before it, so that within a batch
 //! every request can be decided against the index as it stands.
 
-use std::collections::BTreeSet;
+use holdfast_common::{ChunkId, Incarnation, OrderedSet};
 use std::io::IoSlice;
 use std::iter::repeat;
 use std::sync::atomic::Ordering;
-
-use holdfast_common::{ChunkId, Incarnation};
 
 use super::batch::{Batch, Change, LANE_BYTES, Payload, Written, merge, padded};
 use super::index::{Entry, Location};
@@ -216,7 +214,7 @@ impl Store {
             return None;
         }
         let key = |chunk| ChunkKey { volume: *volume, chunk };
-        let mut present = BTreeSet::new();
+        let mut present = OrderedSet::new();
         for chunk in chunks {
             let target = |shard| Target { chunk: *chunk, shard: Some(shard) };
             present.extend(state.index.shards_of(&key(*chunk)).map(target));

@@ -5,7 +5,7 @@
 
 mod reservations;
 
-use std::collections::BTreeMap;
+use holdfast_common::OrderedMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -168,7 +168,7 @@ impl Budget {
 /// Reservations on the disks of one file system.
 #[derive(Debug, Default)]
 struct Shelf {
-    disks: BTreeMap<u64, Reservations>,
+    disks: OrderedMap<u64, Reservations>,
     recalling_until: Duration,
 }
 
@@ -192,7 +192,7 @@ pub(crate) struct Shelves(Arc<Mutex<ByFileSystem>>);
 
 #[derive(Debug, Default)]
 struct ByFileSystem {
-    shelves: BTreeMap<u64, Arc<Mutex<Shelf>>>,
+    shelves: OrderedMap<u64, Arc<Mutex<Shelf>>>,
     members_count: u64,
 }
 

@@ -1,6 +1,6 @@
 //! Reads that failed one after another: a disk of which nothing can be read any more is not one with damaged shards.
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -12,7 +12,7 @@ pub(super) const PLACES_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Unread {
     is_any: AtomicBool,
-    places: Mutex<BTreeSet<String>>,
+    places: Mutex<OrderedSet<String>>,
 }
 
 impl Unread {

@@ -1,12 +1,11 @@
 //! Facts of volumes that a disk must remember beyond their shards: floors (R4), assignments to slots and drops. A small file,
 //! replaced as a whole.
 
-use std::collections::BTreeMap;
+use holdfast_common::{ChunkId, Incarnation, OrderedMap, VolumeId};
 use std::io;
 
 use bytes::BufMut as _;
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
-use holdfast_common::{ChunkId, Incarnation, VolumeId};
 
 use super::fields::FieldReader;
 use super::types::VolumeKey;
@@ -33,7 +32,7 @@ pub(crate) struct VolumeState {
 
 /// Floors, assignments and drops of a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Volumes(pub(crate) BTreeMap<VolumeKey, VolumeState>);
+pub(crate) struct Volumes(pub(crate) OrderedMap<VolumeKey, VolumeState>);
 
 /// Reason why the file could not be used.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! The settings of a gateway, and how its memory is divided.
 
-use std::collections::BTreeMap;
+use holdfast_common::OrderedMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub struct Config {
     /// Buckets that can be in use at once.
     pub open_buckets: usize,
     /// The targets of notifications, by name.
-    pub webhooks: BTreeMap<String, Webhook>,
+    pub webhooks: OrderedMap<String, Webhook>,
     /// The volumes of the blob API, with their names.
     pub blob_volumes: Vec<(String, Tree)>,
     /// The length of a day in lifecycle rules. Only tests shorten it.

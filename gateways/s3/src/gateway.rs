@@ -1,6 +1,6 @@
 //! What all requests share.
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
 use std::sync::Arc;
 
 use holdfast_admin::Admin;
@@ -24,7 +24,7 @@ pub(crate) struct Gateway {
     pub(crate) pacing: Pacing,
     pub(crate) loans: Loans,
     /// The buckets whose lifecycle sweep needs another slice.
-    pub(crate) unfinished_sweeps: Mutex<BTreeSet<String>>,
+    pub(crate) unfinished_sweeps: Mutex<OrderedSet<String>>,
 }
 
 impl Gateway {

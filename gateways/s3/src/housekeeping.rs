@@ -4,13 +4,12 @@ mod position;
 mod rules;
 mod slices;
 
-use std::collections::BTreeMap;
+use holdfast_common::{InodeId, OrderedMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
 use holdfast_client::{Error, Lock};
-use holdfast_common::InodeId;
 use holdfast_control::{Outcome, Periodic};
 use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_proto::duties::{Duty, PassState};
@@ -44,7 +43,7 @@ const DELIVERY: &str = "delivery";
 
 /// Delivers the events of the open buckets, and closes those that are idle or gone.
 pub(crate) async fn tend(gateway: Arc<Gateway>) {
-    let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
+    let (mut tasks, mut running) = (JoinSet::new(), OrderedMap::<_, AbortHandle>::new());
     let mut periodic = Periodic::new(&gateway.duties, ROUND);
     while periodic.next_round().await {
         while tasks.try_join_next().is_some() {}

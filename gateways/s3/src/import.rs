@@ -23,7 +23,7 @@ pub use holdfast_sigv4::Signer;
 pub use listing::count_keys;
 pub use report::{Problem, Report, Totals};
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ struct Run {
     has_versions: bool,
     has_locks: bool,
     /// The subresources of objects that need not be requested any more.
-    settled: Mutex<BTreeSet<&'static str>>,
+    settled: Mutex<OrderedSet<&'static str>>,
 }
 
 impl Run {

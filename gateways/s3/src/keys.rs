@@ -1,6 +1,6 @@
 //! A copy of the cluster's access keys, and of the directories that its credentials need. It stays in use while no volume manager answers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{OrderedMap, OrderedSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,14 +21,14 @@ const STALE_AFTER: Duration = Duration::from_secs(15);
 #[derive(Default)]
 struct Bindings {
     /// Volumes and inodes.
-    directories: BTreeSet<(u64, u64)>,
+    directories: OrderedSet<(u64, u64)>,
     /// When they were requested. `None` while there can be no new ones: the cluster is open, or no volume manager answers.
     as_of: Option<Instant>,
 }
 
 pub(crate) struct Keys {
     admin: Admin,
-    by_id: RwLock<BTreeMap<String, Arc<AccessKey>>>,
+    by_id: RwLock<OrderedMap<String, Arc<AccessKey>>>,
     bindings: RwLock<Bindings>,
     answered: RwLock<Option<Instant>>,
     /// Otherwise an older answer could be stored last.

@@ -1,6 +1,6 @@
 //! Queues requests for their turn and for memory, so that no address and no bucket shuts out the others (decision 30).
 
-use std::collections::BTreeMap;
+use holdfast_common::OrderedMap;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -107,7 +107,7 @@ async fn acquire(semaphore: &Arc<Semaphore>, count: u32) -> OwnedSemaphorePermit
 struct Keyed<K> {
     permits_count: usize,
     /// With the number of keys at which the unused ones are removed.
-    all: Mutex<(BTreeMap<K, Weak<Semaphore>>, usize)>,
+    all: Mutex<(OrderedMap<K, Weak<Semaphore>>, usize)>,
 }
 
 impl<K: Ord> Keyed<K> {

@@ -6,6 +6,7 @@ mod post;
 mod router;
 mod snowball;
 
+use holdfast_serving::task::Boxed;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -66,19 +67,19 @@ impl Server {
             let gateway = Arc::new(Gateway::new(Arc::new(config), admin));
             gateway.keys.refresh().await?;
             let (mut tasks, shared) = (JoinSet::new(), Arc::clone(&gateway));
-            tasks.spawn(async move { shared.keys.follow().await });
+            tasks.spawn::<Boxed>(Box::pin(async move { shared.keys.follow().await }));
             let shared = Arc::clone(&gateway);
-            tasks.spawn(async move { shared.buckets.balance().await });
-            tasks.spawn(housekeeping::tend(Arc::clone(&gateway)));
-            tasks.spawn(housekeeping::sweep_all(Arc::clone(&gateway)));
-            tasks.spawn(housekeeping::repeat_failed_sweeps(Arc::clone(&gateway)));
+            tasks.spawn::<Boxed>(Box::pin(async move { shared.buckets.balance().await }));
+            tasks.spawn::<Boxed>(Box::pin(housekeeping::tend(Arc::clone(&gateway))));
+            tasks.spawn::<Boxed>(Box::pin(housekeeping::sweep_all(Arc::clone(&gateway))));
+            tasks.spawn::<Boxed>(Box::pin(housekeeping::repeat_failed_sweeps(Arc::clone(&gateway))));
             let config = Arc::clone(&gateway.config);
             let locate = move || Some(config.volmgr.parse::<Volmgrs>().ok()?.with_keyring(&config.keyring().ok()?));
-            tasks.spawn(gateway.duties.clone().publish_until(
+            tasks.spawn::<Boxed>(Box::pin(gateway.duties.clone().publish_until(
                 format!("S3 gateway at {address}"),
                 locate,
                 Stop::default(),
-            ));
+            )));
             let (front, budgeted) = (Arc::new(Front::new(Arc::clone(&gateway))), gateway.config.connections_max());
             let shared = Arc::clone(&gateway);
             let port = Port {

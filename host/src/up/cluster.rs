@@ -1,11 +1,11 @@
 //! Starts the roles of an `up` cluster, and waits until they work.
 
+use holdfast_common::{ClusterId, Order};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::cluster::{nodes_of, spare_volmgrs};
 use holdfast_admin::{Admin, Error};
-use holdfast_common::ClusterId;
 use holdfast_proto::control::{
     ChangeVolmgrsRequest, CreateVolumeRequest, Role, SetVolumeRequest, Volume, VolumeOptions, VolumeState,
 };
@@ -130,8 +130,8 @@ impl Cluster {
                 progress.say(format!("starting nodes, {done} of {count}"));
             }
         }
-        roles.sort_by_key(|role| (role.kind == RoleKind::Datanode, role.index));
-        absent.sort_by_key(|absent| absent.role.index);
+        roles.order_by_key(|role| (role.kind == RoleKind::Datanode, role.index));
+        absent.order_by_key(|absent| absent.role.index);
         Ok((roles, absent))
     }
 

@@ -1,6 +1,7 @@
 //! The private directory of the segment files. All access goes through its descriptor, which also holds the lock, so that replacing
 //! the path redirects no write or deletion.
 
+use holdfast_common::Order;
 use std::fs::{DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -68,7 +69,7 @@ impl Directory {
                 segments.push((segment, found.st_size.unsigned_abs()));
             }
         }
-        segments.sort_unstable();
+        segments.order();
         Ok(segments)
     }
 

@@ -1,13 +1,12 @@
 //! The cache in a real directory.
 
-use std::collections::BTreeSet;
+use holdfast_common::{ChunkId, ClusterId, OrderedSet, Random, VolumeId};
 use std::fs::{self, File};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_common::{ChunkId, ClusterId, Random, VolumeId};
 use tempfile::tempdir;
 
 use crate::directory::NAME;
@@ -73,7 +72,7 @@ fn a_segment_has_the_documented_bytes() {
 
 #[test]
 fn overlapping_writes_store_each_page_once_and_survive_reopening() {
-    let (parent, mut random, mut model) = (tempdir().unwrap(), Random::new(1), BTreeSet::new());
+    let (parent, mut random, mut model) = (tempdir().unwrap(), Random::new(1), OrderedSet::new());
     let mut below = |bound| u16::try_from(random.below(bound)).unwrap();
     for segments_count in 1..=3 {
         let mut cache = Cache::open(parent.path());

@@ -21,7 +21,7 @@ use crate::packing::{self, Encryption};
 use crate::runtime::{Runtime, Work, within};
 use crate::vital::{self, Locked};
 use futures::future::join_all;
-use holdfast_common::{Ascending, ChunkId, VolumeId};
+use holdfast_common::{ChunkId, OrderedMap, VolumeId};
 use holdfast_proto::control::VolumeState;
 use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest};
 use holdfast_proto::meta::Code;
@@ -44,7 +44,7 @@ type Few<T> = SmallVec<[T; 1]>;
 
 struct Inner {
     core: Core,
-    waiting: Ascending<OpId, oneshot::Sender<Outcome>>,
+    waiting: OrderedMap<OpId, oneshot::Sender<Outcome>>,
     next_op: u64,
     /// When the timer will step the core.
     armed: Option<Moment>,
@@ -105,7 +105,7 @@ impl Shell {
     ) -> Arc<Self> {
         let inner = Inner {
             core: make(moment(&*runtime)),
-            waiting: Ascending::default(),
+            waiting: OrderedMap::default(),
             next_op: 0,
             armed: None,
             ledger: None,

@@ -2,7 +2,6 @@
 //!
 //! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
-mod ascending;
 mod buffer;
 pub mod build;
 pub mod checksum;
@@ -17,6 +16,7 @@ pub mod meter;
 pub mod mode;
 mod number;
 mod offset;
+pub mod ordered;
 mod pager;
 mod pauses;
 pub mod proof;
@@ -26,7 +26,6 @@ pub mod switches;
 pub mod test_size;
 mod uncompared;
 
-pub use ascending::Ascending;
 pub use buffer::Buffer;
 pub use cores::cores_count;
 pub use flags::{AclKind, InodeFlags, Rights};
@@ -35,6 +34,7 @@ pub use ids::{
     SessionId, VolumeId,
 };
 pub use offset::FileOffset;
+pub use ordered::{Order, OrderedMap, OrderedSet};
 pub use pager::Pager;
 pub use pauses::Pauses;
 pub use raft::{LogIndex, RaftGroupId, Term};

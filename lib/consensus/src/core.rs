@@ -4,11 +4,10 @@
 //! The order that must hold is `inputs -> collect -> (shell makes records durable) -> persisted -> collect ...`: votes,
 //! append responses and answers leave only after what they promise is durable; a leader's own messages may go before.
 
-use std::collections::BTreeMap;
+use holdfast_common::{LogIndex, NodeId, OrderedMap, RaftGroupId, Random, ReplicaId, Term};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, ReplicaId, Term};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, Ready, Storage};
 
@@ -98,7 +97,7 @@ pub(crate) struct GroupCore<P, R> {
     /// Ticks during which votes are not given: in its former life this replica may have heard a leader whose lease runs.
     quiet_ticks: usize,
     ticks_to_beat: usize,
-    proposals: BTreeMap<LogIndex, (Term, P)>,
+    proposals: OrderedMap<LogIndex, (Term, P)>,
     proposals_term: Term,
     reads: Reads<R>,
     sleep: Sleep,
@@ -113,10 +112,10 @@ pub(crate) struct GroupCore<P, R> {
     /// A local snapshot whose record is on its way to the disk.
     written: Option<(SnapshotMark, Members)>,
     /// Followers that have a snapshot's file and may be restoring it, or that refused it, with the ticks until it is sent again.
-    restoring: BTreeMap<u64, usize>,
+    restoring: OrderedMap<u64, usize>,
     /// Followers that were sent a snapshot and have not caught up, with their ticks of silence.
-    recovering: BTreeMap<u64, usize>,
-    failed_transfers: BTreeMap<u64, FailedTransfers>,
+    recovering: OrderedMap<u64, usize>,
+    failed_transfers: OrderedMap<u64, FailedTransfers>,
     footprint: Footprint,
     /// Members as of the state that is being written.
     freezing: Option<Members>,
@@ -191,7 +190,7 @@ impl<P, R> GroupCore<P, R> {
             knock_ticks: 0,
             quiet_ticks: 0,
             ticks_to_beat: HEARTBEAT_TICKS,
-            proposals: BTreeMap::new(),
+            proposals: OrderedMap::new(),
             proposals_term: Term::ZERO,
             reads: Reads::new(lease_ns(&options)),
             sleep: Sleep::default(),
@@ -202,9 +201,9 @@ impl<P, R> GroupCore<P, R> {
             logged,
             delivered: None,
             written: None,
-            restoring: BTreeMap::new(),
-            recovering: BTreeMap::new(),
-            failed_transfers: BTreeMap::new(),
+            restoring: OrderedMap::new(),
+            recovering: OrderedMap::new(),
+            failed_transfers: OrderedMap::new(),
             footprint: Footprint::default(),
             freezing: None,
             freeze_wanted: false,

@@ -2,12 +2,11 @@
 //! batch, sync once, then send, apply and answer what that allows. One drives at a time: the thread, or a visitor (see
 //! [`crate::queue`]), who never gets to the disk and leaves his records to the thread.
 
-use std::collections::BTreeMap;
+use holdfast_common::{OrderedMap, RaftGroupId};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use holdfast_common::RaftGroupId;
 use holdfast_common::clock;
 use holdfast_metrics::serial::Section;
 use holdfast_metrics::{Layer, Stopwatch};
@@ -37,7 +36,7 @@ mod site;
 pub(crate) mod worker;
 
 /// The Raft groups of a node as its handles see them.
-pub(crate) type Groups<S> = Arc<RwLock<BTreeMap<RaftGroupId, Group<S>>>>;
+pub(crate) type Groups<S> = Arc<RwLock<OrderedMap<RaftGroupId, Group<S>>>>;
 type TurnEffects = Effects<ProposeTicket, ReadTicket>;
 
 /// Parts that driving needs.
@@ -66,14 +65,14 @@ pub(crate) type Seat<S> = Arc<Mutex<Option<Driver<S>>>>;
 
 /// Creations and drops of a turn, answered when they are durable.
 struct Controls<S> {
-    created: BTreeMap<RaftGroupId, Group<S>>,
+    created: OrderedMap<RaftGroupId, Group<S>>,
     dropped: Vec<RaftGroupId>,
     tickets: Vec<ControlTicket>,
 }
 
 impl<S> Default for Controls<S> {
     fn default() -> Self {
-        Self { created: BTreeMap::new(), dropped: Vec::new(), tickets: Vec::new() }
+        Self { created: OrderedMap::new(), dropped: Vec::new(), tickets: Vec::new() }
     }
 }
 
@@ -225,7 +224,7 @@ impl<S: StateMachine> Driver<S> {
     fn make_durable(
         &mut self,
         mut records: Vec<Record>,
-        created: &BTreeMap<RaftGroupId, Group<S>>,
+        created: &OrderedMap<RaftGroupId, Group<S>>,
     ) -> Result<(), StopReason> {
         while !records.is_empty() {
             let frees_replay = self.replay_memory.note(&records);
@@ -286,7 +285,7 @@ impl<S: StateMachine> Driver<S> {
         controls.tickets.into_iter().for_each(|ticket| drop(ticket.send(Ok(()))));
     }
 
-    fn perform(&mut self, effects: TurnEffects, created: &BTreeMap<RaftGroupId, Group<S>>) -> Vec<Record> {
+    fn perform(&mut self, effects: TurnEffects, created: &OrderedMap<RaftGroupId, Group<S>>) -> Vec<Record> {
         let mut site = DriverSite {
             outbox: &*self.outbox,
             groups: &self.groups,

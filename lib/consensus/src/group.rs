@@ -1,11 +1,10 @@
 //! The handle of one Raft group on this node: propose, read, look.
 
-use std::collections::BTreeSet;
+use holdfast_common::{LogIndex, OrderedSet, RaftGroupId, clock};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, RaftGroupId, clock};
 use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, oneshot, watch};
@@ -20,7 +19,7 @@ use crate::turn::{Advice, Input};
 pub(crate) struct Common {
     queue: Arc<Queue>,
     command_bytes_max: usize,
-    changed: Mutex<BTreeSet<RaftGroupId>>,
+    changed: Mutex<OrderedSet<RaftGroupId>>,
     change: Notify,
 }
 
@@ -29,7 +28,7 @@ impl Common {
         Self { queue, command_bytes_max, changed: Mutex::default(), change: Notify::new() }
     }
 
-    pub(crate) async fn take_changed(&self) -> BTreeSet<RaftGroupId> {
+    pub(crate) async fn take_changed(&self) -> OrderedSet<RaftGroupId> {
         self.change.notified().await;
         std::mem::take(&mut self.changed.lock())
     }

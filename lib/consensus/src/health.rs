@@ -1,9 +1,8 @@
 //! The space and the checkpoints of a node's log, for its health report.
 
-use std::collections::BTreeMap;
+use holdfast_common::{OrderedMap, RaftGroupId};
 use std::io;
 
-use holdfast_common::RaftGroupId;
 use parking_lot::Mutex;
 
 /// The condition of a node's log at one moment.
@@ -16,7 +15,7 @@ pub struct LogHealth {
     /// Checkpoints written since the start.
     pub checkpoints_count: u64,
     /// The groups whose last checkpoint has failed, with the error.
-    pub failed_checkpoints: BTreeMap<RaftGroupId, String>,
+    pub failed_checkpoints: OrderedMap<RaftGroupId, String>,
 }
 
 /// Written by the driver and the workers, and readable while they wait for the disk.

@@ -1,12 +1,11 @@
 //! A node: the log, the snapshots and the driver of all Raft groups of a process.
 
-use std::collections::BTreeSet;
+use holdfast_common::{NodeId, OrderedSet, RaftGroupId, random_bytes};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use holdfast_common::{NodeId, RaftGroupId, random_bytes};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
@@ -218,7 +217,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Waits for groups whose role, term, leader, members or sleep have changed since the last call. For one caller.
-    pub async fn changed(&self) -> BTreeSet<RaftGroupId> {
+    pub async fn changed(&self) -> OrderedSet<RaftGroupId> {
         self.common.take_changed().await
     }
 

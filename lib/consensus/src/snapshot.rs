@@ -2,11 +2,10 @@
 
 pub(crate) use crate::checkpoint::{SNAPSHOT_VERSION, SnapshotError, SnapshotHeader, name, parse_name};
 
-use std::collections::BTreeSet;
+use holdfast_common::{OrderedSet, RaftGroupId};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use holdfast_common::RaftGroupId;
 use holdfast_storage::{Cursor, Directory, DiskFile};
 
 use crate::checkpoint::pages::{self, PageFile, PageFiles};
@@ -204,7 +203,7 @@ fn remove_now(disk: &dyn Directory, reserve: &Reserve, group: RaftGroupId, file:
 }
 
 /// Numbers of the snapshots of a group, also of one of which only page files are left.
-pub(crate) fn files_of(disk: &dyn Directory, pages: &PageFiles, group: RaftGroupId) -> BTreeSet<u64> {
+pub(crate) fn files_of(disk: &dyn Directory, pages: &PageFiles, group: RaftGroupId) -> OrderedSet<u64> {
     let names = disk.list().unwrap_or_default();
     let files = names.iter().filter_map(|name| parse_name(name));
     files.filter(|(owner, _)| *owner == group).map(|(_, file)| file).chain(pages.checkpoints_of(group)).collect()

@@ -1,11 +1,10 @@
 //! All Raft groups of a node as one sans-IO core: a turn takes inputs, says what must be durable, and then what
 //! follows. Pure; driven by `driver` and by the simulation alike.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{LogIndex, NodeId, OrderedMap, OrderedSet, RaftGroupId, Term};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, NodeId, RaftGroupId, Term};
 
 use crate::core::backlog::Outcome;
 use crate::core::effects::Effects;
@@ -117,39 +116,39 @@ pub(crate) struct NodeCore<P, R> {
     options: CoreOptions,
     groups: Replicas<P, R>,
     /// Those that want a look in the next step, though nothing came for them.
-    stirred: BTreeSet<RaftGroupId>,
+    stirred: OrderedSet<RaftGroupId>,
     /// Those that may have a backlog.
-    backlogged: BTreeSet<RaftGroupId>,
+    backlogged: OrderedSet<RaftGroupId>,
     /// Number of the next snapshot or backlog file.
     next_file: u64,
     /// Time at which this turn's inputs were taken.
     now: u64,
     /// Raft groups with something to be durable.
-    recorded: BTreeSet<RaftGroupId>,
+    recorded: OrderedSet<RaftGroupId>,
     space: Space,
     is_exhausted: bool,
-    refusals: BTreeMap<RaftGroupId, Refusal>,
+    refusals: OrderedMap<RaftGroupId, Refusal>,
     out: Effects<P, R>,
 }
 
 impl<P, R> NodeCore<P, R> {
     /// Starts with the Raft groups as the log has them. `next_file` is above all snapshot files there are.
-    pub(crate) fn new(options: CoreOptions, groups: BTreeMap<RaftGroupId, Replayed>, next_file: u64) -> Self {
+    pub(crate) fn new(options: CoreOptions, groups: OrderedMap<RaftGroupId, Replayed>, next_file: u64) -> Self {
         let groups = Replicas::resume(options, groups);
-        let (recorded, mut out) = (BTreeSet::new(), Effects::default());
+        let (recorded, mut out) = (OrderedSet::new(), Effects::default());
         out.broken = groups.loaded().filter_map(|(id, core)| Some((id, core.stopped()?.clone()))).collect();
         let stirred = groups.loaded().map(|(id, _)| id).collect();
         Self {
             options,
             groups,
             stirred,
-            backlogged: BTreeSet::new(),
+            backlogged: OrderedSet::new(),
             next_file,
             now: 0,
             recorded,
             space: Space::Ample,
             is_exhausted: false,
-            refusals: BTreeMap::new(),
+            refusals: OrderedMap::new(),
             out,
         }
     }
@@ -234,7 +233,7 @@ impl<P, R> NodeCore<P, R> {
         if inputs.iter().any(|input| matches!(input, Input::Tick)) {
             touched.extend(self.groups.unload_drowsy(!self.is_tight()));
         }
-        let mut proposals: BTreeMap<RaftGroupId, Vec<(Bytes, P)>> = BTreeMap::new();
+        let mut proposals: OrderedMap<RaftGroupId, Vec<(Bytes, P)>> = OrderedMap::new();
         let mut refused = Vec::new();
         for input in inputs {
             match input {
@@ -360,7 +359,7 @@ impl<P, R> NodeCore<P, R> {
         self.collect(recorded)
     }
 
-    fn collect(&mut self, touched: BTreeSet<RaftGroupId>) -> Effects<P, R> {
+    fn collect(&mut self, touched: OrderedSet<RaftGroupId>) -> Effects<P, R> {
         let (now, space) = (self.now, self.space);
         for group in touched {
             let records = self.out.records.len();

@@ -5,8 +5,8 @@
 //!
 //! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
+use holdfast_common::OrderedMap;
 use holdfast_proto::lease::{Lock, LockAction, LockAnswer, LockRequest, LockVerdict};
-use std::collections::BTreeMap;
 
 /// Most locks on one file. Every request looks at all of them.
 const FILE_LOCKS_MAX: usize = 16 << 10;
@@ -54,11 +54,11 @@ pub struct Wait {
 /// All locks and waits, by inode.
 #[derive(Debug, Default)]
 pub struct LockTable {
-    held: BTreeMap<u64, Vec<Lock>>,
+    held: OrderedMap<u64, Vec<Lock>>,
     /// In the order in which they came.
     waits: Vec<Wait>,
     /// Times at which descriptors of handles were closed.
-    closed: BTreeMap<(u64, u64), u64>,
+    closed: OrderedMap<(u64, u64), u64>,
     woken: Vec<Wait>,
 }
 
@@ -178,7 +178,7 @@ impl LockTable {
 
     /// Whether waiting for this would end only after its own holder has gone on.
     fn closes_circle(&self, wanted: &Lock) -> bool {
-        let (mut open, mut pids) = (vec![*wanted], BTreeMap::new());
+        let (mut open, mut pids) = (vec![*wanted], OrderedMap::new());
         while let Some(next) = open.pop() {
             for held in self.conflicts(next).filter(|held| pids.insert(holder(held), held.pid).is_none()) {
                 open.extend(self.waits.iter().map(|wait| wait.lock).filter(|lock| holder(lock) == holder(held)));

@@ -1,6 +1,6 @@
 //! Finds the block device of a directory, and the serial numbers of the drives below it, in sysfs. Needs no privileges.
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -86,7 +86,7 @@ fn describe(root: &Path, number: &str) -> Option<(String, String)> {
         Some(name) => format!("/dev/mapper/{name}"),
         None => format!("/dev/{}", device.file_name()?.display()),
     };
-    let serials: BTreeSet<_> = drives(&device, DEPTH_MAX).iter().filter_map(|drive| serial(root, drive)).collect();
+    let serials: OrderedSet<_> = drives(&device, DEPTH_MAX).iter().filter_map(|drive| serial(root, drive)).collect();
     Some((name, Vec::from_iter(serials).join(",")))
 }
 

@@ -1,6 +1,6 @@
 //! Raft snapshots on their way from node to node, in pieces: read from a file at one end, put together again at the other.
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap, RaftGroupId};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_common::checksum::crc32c;
-use holdfast_common::{NodeId, RaftGroupId};
 use holdfast_consensus::{GroupMessage, Node, Outgoing, Shortfall, SpaceClaim, StateMachine};
 use holdfast_proto::raft::{SnapshotPiece, SnapshotPieceAnswer};
 use holdfast_storage::is_no_space;
@@ -140,7 +139,7 @@ pub enum PieceRefused {
 #[derive(Default)]
 struct Transfers {
     /// The latest of each group, with the count at its last piece. A finished one stays, because its last piece may come again.
-    by_group: BTreeMap<u64, (u64, Arc<Mutex<Transfer>>)>,
+    by_group: OrderedMap<u64, (u64, Arc<Mutex<Transfer>>)>,
     pieces_count: u64,
 }
 

@@ -1,6 +1,6 @@
 //! The credential of a node or client, and whom it trusts. Both can change while it runs.
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +37,7 @@ pub(crate) struct Trust {
     pub(crate) credential: Option<Credential>,
     pub(crate) mode: Mode,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
-    pub(crate) revoked: BTreeSet<u64>,
+    pub(crate) revoked: OrderedSet<u64>,
     /// The fingerprint of the only trusted CA, for a host that enrolls.
     pub(crate) pinned: Option<[u8; 32]>,
 }

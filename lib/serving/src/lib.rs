@@ -9,6 +9,7 @@ mod admission;
 pub mod http;
 mod listener;
 pub mod metrics;
+pub mod task;
 #[cfg(test)]
 mod tests;
 

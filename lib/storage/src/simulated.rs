@@ -4,12 +4,11 @@
 //! It is deterministic: everything follows from its seed and the order of calls. It takes no time; how long operations
 //! would have taken is added up for whoever asks ([`SimulatedDisk::take_elapsed_ns`]).
 
-use std::collections::BTreeMap;
+use holdfast_common::{OrderedMap, Random};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use holdfast_common::Random;
 use parking_lot::Mutex;
 
 use crate::Directory;
@@ -39,7 +38,7 @@ enum Node {
 
 /// The machine around the disk; `life` counts its starts, and handles of an earlier life are dead.
 struct Machine {
-    nodes: BTreeMap<u64, Node>,
+    nodes: OrderedMap<u64, Node>,
     next_inode: u64,
     life: u64,
     operations: u64,
@@ -84,7 +83,7 @@ fn dead() -> io::Error {
 impl Machine {
     fn new(seed: u64) -> Self {
         Self {
-            nodes: BTreeMap::from([(ROOT, Node::Directory(Names::default()))]),
+            nodes: OrderedMap::from([(ROOT, Node::Directory(Names::default()))]),
             next_inode: ROOT + 1,
             life: 1,
             operations: 0,
@@ -191,7 +190,7 @@ impl Machine {
         self.open_count = 0;
         self.trouble.forget_planned();
         self.trouble.counts.crashes += 1;
-        let mut reached = BTreeMap::new();
+        let mut reached = OrderedMap::new();
         let mut waiting = vec![ROOT];
         while let Some(inode) = waiting.pop() {
             let Some(mut node) = self.nodes.remove(&inode) else { continue };

@@ -1,6 +1,6 @@
 //! Requests of one connection whose caller no longer waits.
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ pub(crate) struct Cancellations(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    streams: BTreeSet<u64>,
+    streams: OrderedSet<u64>,
     is_closed: bool,
 }
 

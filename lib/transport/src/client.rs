@@ -4,7 +4,7 @@ mod deadline;
 mod lane;
 mod link;
 
-use std::collections::BTreeMap;
+use holdfast_common::OrderedMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +60,7 @@ struct Inner {
     identity: Identity,
     limits: ClientLimits,
     runtime: Handle,
-    peers: Mutex<BTreeMap<SocketAddr, Arc<[Lane]>>>,
+    peers: Mutex<OrderedMap<SocketAddr, Arc<[Lane]>>>,
 }
 
 impl Client {

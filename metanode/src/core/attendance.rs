@@ -6,9 +6,8 @@
 
 use super::leases::{Leases, Lessor, SharedLessor};
 use holdfast_common::limits::SESSION_LEASE_MS;
-use holdfast_common::{DiskId, InodeId, SessionId, Term};
+use holdfast_common::{DiskId, InodeId, OrderedMap, OrderedSet, SessionId, Term};
 use holdfast_table::{Sabotage, Table};
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// A session silent for this long is expired: its lease and a tenth, for the client counts from when it sent (R20).
@@ -29,14 +28,14 @@ struct Attendee {
     attached: bool,
     /// Its expiry is proposed: no sign of life counts any more, and no keep-alive is answered (R20).
     ending: bool,
-    open: BTreeSet<InodeId>,
+    open: OrderedSet<InodeId>,
     /// Disks that did not answer it of late.
-    unreached: BTreeSet<DiskId>,
+    unreached: OrderedSet<DiskId>,
 }
 
 impl Attendee {
     fn new(renewed_ms: u64, attached: bool) -> Self {
-        Self { renewed_ms, attached, ending: false, open: BTreeSet::new(), unreached: BTreeSet::new() }
+        Self { renewed_ms, attached, ending: false, open: OrderedSet::new(), unreached: OrderedSet::new() }
     }
 }
 
@@ -56,17 +55,17 @@ pub(crate) struct Attendance {
     term: Term,
     /// Time of the last look for silent sessions.
     looked_ms: Option<u64>,
-    sessions: BTreeMap<SessionId, Attendee>,
-    open_counts: BTreeMap<InodeId, u32>,
+    sessions: OrderedMap<SessionId, Attendee>,
+    open_counts: OrderedMap<InodeId, u32>,
     /// Creates under way.
-    creates: BTreeSet<u64>,
+    creates: OrderedSet<u64>,
     next_create: u64,
     /// Orphans seen, with the first create that began after: an earlier one may be about to register it as open.
-    seen: BTreeMap<InodeId, u64>,
+    seen: OrderedMap<InodeId, u64>,
     /// Orphans whose reaping is proposed: nobody may open them any more.
-    reaping: BTreeSet<InodeId>,
+    reaping: OrderedSet<InodeId>,
     /// Sessions that leave recalls unanswered, or do not attach: no sign of life counts (R20).
-    pub(crate) shunned: BTreeSet<SessionId>,
+    pub(crate) shunned: OrderedSet<SessionId>,
     /// They follow the term by themselves, behind a read barrier.
     pub(crate) leases: Leases,
     sabotage: Sabotage,
@@ -168,8 +167,8 @@ impl Attendance {
     }
 
     /// Disks that clients do not reach, each with their number.
-    pub(crate) fn unreached(&self) -> BTreeMap<DiskId, u32> {
-        let mut counts = BTreeMap::new();
+    pub(crate) fn unreached(&self) -> OrderedMap<DiskId, u32> {
+        let mut counts = OrderedMap::new();
         let disks = self.sessions.values().flat_map(|attendee| &attendee.unreached);
         disks.for_each(|disk| *counts.entry(*disk).or_default() += 1);
         counts

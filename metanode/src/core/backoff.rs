@@ -1,13 +1,12 @@
 //! When disks are asked again that did not answer, or refused.
 
 use super::patience::{PAUSE_MS_MIN, Patience};
-use holdfast_common::{DiskId, Pauses};
-use std::collections::BTreeMap;
+use holdfast_common::{DiskId, OrderedMap, Pauses};
 
 /// The pauses of disks that failed and did not do what was asked since.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff {
-    pauses: BTreeMap<DiskId, Pause>,
+    pauses: OrderedMap<DiskId, Pause>,
     patience: Patience,
 }
 
@@ -21,7 +20,7 @@ struct Pause {
 
 impl Backoff {
     pub(crate) fn new(patience: Patience) -> Self {
-        Self { pauses: BTreeMap::new(), patience }
+        Self { pauses: OrderedMap::new(), patience }
     }
 
     /// It did not answer, or refused: the next pause is twice as long.

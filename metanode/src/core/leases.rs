@@ -32,13 +32,12 @@ use bytes::Bytes;
 use contests::Contests;
 use directories::Directories;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, SESSION_LEASE_MS};
-use holdfast_common::{InodeId, Rights, SessionId, Term};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet, Rights, SessionId, Term};
 use holdfast_locks::LockTable;
 use holdfast_proto::lease::{ByteRange, LockAnswer, Recall, RecallKind};
 use holdfast_proto::meta::Kind;
 use holdfast_table::{Need, Sabotage, Table};
 use ranges::Ranges;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A renewal has run out after this, also by a clock that is a tenth slower.
@@ -83,7 +82,7 @@ struct Holder {
     /// Its last renewal has run out by then.
     believes_until_ms: u64,
     /// Unanswered, by stamp.
-    recalls: BTreeMap<u64, InodeId>,
+    recalls: OrderedMap<u64, InodeId>,
     /// Number of its newest watch, and whether that is being kept.
     last_watch: (u64, bool),
     /// Number and answer of its last request about locks.
@@ -110,7 +109,7 @@ struct Pending {
 #[derive(Debug, Default)]
 struct Fading {
     until_ms: u64,
-    recalled: BTreeSet<Bytes>,
+    recalled: OrderedSet<Bytes>,
 }
 
 /// Leases and locks of one table.
@@ -121,32 +120,32 @@ pub(crate) struct Leases {
     pub(crate) stamp: AtomicU64,
     leases: Records,
     pub(crate) limit: LeaseLimit,
-    holders: BTreeMap<SessionId, Holder>,
+    holders: OrderedMap<SessionId, Holder>,
     rate_share: rates::Share,
     /// By inode and stamp.
-    recalls: BTreeMap<(InodeId, u64), Pending>,
-    fading: BTreeMap<(InodeId, SessionId), Fading>,
+    recalls: OrderedMap<(InodeId, u64), Pending>,
+    fading: OrderedMap<(InodeId, SessionId), Fading>,
     /// Inodes and names that entries in the log are about to change, each with a stamp of its own.
-    claims: BTreeMap<(InodeId, u64), (SessionId, Need)>,
+    claims: OrderedMap<(InodeId, u64), (SessionId, Need)>,
     contests: Contests,
     directories: Directories,
     /// Only for leases on shared files; any other lease has the default.
-    ranges: BTreeMap<(InodeId, SessionId), Ranges>,
+    ranges: OrderedMap<(InodeId, SessionId), Ranges>,
     /// Sessions from former terms that have not attached. They may hold anything of files below `first_new`.
-    absent: BTreeSet<SessionId>,
+    absent: OrderedSet<SessionId>,
     /// Those of them that a former leader may have allowed to defer changes.
-    absent_deferring: BTreeSet<SessionId>,
+    absent_deferring: OrderedSet<SessionId>,
     first_new: InodeId,
     /// Time for which they were waited for, as of `tidied_ms`.
     absent_for_ms: u64,
     tidied_ms: u64,
     /// Times until which sessions may believe a former leader.
-    former: BTreeMap<SessionId, u64>,
+    former: OrderedMap<SessionId, u64>,
     /// A replica waits to show another tree. No directory is leased until then.
     switching_until_ms: u64,
     locks: LockTable,
     /// Files of which a session may have made a lock shared in a former term, unheard. Nobody else locks them before it asks again.
-    downgrading: BTreeMap<SessionId, InodeId>,
+    downgrading: OrderedMap<SessionId, InodeId>,
     /// The last barrier for which all watches were woken.
     announced_barrier: u64,
     outage: barrier::Outage,
@@ -173,7 +172,7 @@ impl Leases {
     }
 
     /// The leases beside their table, at a moment.
-    pub(super) fn at<'a>(&'a mut self, table: &'a Table, reaping: &'a BTreeSet<InodeId>, now_ms: u64) -> Lessor<'a> {
+    pub(super) fn at<'a>(&'a mut self, table: &'a Table, reaping: &'a OrderedSet<InodeId>, now_ms: u64) -> Lessor<'a> {
         Lessor { all: self, table, reaping, now_ms, stamp: 0, needs_exclusive: false }
     }
 
@@ -181,7 +180,7 @@ impl Leases {
     pub(super) fn shared_at<'a>(
         &'a self,
         table: &'a Table,
-        reaping: &'a BTreeSet<InodeId>,
+        reaping: &'a OrderedSet<InodeId>,
         now_ms: u64,
     ) -> SharedLessor<'a> {
         Lessor { all: self, table, reaping, now_ms, stamp: 0, needs_exclusive: false }
@@ -245,7 +244,7 @@ pub(crate) struct Lessor<'a, L = &'a mut Leases> {
     all: L,
     pub(crate) table: &'a Table,
     /// Orphans whose reaping is proposed.
-    reaping: &'a BTreeSet<InodeId>,
+    reaping: &'a OrderedSet<InodeId>,
     now_ms: u64,
     /// Of the grants that are being made.
     stamp: u64,
@@ -258,7 +257,7 @@ impl Lessor<'_> {
     pub(crate) fn lead(&mut self, term: Term) -> bool {
         if term > self.all.term {
             let inherits = self.table.gives_leases();
-            let absent: BTreeSet<_> = self.table.sessions().into_iter().filter(|_| inherits).collect();
+            let absent: OrderedSet<_> = self.table.sessions().into_iter().filter(|_| inherits).collect();
             *self.all = Leases {
                 term,
                 stamp: self.all.last_stamp().into(),
@@ -277,7 +276,7 @@ impl Lessor<'_> {
     }
 
     /// Forgets what has run out, and keeps the bound. Answers the sessions that have used up the leader's patience.
-    pub(crate) fn tidy(&mut self) -> BTreeSet<SessionId> {
+    pub(crate) fn tidy(&mut self) -> OrderedSet<SessionId> {
         let now_ms = self.now_ms;
         self.all.absent_for_ms += now_ms.saturating_sub(self.all.tidied_ms).min(ROUND_MS_MAX);
         self.all.tidied_ms = now_ms;
@@ -370,7 +369,8 @@ impl Lessor<'_> {
 
     /// Recalls the leases of others that have one of these rights.
     fn recall(&mut self, asker: SessionId, inode: InodeId, with: Rights) {
-        let recalled: BTreeSet<_> = self.all.pending(inode, RecallKind::Cache).map(|pending| pending.session).collect();
+        let recalled: OrderedSet<_> =
+            self.all.pending(inode, RecallKind::Cache).map(|pending| pending.session).collect();
         let holders: Vec<_> = self.all.others(asker, inode, with).filter(|it| !recalled.contains(it)).collect();
         holders.into_iter().for_each(|session| self.recall_cache(session, inode));
     }
@@ -379,7 +379,7 @@ impl Lessor<'_> {
         self.send(session, recall_of(RecallKind::Cache, inode));
         if self.is_directory_for(session, inode) {
             let until_ms = self.all.believes_until_ms(session);
-            self.all.fading.insert((inode, session), Fading { until_ms, recalled: BTreeSet::new() });
+            self.all.fading.insert((inode, session), Fading { until_ms, recalled: OrderedSet::new() });
         }
     }
 
@@ -395,7 +395,7 @@ impl<L: LeaseAccess> Lessor<'_, L> {
 
     /// Whether another session that has not attached may have the file open (R19), or may have deferred changes of the inode (R21).
     fn is_in_doubt(&self, asker: SessionId, inode: InodeId) -> bool {
-        let has_other = |sessions: &BTreeSet<SessionId>| sessions.iter().any(|session| *session != asker);
+        let has_other = |sessions: &OrderedSet<SessionId>| sessions.iter().any(|session| *session != asker);
         let may_be_deferred = has_other(&self.all.absent_deferring) && !self.all.breaks(Sabotage::DeferringNotAwaited);
         inode < self.all.first_new
             && has_other(&self.all.absent)

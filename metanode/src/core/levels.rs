@@ -3,11 +3,10 @@
 //! They are not replicated: a leader learns each from the session's next keep-alive. Session ids are never reused within a table, so
 //! a level once learnt stays true.
 
-use holdfast_common::SessionId;
 use holdfast_common::limits::PROTOCOL_LEVEL;
+use holdfast_common::{Order, OrderedMap, SessionId};
 use holdfast_proto::control::{ClientLevels, OlderClient};
 use holdfast_proto::meta::SessionInfo;
-use std::collections::BTreeMap;
 
 /// Most clients that a report names.
 const NAMED_MAX: usize = 4;
@@ -16,7 +15,7 @@ const DESCRIPTION_CHARS_MAX: usize = 80;
 
 /// Levels of the sessions that this replica has heard.
 #[derive(Debug, Default)]
-pub(crate) struct SessionLevels(BTreeMap<SessionId, u32>);
+pub(crate) struct SessionLevels(OrderedMap<SessionId, u32>);
 
 impl SessionLevels {
     pub(crate) fn note(&mut self, session: SessionId, level: u32) {
@@ -34,7 +33,7 @@ impl SessionLevels {
     pub(crate) fn report(&mut self, mut sessions: Vec<SessionInfo>) -> ClientLevels {
         self.0.retain(|id, _| sessions.binary_search_by_key(&id.0, |info| info.session).is_ok());
         self.describe(&mut sessions);
-        sessions.sort_by_key(|info| info.protocol_level);
+        sessions.order_by_key(|info| info.protocol_level);
         let named = |info: &SessionInfo| {
             let description = info.description.chars().take(DESCRIPTION_CHARS_MAX).collect();
             OlderClient { session: info.session, level: info.protocol_level.unwrap_or(0), description }

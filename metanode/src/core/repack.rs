@@ -31,7 +31,7 @@ use batch::{Batch, Purpose};
 use compact::Compactor;
 use convert::Converter;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{ChunkId, Term};
+use holdfast_common::{ChunkId, OrderedMap, Term};
 use holdfast_proto::data::Status;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ChunkRecord, Code, MutateResponse, Repack, TakeChunks};
@@ -39,7 +39,6 @@ use holdfast_proto::storage::Conversion;
 use holdfast_table::{REPACKING_LEVEL, Sabotage, TAKEN_CHUNKS, Table};
 use order::{ORDERS_MIN, has_key, orders_max, place, request};
 use spill::Spill;
-use std::collections::BTreeMap;
 use std::ops::Range;
 pub(super) use survey::FULL_PERCENT;
 
@@ -77,7 +76,7 @@ pub(crate) struct Repacker {
     /// Waits for chunk ids.
     ready: Option<Batch>,
     /// With the record of the new chunk, unless its datanode chooses that.
-    under_way: BTreeMap<ChunkId, (Option<ChunkRecord>, Batch)>,
+    under_way: OrderedMap<ChunkId, (Option<ChunkRecord>, Batch)>,
     /// Their limit, by the layout of the last one.
     orders_max: usize,
     /// New chunks that are durable, with what is to lead there. One with an empty batch is incomplete, and only enters the table to be freed.

@@ -5,7 +5,8 @@ use crate::machine::{TableMachine, incarnation_of, volume_of};
 use holdfast_common::limits::{HEARTBEAT_TABLES_MAX, PROTOCOL_LEVEL};
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{
-    ClusterId, DiskId, Incarnation, LogIndex, NodeId, Pager, RaftGroupId, ReplicaId, Term, VolumeId,
+    ClusterId, DiskId, Incarnation, LogIndex, NodeId, OrderedMap, OrderedSet, Pager, RaftGroupId, ReplicaId, Term,
+    VolumeId,
 };
 use holdfast_consensus::{Founding, GroupStatus, Plan, Role, StopReason};
 use holdfast_proto::control::{
@@ -14,7 +15,6 @@ use holdfast_proto::control::{
 };
 use holdfast_proto::storage::Conversion;
 use holdfast_table::{Census, Table, Wanting};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The node that reports, as of this start.
 #[derive(Clone, Copy, Debug)]
@@ -36,20 +36,20 @@ const ROUND_MS_MAX: u64 = 2000;
 /// Contents of a report besides the tables.
 #[derive(Debug, Default)]
 pub struct Reporting {
-    dropped: BTreeSet<(VolumeId, Incarnation, ReplicaId)>,
+    dropped: OrderedSet<(VolumeId, Incarnation, ReplicaId)>,
     /// Number of the last answer that was heard; 0: everything is to be said.
     heard: u64,
     /// Tables that sleep, as they were when the volume manager was told.
-    told: BTreeMap<VolumeId, Standing>,
+    told: OrderedMap<VolumeId, Standing>,
     /// Those that the request under way tells of.
-    telling: BTreeMap<VolumeId, Standing>,
+    telling: OrderedMap<VolumeId, Standing>,
     /// All tables of requests that were not answered.
-    unanswered: BTreeSet<VolumeId>,
+    unanswered: OrderedSet<VolumeId>,
     /// Tables that are looked at again in the next round, and when the last one was.
-    watched: BTreeSet<VolumeId>,
+    watched: OrderedSet<VolumeId>,
     last_round_ms: u64,
     /// Tables that are due, and did not fit the last request.
-    backlog: BTreeSet<VolumeId>,
+    backlog: OrderedSet<VolumeId>,
     pager: Pager<VolumeId>,
     /// Volumes of which the volume manager has asked for a copy.
     pub(crate) wanted_copies: Vec<VolumeId>,
@@ -90,7 +90,7 @@ impl Reporting {
     /// their turn once in `round_ms`, however often something is urgent. `all` lists the node's tables.
     pub(crate) fn due(
         &mut self,
-        stirred: BTreeSet<VolumeId>,
+        stirred: OrderedSet<VolumeId>,
         now_ms: u64,
         round_ms: u64,
         all: impl FnOnce() -> Vec<VolumeId>,
@@ -382,11 +382,11 @@ mod tests {
     }
 
     /// Sends heartbeats until one may wait, and returns the tables that were heard. The request numbered `lost` gets no answer.
-    fn round(reporting: &mut Reporting, now_ms: u64, is_asleep: bool, lost: Option<usize>) -> BTreeSet<VolumeId> {
+    fn round(reporting: &mut Reporting, now_ms: u64, is_asleep: bool, lost: Option<usize>) -> OrderedSet<VolumeId> {
         let reporter = Reporter { cluster: ClusterId([7; 16]), node: NodeId(1), generation: 2, feature_level: 1 };
-        let mut heard = BTreeSet::new();
+        let mut heard = OrderedSet::new();
         for number in 0..20 {
-            let mut page = reporting.due(BTreeSet::new(), now_ms, 250, || (1..=2_500).map(VolumeId).collect());
+            let mut page = reporting.due(OrderedSet::new(), now_ms, 250, || (1..=2_500).map(VolumeId).collect());
             page.retain(|volume| {
                 reporting.tells(*volume, &GroupStatus { is_asleep, ..GroupStatus::default() }, &Known::default())
             });

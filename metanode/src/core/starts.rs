@@ -1,20 +1,19 @@
 //! The last start of each node: an older one is not heard (R28).
 
-use holdfast_common::NodeId;
+use holdfast_common::{NodeId, OrderedMap};
 use holdfast_table::Sabotage;
-use std::collections::BTreeMap;
 
 /// The highest generation heard of each node.
 #[derive(Debug, Default)]
 pub struct Starts {
-    highest: BTreeMap<NodeId, u64>,
+    highest: OrderedMap<NodeId, u64>,
     sabotage: Sabotage,
 }
 
 impl Starts {
     /// An empty record with an injected bug.
     pub fn sabotaged(sabotage: Sabotage) -> Self {
-        Self { highest: BTreeMap::new(), sabotage }
+        Self { highest: OrderedMap::new(), sabotage }
     }
 
     /// Whether no later start of the node was heard of.

@@ -10,7 +10,7 @@ use crate::machine::TableMachine;
 use crate::neighbours::Neighbours;
 use crate::table_jobs::TableJobs;
 use bytes::Bytes;
-use holdfast_common::{NodeId, RaftGroupId, VolumeId};
+use holdfast_common::{NodeId, OrderedSet, RaftGroupId, VolumeId};
 use holdfast_consensus::{Advice, Founding, Group, GroupStatus, Node, ProposeError, ReadError};
 use holdfast_node::{FileScrub, LogDisk, NodeSuperblock, VolumeManager};
 use holdfast_proto::Wire;
@@ -18,12 +18,12 @@ use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, Hea
 use holdfast_proto::data::{ProbeRequest, RebuildShardsRequest, RebuildShardsResponse, Status};
 use holdfast_proto::meta::{ExportResponse, ReadResponse};
 use holdfast_proto::method::{DATA_DELETE, DATA_LIST, DATA_PROBE, DATA_REBUILD, DATA_REPACK, DATA_SET_FLOOR};
+use holdfast_serving::task::{self, spawn_blocking};
 use holdfast_transport::Client;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
-use tokio::task::{AbortHandle, spawn_blocking};
+use tokio::task::AbortHandle;
 
 /// A disk syncs what it promises before it answers, and may be busy.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -119,7 +119,7 @@ impl Platform for RealPlatform {
     }
 
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-        self.runtime.spawn(work).abort_handle()
+        task::spawn(&self.runtime, Box::pin(work)).abort_handle()
     }
 
     fn abort(task: &AbortHandle) {
@@ -153,7 +153,7 @@ impl Platform for RealPlatform {
         self.node.group(group)
     }
 
-    async fn changed(&self) -> BTreeSet<RaftGroupId> {
+    async fn changed(&self) -> OrderedSet<RaftGroupId> {
         self.node.changed().await
     }
 

@@ -12,6 +12,7 @@ use holdfast_node::pieces::PIECE_BYTES;
 use holdfast_proto::Wire;
 use holdfast_proto::meta::{Code, ExportRequest, ExportResponse};
 use holdfast_proto::record::TableCommand;
+use holdfast_serving::task::spawn_blocking;
 use holdfast_table::Table;
 use holdfast_transport::{Refusal, Reply};
 use std::fs::File;
@@ -114,7 +115,7 @@ fn has_failed_entry(hosted: &Hosted<RealPlatform>) -> bool {
 async fn from_disk(platform: &RealPlatform, hosted: &Hosted<RealPlatform>) -> Option<Table> {
     let stored = platform.node.stored(hosted.group.id()).await?;
     let replay = move || stored.replay(stored.last_index(), empty_machine);
-    let rebuilt = tokio::task::spawn_blocking(replay).await.ok()?;
+    let rebuilt = spawn_blocking(replay).await.ok()?;
     let rebuilt = rebuilt.inspect_err(|error| tracing::error!(%error, "cannot rebuild a stopped replica")).ok()?;
     Some(rebuilt.state.table().clone())
 }

@@ -29,13 +29,12 @@ pub(crate) mod xattr;
 
 use crate::state::{Footprint, is_tenure_refusal};
 use crate::{Broken, Fault, Outcome, Table, broken, refusal};
-use holdfast_common::{InodeId, SessionId};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet, SessionId};
 use holdfast_proto::effects::Effect;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Locking, MutateResponse};
 use holdfast_proto::volume::Manage;
 use holdfast_proto::volume::manage::Change;
-use std::collections::{BTreeMap, BTreeSet};
 
 impl Table {
     /// Runs the operation; a refusal becomes its response.
@@ -138,7 +137,7 @@ pub(crate) struct Scratch {
     /// Of a transaction whose sender knows Object Lock.
     pub(crate) locking: Option<Box<Locking>>,
     /// The inodes in the trash that it has changed.
-    pub(crate) trashed: BTreeSet<InodeId>,
+    pub(crate) trashed: OrderedSet<InodeId>,
     /// The entry belongs to a rollback, which has checked its final usage.
     pub(crate) ignores_quotas: bool,
     /// The entry runs on a copy to measure its demand, and the volume's quota does not refuse it.
@@ -148,5 +147,5 @@ pub(crate) struct Scratch {
     /// The saved extents and holes in the ranges that it has changed.
     pub(crate) saved_count: usize,
     /// Of the inodes that it has changed, from before.
-    pub(crate) footprints: BTreeMap<InodeId, Footprint>,
+    pub(crate) footprints: OrderedMap<InodeId, Footprint>,
 }

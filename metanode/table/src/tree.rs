@@ -26,10 +26,3 @@ pub use pager::PageIndex;
 pub(crate) use pager::{Direction, Paged, Pager, paged};
 pub(crate) use plain::{Changing, Tree};
 pub use stored::{PageSink, PageSource, memory_source};
-
-/// As `collect`, which compiles a sort for each type of B-tree.
-pub(crate) fn inserted<C: Default + Extend<T>, T>(items: impl Iterator<Item = T>) -> C {
-    let mut all = C::default();
-    all.extend(items);
-    all
-}

@@ -1,11 +1,10 @@
 //! Setup of the machines, and starts of their processes.
 
-use std::collections::BTreeMap;
+use holdfast_common::{ClusterId, DiskId, NodeId, OrderedMap, Random, VolumeId};
 use std::sync::Arc;
 
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{ClusterId, DiskId, NodeId, Random, VolumeId};
 use holdfast_proto::control::{
     CreateVolumeRequest, Disk, RegisterRequest, RegisterResponse, Role as NodeRole, SetHealingRequest, VolumeOptions,
 };
@@ -42,9 +41,9 @@ const DISK_BYTES: u64 = 1 << 36;
 /// Ids and secret from the registration, kept for all lives.
 struct Registered {
     secret: ClusterSecret,
-    disks: BTreeMap<NodeId, DiskId>,
-    neighbours: BTreeMap<NodeId, Arc<Mutex<Neighbours>>>,
-    doors: BTreeMap<NodeId, Door>,
+    disks: OrderedMap<NodeId, DiskId>,
+    neighbours: OrderedMap<NodeId, Arc<Mutex<Neighbours>>>,
+    doors: OrderedMap<NodeId, Door>,
     volume: VolumeId,
     volume_key: Option<Secret>,
     features: Scenario,
@@ -53,7 +52,7 @@ struct Registered {
 /// Makes all machines: the volume manager gives ids to nodes and disks and makes the volume, then everybody starts.
 pub(crate) fn build(world: &mut World, sabotage: Sabotage, demands: Demands) {
     let volmgrs = if demands.volmgrs { &VOLMGRS[..] } else { &[VOLMGR] };
-    let disks: BTreeMap<NodeId, SimulatedDisk> = volmgrs
+    let disks: OrderedMap<NodeId, SimulatedDisk> = volmgrs
         .iter()
         .copied()
         .chain(METANODES)
@@ -72,11 +71,16 @@ pub(crate) fn build(world: &mut World, sabotage: Sabotage, demands: Demands) {
     }
 }
 
-fn set_up(disks: &BTreeMap<NodeId, SimulatedDisk>, random: &mut Random, demands: Demands, is_lone: bool) -> Registered {
+fn set_up(
+    disks: &OrderedMap<NodeId, SimulatedDisk>,
+    random: &mut Random,
+    demands: Demands,
+    is_lone: bool,
+) -> Registered {
     format_log(&disks[&VOLMGR], FIRST_LOG).expect("a new disk");
     let mut manager = volmgr::Setup::new(CLUSTER, &disks[&VOLMGR], random.bits());
     manager.require_level(CLUSTER);
-    let (mut secret, mut disk_ids) = (None, BTreeMap::new());
+    let (mut secret, mut disk_ids) = (None, OrderedMap::new());
     for node in METANODES.into_iter().chain(DATANODES) {
         format(&disks[&node], role_of(node));
         let response = manager.ask(Request::Register(registration(node)));

@@ -3,11 +3,10 @@
 mod queue;
 mod repacks;
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{ChunkId, ClusterId, DiskId, Incarnation, NodeId, Nonce, OrderedMap, OrderedSet, VolumeId};
 use std::time::Duration;
 
 use holdfast_common::proof::{Claim, ClusterSecret, ShardName};
-use holdfast_common::{ChunkId, ClusterId, DiskId, Incarnation, NodeId, Nonce, VolumeId};
 use holdfast_datanode::{
     ChunkKey, DataRequest, DataResponse, DatanodeOptions, ShardKey, SourceRead, SteppedDatanode, SteppedRebuild,
     StoreOptions,
@@ -65,9 +64,9 @@ pub(crate) struct DatanodeRole {
     requests: DiskQueue,
     /// Orders to rebuild shards that came, and those under way, by call.
     orders_to_rebuild: Vec<(u64, RebuildShardsRequest)>,
-    rebuilds: BTreeMap<u64, (Vec<LostShard>, SteppedRebuild)>,
+    rebuilds: OrderedMap<u64, (Vec<LostShard>, SteppedRebuild)>,
     /// Reads from other datanodes: the call that they are for, and the ticket that its rebuild knows.
-    reads: BTreeMap<u64, (u64, u64)>,
+    reads: OrderedMap<u64, (u64, u64)>,
     next_ticket: u64,
     repacks: Repacks,
     /// Answers to heartbeats, which may order something.
@@ -130,8 +129,8 @@ impl DatanodeRole {
             node,
             requests: DiskQueue::new(truth.demands.features.has(Feature::SlowDisks)),
             orders_to_rebuild: Vec::new(),
-            rebuilds: BTreeMap::new(),
-            reads: BTreeMap::new(),
+            rebuilds: OrderedMap::new(),
+            reads: OrderedMap::new(),
             next_ticket: BEAT_TICKET + 1,
             repacks: Repacks::default(),
             orders: Vec::new(),
@@ -145,7 +144,7 @@ impl DatanodeRole {
     fn beat(&mut self) {
         let identity = &self.identity;
         let request = if self.registered {
-            Request::Heartbeat(self.node.heartbeat(identity.cluster, identity.generation, &BTreeSet::new()))
+            Request::Heartbeat(self.node.heartbeat(identity.cluster, identity.generation, &OrderedSet::new()))
         } else {
             Request::Register(RegisterRequest {
                 cluster: identity.cluster.to_string(),
@@ -396,7 +395,7 @@ impl Role for DatanodeRole {
         })
     }
 
-    fn shards(&self) -> Option<BTreeSet<u64>> {
+    fn shards(&self) -> Option<OrderedSet<u64>> {
         let disk = self.identity.disk;
         let held = || self.node.shards(disk).into_iter().map(|shard| shard.key.chunk);
         let of_volume = |chunk: &ChunkKey| chunk.volume.volume.0 < STRANGER_VOLUMES;

@@ -1,10 +1,9 @@
 //! Common parts of the processes with a log: directories, small logs, and syncs and jobs that take their time.
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap, RaftGroupId, Random};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_common::{NodeId, RaftGroupId, Random};
 use holdfast_consensus::{GroupStatus, NodeConfig, StateMachine, SteppedNode};
 use holdfast_storage::{Directory, SimulatedDisk};
 
@@ -67,7 +66,7 @@ pub(crate) fn log_bytes_max(options: &NodeConfig) -> u64 {
 }
 
 /// The standing of all replicas of a node.
-pub(crate) fn replicas_of<S: StateMachine>(node: &SteppedNode<S>) -> BTreeMap<RaftGroupId, GroupStatus> {
+pub(crate) fn replicas_of<S: StateMachine>(node: &SteppedNode<S>) -> OrderedMap<RaftGroupId, GroupStatus> {
     node.groups().into_iter().filter_map(|group| Some((group, node.status(group)?))).collect()
 }
 

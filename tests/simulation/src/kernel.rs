@@ -5,7 +5,7 @@
 
 mod directories;
 
-use std::collections::BTreeMap;
+use holdfast_common::{InodeId, OrderedMap, Owner, Random};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,6 @@ use holdfast_client::kernel::{Invalidation, Kernel, Paging};
 use holdfast_client::runtime::Runtime;
 use holdfast_client::{Error, FileHandle, NewNode, OpenMode, RenameMode, SetAttributes, WriteAt};
 use holdfast_common::limits::PAGE_BYTES;
-use holdfast_common::{InodeId, Owner, Random};
 use holdfast_proto::meta::Code;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -57,16 +56,16 @@ struct State {
     /// Starts of the invalidations of names that stalled.
     stalls: Vec<Duration>,
     /// Each with the end of its validity.
-    names: BTreeMap<Place, (Option<InodeId>, Duration)>,
-    attributes: BTreeMap<InodeId, (Stat, Duration)>,
+    names: OrderedMap<Place, (Option<InodeId>, Duration)>,
+    attributes: OrderedMap<InodeId, (Stat, Duration)>,
     /// Counts of invalidations: attributes that were asked for before the last one are not kept.
-    versions: BTreeMap<InodeId, u64>,
-    pages: BTreeMap<(InodeId, u64), u64>,
+    versions: OrderedMap<InodeId, u64>,
+    pages: OrderedMap<(InodeId, u64), u64>,
     /// Files that are open for reading through pages, each with the session of its open and the time from which on they are
     /// [excused](Model::change). One process uses a file at a time.
-    readable: BTreeMap<InodeId, (u64, Duration)>,
+    readable: OrderedMap<InodeId, (u64, Duration)>,
     /// Of pages; a directory has that of page 0.
-    locks: BTreeMap<(InodeId, u64), Arc<tokio::sync::Mutex<()>>>,
+    locks: OrderedMap<(InodeId, u64), Arc<tokio::sync::Mutex<()>>>,
 }
 
 #[derive(Clone, Copy)]

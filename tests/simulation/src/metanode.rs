@@ -5,11 +5,10 @@ mod identity;
 mod questions;
 mod stepped;
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{LogIndex, NodeId, OrderedMap, OrderedSet, RaftGroupId, Random, VolumeId};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_common::{LogIndex, NodeId, RaftGroupId, Random, VolumeId};
 use holdfast_consensus::{DamagedFile, GroupStatus, Role as RaftRole};
 use holdfast_proto::meta::Code;
 use holdfast_proto::meta::read_request::Op;
@@ -64,19 +63,19 @@ pub(crate) struct MetanodeRole {
     refused: Refused,
     looks: bool,
     waits: Waits,
-    asked: BTreeMap<u64, Asked>,
+    asked: OrderedMap<u64, Asked>,
     next_ticket: u64,
     /// Sessions of requests that came and were not answered yet: when they came, by call.
-    sessions: BTreeMap<u64, Sign>,
+    sessions: OrderedMap<u64, Sign>,
     arrived: Vec<(u64, Sign)>,
     /// Calls that have to be served on a full disk (R29), and are not answered yet.
-    freeing: BTreeSet<u64>,
+    freeing: OrderedSet<u64>,
     /// Inodes that sessions release by keep-alives that are not answered yet, by call.
-    releases: BTreeMap<u64, (u64, Vec<u64>)>,
+    releases: OrderedMap<u64, (u64, Vec<u64>)>,
     /// Datanodes whose probe found no disk in service, until the truth is told.
     failed_probes: Vec<NodeId>,
     /// Snapshots that came whole and are not answered yet.
-    snapshots: BTreeMap<(NodeId, RaftGroupId), u64>,
+    snapshots: OrderedMap<(NodeId, RaftGroupId), u64>,
     deposed: DeposedReads,
     /// A duty that failed according to the last report of the volume's table.
     failing_duty: Option<String>,
@@ -112,14 +111,14 @@ impl MetanodeRole {
             refused: Refused::No,
             looks: true,
             waits: Waits::default(),
-            asked: BTreeMap::new(),
+            asked: OrderedMap::new(),
             next_ticket: 1,
-            sessions: BTreeMap::new(),
+            sessions: OrderedMap::new(),
             arrived: Vec::new(),
-            freeing: BTreeSet::new(),
-            releases: BTreeMap::new(),
+            freeing: OrderedSet::new(),
+            releases: OrderedMap::new(),
             failed_probes: Vec::new(),
-            snapshots: BTreeMap::new(),
+            snapshots: OrderedMap::new(),
             failing_duty: None,
             log_bytes_max,
             wishes: vec![Wish::Arm { timer: Timer::Tick, after: TICK }],
@@ -351,7 +350,7 @@ impl Role for MetanodeRole {
         self.status().map_or(LogIndex::ZERO, |status| status.applied)
     }
 
-    fn replicas(&self) -> BTreeMap<RaftGroupId, GroupStatus> {
+    fn replicas(&self) -> OrderedMap<RaftGroupId, GroupStatus> {
         self.node.replicas()
     }
 

@@ -1,5 +1,6 @@
 //! Independent runs on several threads.
 
+use holdfast_common::Order;
 use parking_lot::Mutex;
 
 /// Calls `work` for each item, on `jobs` threads, and returns the results in the order of the items.
@@ -21,6 +22,6 @@ pub fn in_parallel<T: Send, R: Send>(
         }
     });
     let mut results = results.into_inner();
-    results.sort_by_key(|(index, _)| *index);
+    results.order_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }

@@ -1,9 +1,8 @@
 //! Every simulated process as the world sees it: packets and timers go in, wishes come out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{LogIndex, NodeId, Nonce, OrderedMap, OrderedSet, RaftGroupId, Random, SessionId, VolumeId};
 use std::time::Duration;
 
-use holdfast_common::{LogIndex, NodeId, Nonce, RaftGroupId, Random, SessionId, VolumeId};
 use holdfast_consensus::{DamagedFile, GroupStatus};
 use holdfast_datanode::ShardKey;
 use holdfast_storage::SimulatedDisk;
@@ -109,13 +108,13 @@ pub(crate) trait Role {
     }
 
     /// Its replicas of tables, or of the cluster's state.
-    fn replicas(&self) -> BTreeMap<RaftGroupId, GroupStatus> {
-        BTreeMap::new()
+    fn replicas(&self) -> OrderedMap<RaftGroupId, GroupStatus> {
+        OrderedMap::new()
     }
 
     /// The volume managers that are to keep the cluster's state, if it is one.
-    fn wanted_volmgrs(&self) -> BTreeSet<NodeId> {
-        BTreeSet::new()
+    fn wanted_volmgrs(&self) -> OrderedSet<NodeId> {
+        OrderedSet::new()
     }
 
     /// The most that its log may take at rest.
@@ -159,7 +158,7 @@ pub(crate) trait Role {
     }
 
     /// The chunks of which its disk has shards; `None` if it has no disk for them, or one that failed.
-    fn shards(&self) -> Option<BTreeSet<u64>> {
+    fn shards(&self) -> Option<OrderedSet<u64>> {
         None
     }
 }

@@ -2,13 +2,12 @@
 //! volumes, reads and deletes of other attempts, deletes, floors and drops without a proof, puts into what others have
 //! reserved. It has volumes of its own, of which it is the table: the cluster's volume it may ask only what must be refused.
 
-use std::collections::BTreeMap;
+use holdfast_common::{ChunkId, DiskId, Epoch, NodeId, Nonce, OrderedMap, Random};
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_common::checksum::ShardPlace;
 use holdfast_common::proof::{Claim, ClusterSecret};
-use holdfast_common::{ChunkId, DiskId, Epoch, NodeId, Nonce, Random};
 use holdfast_datanode::{ShardKey, VolumeKey};
 use holdfast_proto::data::{
     DeleteShardsRequest, DiskReservation, DropVolumeRequest, ListShardsRequest, Proof, PutShardRequest,
@@ -61,7 +60,7 @@ struct Burst<'a> {
 }
 
 impl StrangerRole {
-    pub(crate) fn new(secret: ClusterSecret, disks: BTreeMap<NodeId, DiskId>) -> Self {
+    pub(crate) fn new(secret: ClusterSecret, disks: OrderedMap<NodeId, DiskId>) -> Self {
         Self { secret, disks: disks.into_iter().collect(), due: true }
     }
 

@@ -5,7 +5,7 @@ mod setup;
 
 pub(crate) use setup::Setup;
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{ClusterId, LogIndex, NodeId, OrderedMap, OrderedSet, RaftGroupId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +19,6 @@ use crate::sabotage::Sabotage;
 use crate::truth::Truth;
 use holdfast_client::CallFailed;
 use holdfast_common::limits::PROTOCOL_LEVEL;
-use holdfast_common::{ClusterId, LogIndex, NodeId, RaftGroupId};
 use holdfast_consensus::{DamagedFile, GroupStatus};
 use holdfast_node::is_final;
 use holdfast_proto::control::{
@@ -64,10 +63,10 @@ pub(crate) struct VolmgrRole {
     /// Not so if the leader says that it is none, whatever its own log says: nobody sends it the rest.
     is_member: bool,
     beats: bool,
-    asked: BTreeMap<u64, Asked>,
+    asked: OrderedMap<u64, Asked>,
     next_ticket: u64,
     /// Heartbeats that are not to be heard, by call: a later start of their node had registered when they came (R28).
-    outdated: BTreeMap<u64, String>,
+    outdated: OrderedMap<u64, String>,
     losses: Losses,
     ticked: bool,
     /// Last entry after which its contents were compared. A digest takes long.
@@ -185,9 +184,9 @@ impl VolmgrRole {
             is_member,
             beats: true,
             compared: None,
-            asked: BTreeMap::new(),
+            asked: OrderedMap::new(),
             next_ticket: 1,
-            outdated: BTreeMap::new(),
+            outdated: OrderedMap::new(),
             losses: Losses::default(),
             ticked: true,
             waits: Waits::default(),
@@ -406,7 +405,7 @@ impl Role for VolmgrRole {
         self.node.leader() == Some(self.identity.node)
     }
 
-    fn replicas(&self) -> BTreeMap<RaftGroupId, GroupStatus> {
+    fn replicas(&self) -> OrderedMap<RaftGroupId, GroupStatus> {
         replicas_of(&self.node.raft)
     }
 
@@ -418,7 +417,7 @@ impl Role for VolmgrRole {
         self.node.raft.scrub()
     }
 
-    fn wanted_volmgrs(&self) -> BTreeSet<NodeId> {
+    fn wanted_volmgrs(&self) -> OrderedSet<NodeId> {
         self.node.cluster_state().volmgrs().wanted().clone()
     }
 

@@ -8,10 +8,9 @@ mod members;
 mod pairs;
 mod pauses;
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap, Random, Streams};
 use std::sync::Arc;
 
-use holdfast_common::{NodeId, Random, Streams};
 use holdfast_storage::SimulatedDisk;
 use holdfast_transport::RpcError;
 use parking_lot::Mutex;
@@ -132,11 +131,11 @@ pub(crate) struct World {
     faults_count: u64,
     queues: Queues,
     pub(crate) now: u64,
-    events: BTreeMap<(u64, u64), Event>,
+    events: OrderedMap<(u64, u64), Event>,
     next_event: u64,
-    pub(crate) machines: BTreeMap<NodeId, Machine>,
+    pub(crate) machines: OrderedMap<NodeId, Machine>,
     pub(crate) network: Network,
-    calls: BTreeMap<u64, OpenCall>,
+    calls: OrderedMap<u64, OpenCall>,
     next_call: u64,
     pub(crate) truth: Arc<Mutex<Truth>>,
     pub(crate) plan: Plan,
@@ -156,11 +155,11 @@ impl World {
             faults_count: 0,
             queues: Queues::default(),
             now: 0,
-            events: BTreeMap::new(),
+            events: OrderedMap::new(),
             next_event: 0,
-            machines: BTreeMap::new(),
+            machines: OrderedMap::new(),
             network: Network::default(),
-            calls: BTreeMap::new(),
+            calls: OrderedMap::new(),
             next_call: 1,
             truth: Arc::new(Mutex::new(truth)),
             plan,
@@ -220,8 +219,8 @@ impl World {
     /// Lets events happen until a time or until `done` says so; says whether it did.
     pub(crate) fn run_until(&mut self, end: u64, mut done: impl FnMut(&Self) -> bool) -> bool {
         while !done(self) {
-            let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end) else { return false };
-            let ((at, _), event) = next.remove_entry();
+            let is_due = self.events.keys().next().is_some_and(|(at, _)| *at <= end);
+            let Some(((at, _), event)) = is_due.then(|| self.events.pop_first()).flatten() else { return false };
             self.now = at;
             self.truth.lock().now = at;
             self.happen(event);

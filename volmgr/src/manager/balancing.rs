@@ -1,9 +1,8 @@
 //! Moves of slots for balance ([`crate::placement::extend_moves`]). They are kept in memory alone: the record of block groups says what has moved, and
 //! a volume manager that starts anew plans anew.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{DiskId, GroupId, LogIndex, OrderedMap, OrderedSet, VolumeId};
 
-use holdfast_common::{DiskId, GroupId, LogIndex, VolumeId};
 use holdfast_proto::control::{SlotMove, Task, VolumeState};
 
 use super::{Manager, Now, Sabotage, SlotKey, View};
@@ -28,7 +27,7 @@ pub(super) struct Moves {
     planned_ms: u64,
     /// Volume at which the next plan goes on.
     next: VolumeId,
-    of: BTreeMap<VolumeId, Vec<Move>>,
+    of: OrderedMap<VolumeId, Vec<Move>>,
     progress: Option<Progress>,
     settled: Settled,
 }
@@ -36,7 +35,7 @@ pub(super) struct Moves {
 /// Large volumes that needed no move, with the state and the disks by which that was found.
 #[derive(Debug, Default)]
 struct Settled {
-    volumes: BTreeSet<VolumeId>,
+    volumes: OrderedSet<VolumeId>,
     applied: LogIndex,
     /// Each disk, its size in GiB, and whether it is full.
     disks: Vec<(DiskId, u64, bool)>,
@@ -47,7 +46,7 @@ impl Settled {
         let disks: Vec<_> =
             seats.iter().map(|it| (it.candidate.disk, it.size_bytes >> 30, it.candidate.free_bytes == 0)).collect();
         if self.applied != applied || self.disks != disks {
-            *self = Self { volumes: BTreeSet::new(), applied, disks };
+            *self = Self { volumes: OrderedSet::new(), applied, disks };
         }
     }
 }
@@ -106,9 +105,9 @@ impl Manager {
         };
         let active =
             |(id, volume): &(&VolumeId, &VolumeInfo)| volume.state == VolumeState::Active && has_leader(id, volume);
-        let mut planned = BTreeMap::new();
+        let mut planned = OrderedMap::new();
         let mut in_turn = state.volumes().range(self.moves.next..);
-        let mut due: BTreeMap<_, _> = in_turn.by_ref().take(VOLUMES_PER_PLAN_MAX).collect();
+        let mut due: OrderedMap<_, _> = in_turn.by_ref().take(VOLUMES_PER_PLAN_MAX).collect();
         due.extend(former.keys().filter_map(|id| state.volumes().get_key_value(id)));
         due.retain(|id, _| !seats.is_empty() && !settled.volumes.contains(*id));
         for (id, volume) in due.into_iter().filter(active) {
@@ -176,7 +175,7 @@ impl Manager {
 }
 
 /// Removes the moves whose slots have left their disks, and counts them.
-fn drop_finished(moves: &mut BTreeMap<VolumeId, Vec<Move>>, state: &ClusterState) -> u64 {
+fn drop_finished(moves: &mut OrderedMap<VolumeId, Vec<Move>>, state: &ClusterState) -> u64 {
     let mut count = 0;
     for (id, of_volume) in moves {
         let disk_in =
@@ -186,8 +185,8 @@ fn drop_finished(moves: &mut BTreeMap<VolumeId, Vec<Move>>, state: &ClusterState
     count
 }
 
-fn by_layout(volume: &VolumeInfo) -> BTreeMap<u32, BTreeMap<GroupId, GroupInfo>> {
-    let mut layouts: BTreeMap<u32, BTreeMap<_, _>> = BTreeMap::new();
+fn by_layout(volume: &VolumeInfo) -> OrderedMap<u32, OrderedMap<GroupId, GroupInfo>> {
+    let mut layouts: OrderedMap<u32, OrderedMap<_, _>> = OrderedMap::new();
     for (id, group) in volume.groups.iter() {
         layouts.entry(group.layout).or_default().insert(*id, group.clone());
     }

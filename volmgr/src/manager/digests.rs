@@ -1,9 +1,8 @@
 //! Digests of the replicas of each table, compared (R26). A majority says which contents are right; a leader alone could be the one that is wrong.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{Incarnation, NodeId, Order, OrderedMap, OrderedSet, ReplicaId, VolumeId};
 use std::sync::Arc;
 
-use holdfast_common::{Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_proto::control::{FailedEntry, TableDigest, TableReport};
 
 use super::reports::TableKey;
@@ -28,11 +27,11 @@ struct Said {
 #[derive(Debug, Default)]
 pub(super) struct Digests {
     /// Sorted by replica.
-    of: BTreeMap<TableKey, Vec<Said>>,
+    of: OrderedMap<TableKey, Vec<Said>>,
     /// Tables whose replicas differ, with the one that a majority is against.
-    differing: BTreeMap<TableKey, Option<ReplicaId>>,
+    differing: OrderedMap<TableKey, Option<ReplicaId>>,
     /// Tables with a replica that asks to be replaced.
-    unfit: BTreeSet<TableKey>,
+    unfit: OrderedSet<TableKey>,
 }
 
 impl Digests {
@@ -48,7 +47,7 @@ impl Digests {
             known.reserve_exact(voters.len() - known.len());
             let is_unfit = report.is_damaged || report.is_cramped;
             known.push(Said { replica, digests, sits_out: report.sits_out, broken_at: report.broken_at, is_unfit });
-            known.sort_by_key(|its| its.replica);
+            known.order_by_key(|its| its.replica);
         }
         match known.iter().any(|its| its.is_unfit) {
             true => self.unfit.insert(key),

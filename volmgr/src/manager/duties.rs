@@ -1,9 +1,8 @@
 //! The latest duty reports of nodes, tables and other processes. Pure. Reports age by this process's monotonic clock, so that a
 //! sleeping table need not repeat them.
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap, VolumeId};
 
-use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::control::{TableReport, VolumeState};
 use holdfast_proto::duties::{RAFT_LOG, REPORTS_MAX, line};
 use holdfast_proto::duty::{
@@ -89,11 +88,11 @@ impl TableDuties {
 
 #[derive(Debug, Default)]
 pub(super) struct DutyBoard {
-    nodes: BTreeMap<NodeId, Received>,
-    tables: BTreeMap<VolumeId, TableDuties>,
+    nodes: OrderedMap<NodeId, Received>,
+    tables: OrderedMap<VolumeId, TableDuties>,
     encodings: Interner<Vec<u8>>,
     /// By name and credential.
-    processes: BTreeMap<(String, Option<String>), Process>,
+    processes: OrderedMap<(String, Option<String>), Process>,
 }
 
 impl DutyBoard {

@@ -1,8 +1,7 @@
 //! Decisions about volume keys and master keys ([decision 12](../../../docs/internals/decisions/0012-security.md)).
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap, VolumeId};
 
-use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::cluster::CreateVolume;
 use holdfast_proto::security::{Encryption, KeyHolder, MasterKeyReport, MasterKeyUse, Mode, Rewrapping};
 use holdfast_proto::storage::Secret;
@@ -17,7 +16,7 @@ const REWRAPPED_KEYS_MAX: usize = 1024;
 /// The leader's knowledge of the other volume managers' master keys.
 #[derive(Debug, Default)]
 pub(super) struct KeyHolders {
-    pub(super) reports: BTreeMap<NodeId, MasterKeyReport>,
+    pub(super) reports: OrderedMap<NodeId, MasterKeyReport>,
     /// The number of this leader's last request to reload; 0: none.
     pub(super) reload: u64,
 }

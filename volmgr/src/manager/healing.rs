@@ -1,8 +1,7 @@
 //! Disks for slots that lost theirs, and what is told of healing.
 
-use std::collections::BTreeSet;
+use holdfast_common::{DiskId, GroupId, Incarnation, NodeId, OrderedSet, VolumeId};
 
-use holdfast_common::{DiskId, GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_proto::cluster::{MemberRecord, RemoveNode, ReplaceMember};
 use holdfast_proto::control::{GroupMember, Healing, Node, ReplaceMemberRequest, ReplaceMemberResponse, Role};
 
@@ -18,7 +17,7 @@ fn slot_of(request: &ReplaceMemberRequest) -> SlotKey {
 }
 
 /// The disks that share a set with this one.
-fn peers_of(state: &ClusterState, member: &Member) -> BTreeSet<DiskId> {
+fn peers_of(state: &ClusterState, member: &Member) -> OrderedSet<DiskId> {
     let sets = state.disk_sets().filter(|(set, _)| set.contains(member));
     sets.flat_map(|(set, _)| set).map(|peer| peer.disk).collect()
 }

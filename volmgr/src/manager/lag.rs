@@ -3,9 +3,8 @@
 //! Replicas report at different moments, so a follower is compared with the index that its leader had a few seconds ago. One that
 //! receives checkpoint after checkpoint makes progress, and still never reaches that index.
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap, VolumeId};
 
-use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::control::{LaggingReplica, TableReport};
 use holdfast_proto::duties::line;
 
@@ -20,7 +19,7 @@ const REASON_BYTES_MAX: usize = 400;
 
 #[derive(Debug, Default)]
 pub(super) struct Lags {
-    tables: BTreeMap<TableKey, TableLag>,
+    tables: OrderedMap<TableKey, TableLag>,
 }
 
 #[derive(Debug, Default)]

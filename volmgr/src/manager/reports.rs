@@ -1,8 +1,7 @@
 //! The last report of each table's leader. Reports are kept encoded, which takes a tenth of the memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{Incarnation, NodeId, OrderedMap, OrderedSet, VolumeId};
 
-use holdfast_common::{Incarnation, NodeId, VolumeId};
 use holdfast_proto::control::{ClientLevels, TableReport, UnreachedDisk};
 use prost::Message as _;
 
@@ -36,12 +35,12 @@ impl LeaderReport {
 
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    all: BTreeMap<TableKey, LeaderReport>,
+    all: OrderedMap<TableKey, LeaderReport>,
     /// The number of tables that each metanode has led last.
-    pub(super) counts: BTreeMap<NodeId, u64>,
-    pub(super) unreached: BTreeMap<TableKey, Vec<UnreachedDisk>>,
+    pub(super) counts: OrderedMap<NodeId, u64>,
+    pub(super) unreached: OrderedMap<TableKey, Vec<UnreachedDisk>>,
     /// The tables that have a state of deduplication.
-    pub(super) deduplicated: BTreeSet<TableKey>,
+    pub(super) deduplicated: OrderedSet<TableKey>,
 }
 
 impl Reports {

@@ -1,8 +1,6 @@
 //! Promises of a placement. The volume manager checks each block group that it is about to make and each disk that it chooses for a slot, and so do the tests.
 
-use std::collections::BTreeSet;
-
-use holdfast_common::DiskId;
+use holdfast_common::{DiskId, OrderedSet};
 
 use super::{Candidate, OpenSlot, Spread};
 use crate::state::Member;
@@ -33,7 +31,7 @@ pub(crate) fn check(
     if members.len() != width {
         return Err(Violation::Width);
     }
-    let mut used = BTreeSet::new();
+    let mut used = OrderedSet::new();
     for member in members {
         if !candidates.iter().any(|candidate| candidate.member() == *member) {
             return Err(Violation::UnknownDisk(member.disk));

@@ -1,9 +1,8 @@
 //! Failure domains: what fails as a whole, from a disk to a zone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{DiskId, NodeId, OrderedMap, OrderedSet};
 use std::fmt;
 
-use holdfast_common::{DiskId, NodeId};
 use holdfast_proto::control::FailureDomain;
 
 use crate::state::Member;
@@ -59,7 +58,7 @@ pub(crate) type DomainKey<'a> = (Place<'a>, NodeId, DiskId);
 /// Places of all nodes, and how far apart a volume wants its members.
 #[derive(Clone, Debug)]
 pub(crate) struct Spread<'a> {
-    pub(crate) places: &'a BTreeMap<NodeId, Place<'a>>,
+    pub(crate) places: &'a OrderedMap<NodeId, Place<'a>>,
     pub(crate) apart: Apart,
 }
 
@@ -99,13 +98,13 @@ impl<'a> Spread<'a> {
 
     /// Count of the domains of a kind that some disks are in.
     pub(crate) fn count(&self, apart: Apart, members: impl Iterator<Item = Member>) -> usize {
-        members.map(|member| self.domain(apart, member)).collect::<BTreeSet<_>>().len()
+        members.map(|member| self.domain(apart, member)).collect::<OrderedSet<_>>().len()
     }
 }
 
 /// The widest failure domain of which there are enough for a stripe. Of racks and zones there is one more: else what a lost one had could not be
 /// rebuilt on the hosts of others.
-pub(crate) fn widest(places: &BTreeMap<NodeId, Place<'_>>, disks: &[Member], width: usize) -> FailureDomain {
+pub(crate) fn widest(places: &OrderedMap<NodeId, Place<'_>>, disks: &[Member], width: usize) -> FailureDomain {
     let spread = Spread { places, apart: Apart::Zones };
     let fits = |domain: &FailureDomain| {
         let spare = usize::from(*domain != FailureDomain::Host);
@@ -126,7 +125,7 @@ mod tests {
     }
 
     /// Nodes with a disk each, in these zones, racks and on these hosts.
-    fn places(of: &[(&'static str, &'static str, &'static str)]) -> BTreeMap<NodeId, Place<'static>> {
+    fn places(of: &[(&'static str, &'static str, &'static str)]) -> OrderedMap<NodeId, Place<'static>> {
         (0..).zip(of).map(|(disk, (zone, rack, host))| (member(disk).node, Place { zone, rack, host })).collect()
     }
 

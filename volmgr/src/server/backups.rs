@@ -1,17 +1,18 @@
 //! Scheduled backups of a running volume manager.
 
+use holdfast_common::{NodeId, Order, Pauses};
 use std::error::Error;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_common::{NodeId, Pauses};
 use holdfast_node::{Duties, Outcome, Periodic};
 use holdfast_proto::duties::Duty;
 use holdfast_proto::recovery::Backup;
+use holdfast_serving::task::spawn_blocking;
 use holdfast_storage::{create_directories, replace_file};
-use tokio::task::{block_in_place, spawn_blocking};
+use tokio::task::block_in_place;
 
 use super::issuing::Issuer;
 use crate::backup::CheckedBackup;
@@ -43,7 +44,7 @@ impl BackupSchedule {
             Some((number, entry.path()))
         };
         let mut files: Vec<_> = std::fs::read_dir(&self.directory)?.flatten().filter_map(numbered).collect();
-        files.sort();
+        files.order();
         Ok(files)
     }
 

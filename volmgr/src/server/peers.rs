@@ -3,14 +3,14 @@
 
 mod checksum;
 
-use std::collections::BTreeMap;
+use holdfast_common::{ClusterId, NodeId, Order, OrderedMap};
+use holdfast_serving::task;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_common::{ClusterId, NodeId};
 use holdfast_consensus::{GroupMessage, Node, Outbox};
 use holdfast_node::pieces::{self, Arrivals, PIECE_TIMEOUT};
 use holdfast_proto::control::volmgrs_client::VolmgrsClient;
@@ -59,7 +59,7 @@ pub(super) struct Sender {
 
 /// Addresses of the others, each with the start that it is of: the latest counts.
 #[derive(Debug, Default)]
-struct Book(Mutex<BTreeMap<NodeId, (u64, String)>>);
+struct Book(Mutex<OrderedMap<NodeId, (u64, String)>>);
 
 impl Book {
     /// False if a later start of the node was heard: this one is a copy, or came late (R28).
@@ -85,7 +85,7 @@ pub(super) struct Peers {
     pub(super) keys: KeyStore,
     book: Arc<Book>,
     /// By receiver, and by whether they carry appends.
-    lanes: Mutex<BTreeMap<(NodeId, bool), Lane>>,
+    lanes: Mutex<OrderedMap<(NodeId, bool), Lane>>,
     arrivals: Arrivals,
     /// The highest epoch that another volume manager has announced.
     pub(super) seen_epoch: AtomicU64,
@@ -155,7 +155,7 @@ impl Peers {
 
     /// All at once: after the volume managers have moved, most addresses are silent.
     async fn greet_as(&self, sender: &Sender, mut addresses: Vec<String>) {
-        addresses.sort_unstable();
+        addresses.order();
         addresses.dedup();
         addresses.retain(|address| *address != self.me.address);
         let greet = |address: String| async move {
@@ -173,7 +173,7 @@ impl Peers {
         let mut lanes = self.lanes.lock();
         let make = || {
             let (lane, batches) = mpsc::channel(LANE_BATCHES_MAX);
-            self.runtime.spawn(run_lane(self.me.clone(), Arc::clone(&self.book), to, batches));
+            task::spawn(&self.runtime, Box::pin(run_lane(self.me.clone(), Arc::clone(&self.book), to, batches)));
             lane
         };
         lanes.entry((to, is_for_appends)).or_insert_with(make).clone()
@@ -283,15 +283,18 @@ impl Outbox for Way {
 
     fn send_snapshot(&self, to: NodeId, message: GroupMessage, file: PathBuf) {
         let peers = Arc::clone(&self.0);
-        self.0.runtime.spawn(async move {
-            let sent = peers.ship(to, message, file).await;
-            if let Err(why) = &sent {
-                tracing::warn!(%to, %why, "a snapshot for a volume manager was not delivered");
-            }
-            if let Ok(node) = peers.node() {
-                node.report_snapshot(VOLMGR_GROUP, to, sent.is_ok());
-            }
-        });
+        task::spawn(
+            &self.0.runtime,
+            Box::pin(async move {
+                let sent = peers.ship(to, message, file).await;
+                if let Err(why) = &sent {
+                    tracing::warn!(%to, %why, "a snapshot for a volume manager was not delivered");
+                }
+                if let Ok(node) = peers.node() {
+                    node.report_snapshot(VOLMGR_GROUP, to, sent.is_ok());
+                }
+            }),
+        );
     }
 }
 

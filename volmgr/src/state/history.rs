@@ -1,8 +1,7 @@
 //! The lineage of the cluster state. It tells whether a node has seen changes that a restore has lost (decision 7).
 
-use std::collections::BTreeSet;
+use holdfast_common::{FormatNonce, NodeId, OrderedSet, VolumeId};
 
-use holdfast_common::{FormatNonce, NodeId, VolumeId};
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::reconcile::Step;
 use holdfast_proto::cluster::{BeginBranch, ClusterReply, History as Record, Position, SkipIds};
@@ -24,7 +23,7 @@ pub(super) const VOLUME_IDS_MAX: u64 = 1 << 52;
 pub(crate) struct History {
     /// Without its field `unconfirmed`.
     pub(crate) record: Record,
-    pub(crate) unconfirmed: BTreeSet<VolumeId>,
+    pub(crate) unconfirmed: OrderedSet<VolumeId>,
 }
 
 impl Eq for History {}

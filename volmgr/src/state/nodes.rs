@@ -1,8 +1,7 @@
 //! Registration of nodes and disks (R28).
 
-use std::collections::BTreeMap;
+use holdfast_common::{DiskId, FormatNonce, NodeId, OrderedMap};
 
-use holdfast_common::{DiskId, FormatNonce, NodeId};
 use holdfast_proto::cluster::{ClusterReply, DiskRecord, LabelNode, RegisterNode};
 use holdfast_proto::control::{Role, VolumeState};
 
@@ -60,12 +59,12 @@ impl ClusterState {
             role,
             address: command.address,
             generation: command.generation,
-            disks: BTreeMap::new(),
+            disks: OrderedMap::new(),
             format_nonce: FormatNonce(command.format_nonce),
             removed: false,
             leaving: false,
             labels: Labels::default(),
-            disk_locations: BTreeMap::new(),
+            disk_locations: OrderedMap::new(),
         };
         let disks = command.disks.iter().map(|record| self.put_disk(&mut state, record)).collect();
         self.nodes.insert(node, state);

@@ -1,9 +1,8 @@
 //! Metanodes of a table ([decision 2](../../../docs/internals/decisions/0002-membership.md)): where it is to be, where it may still be, and who
 //! began it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{Incarnation, NodeId, OrderedMap, OrderedSet, ReplicaId, VolumeId};
 
-use holdfast_common::{Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_consensus::Plan;
 use holdfast_proto::cluster::{ClusterReply, EndMove, MoveTable, RenewNode, VolumeKey, VolumeRecord};
 
@@ -12,34 +11,34 @@ use super::{ClusterState, Refusal};
 /// Replicas of a table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replicas {
-    founders: BTreeSet<NodeId>,
-    wanted: BTreeSet<NodeId>,
+    founders: OrderedSet<NodeId>,
+    wanted: OrderedSet<NodeId>,
     /// Not wanted any more, and not told to drop theirs: who leads may need their votes, and they may be wanted again.
-    former: BTreeSet<NodeId>,
+    former: OrderedSet<NodeId>,
     /// Told to drop theirs, and not heard to have done so. Whatever they say, that replica is never used again: it may be gone.
-    dropping: BTreeSet<NodeId>,
+    dropping: OrderedSet<NodeId>,
     /// Present or last replica of each node that ever had one.
-    known: BTreeMap<NodeId, ReplicaId>,
+    known: OrderedMap<NodeId, ReplicaId>,
     /// Raised by each change; 0: the founders are wanted.
     plan: u64,
 }
 
 impl Replicas {
-    pub(super) fn founded(founders: BTreeSet<NodeId>) -> Self {
+    pub(super) fn founded(founders: OrderedSet<NodeId>) -> Self {
         let known = founders.iter().map(|node| (*node, ReplicaId::new(*node, 0))).collect();
-        let (former, dropping) = (BTreeSet::new(), BTreeSet::new());
+        let (former, dropping) = (OrderedSet::new(), OrderedSet::new());
         Self { wanted: founders.clone(), founders, former, dropping, known, plan: 0 }
     }
 
     /// Metanodes that shall have the table.
     #[must_use]
-    pub fn wanted(&self) -> &BTreeSet<NodeId> {
+    pub fn wanted(&self) -> &OrderedSet<NodeId> {
         &self.wanted
     }
 
     /// Metanodes that have the table: those that shall, and those that are still needed.
     #[must_use]
-    pub fn hosts(&self) -> BTreeSet<NodeId> {
+    pub fn hosts(&self) -> OrderedSet<NodeId> {
         &self.wanted | &self.former
     }
 
@@ -62,13 +61,13 @@ impl Replicas {
 
     /// Metanodes that are to drop it.
     #[must_use]
-    pub fn dropping(&self) -> &BTreeSet<NodeId> {
+    pub fn dropping(&self) -> &OrderedSet<NodeId> {
         &self.dropping
     }
 
     /// Metanodes that it was made on.
     #[must_use]
-    pub fn founders(&self) -> &BTreeSet<NodeId> {
+    pub fn founders(&self) -> &OrderedSet<NodeId> {
         &self.founders
     }
 
@@ -92,7 +91,7 @@ impl Replicas {
     }
 
     /// False, and nothing is changed, if one of them is just dropping its replica, or had too many.
-    fn change(&mut self, wanted: BTreeSet<NodeId>) -> bool {
+    fn change(&mut self, wanted: OrderedSet<NodeId>) -> bool {
         let mut known = self.known.clone();
         for node in wanted.difference(&self.hosts()) {
             let Some(next) = self.next_on(*node).filter(|_| !self.dropping.contains(node)) else { return false };
@@ -119,7 +118,7 @@ impl Replicas {
     }
 
     /// Replicas of the next incarnation. Other nodes that may have one of these are to drop it.
-    pub(super) fn refounded(&self, founders: BTreeSet<NodeId>) -> Self {
+    pub(super) fn refounded(&self, founders: OrderedSet<NodeId>) -> Self {
         let dropping = &(&self.hosts() | &self.dropping) - &founders;
         let mut next = Self::founded(founders);
         next.known.extend(dropping.iter().map(|node| (*node, ReplicaId::new(*node, 0))));
@@ -141,7 +140,7 @@ impl Replicas {
     }
 
     pub(super) fn write_to(&self, record: &mut VolumeRecord) {
-        let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
+        let ids = |nodes: &OrderedSet<NodeId>| nodes.iter().map(|node| node.0).collect();
         record.replicas = ids(&self.wanted);
         // As before where none ever moved.
         if self.plan > 0 || self.known.len() > self.wanted.len() {
@@ -230,7 +229,7 @@ impl ClusterState {
 mod tests {
     use super::*;
 
-    fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
+    fn nodes(ids: &[u64]) -> OrderedSet<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 

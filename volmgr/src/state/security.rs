@@ -3,10 +3,9 @@
 mod credentials;
 mod recovery;
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{NodeId, OrderedMap, OrderedSet};
 
 use bytes::Bytes;
-use holdfast_common::NodeId;
 use holdfast_proto::clock::{Reading, Timeline};
 use holdfast_proto::cluster::{ClusterReply, MinimumLevels};
 use holdfast_proto::control::Role;
@@ -37,10 +36,10 @@ const SECOND_NS: i64 = 1_000_000_000;
 pub(crate) struct Security {
     pub(crate) policy: Policy,
     credentials: Credentials,
-    tokens: BTreeMap<Bytes, TokenRecord>,
+    tokens: OrderedMap<Bytes, TokenRecord>,
     pub(crate) audit: AuditLog,
     pub(crate) timeline: Option<Timeline>,
-    pub(crate) keys: BTreeMap<String, AccessKey>,
+    pub(crate) keys: OrderedMap<String, AccessKey>,
     pub(crate) volume_keys: VolumeKeys,
 }
 
@@ -319,7 +318,7 @@ impl ClusterState {
         if token.hosts_left == 0 {
             return Err(Refusal::UsedToken);
         }
-        let (mut ids, mut keys) = (BTreeSet::new(), BTreeSet::new());
+        let (mut ids, mut keys) = (OrderedSet::new(), OrderedSet::new());
         for Applicant { role, node, public_key } in &enrollment.nodes {
             let grant = NodeGrant { role: *role, node: *node };
             if !token.roles.contains(role) || grant.role() == Role::Unknown {

@@ -2,10 +2,10 @@
 //!
 //! A volume leaves the indexes when a command borrows it mutably, and returns in [`Volumes::finish_edits`]. So no command can forget them.
 
-use std::collections::{BTreeMap, VecDeque};
+use holdfast_common::{Incarnation, Order, OrderedMap, Uncompared, VolumeId};
+use std::collections::VecDeque;
 use std::ops::{Index, RangeBounds};
 
-use holdfast_common::{Incarnation, Uncompared, VolumeId};
 use holdfast_proto::control::VolumeState;
 use holdfast_proto::storage::Storage;
 use imbl::OrdMap;
@@ -72,12 +72,12 @@ pub struct Volumes {
     all: OrdMap<VolumeId, Shared<VolumeInfo>>,
     pub(super) indexes: VolumeIndex,
     /// The volumes that the current command has borrowed, as they were.
-    editing: BTreeMap<VolumeId, Assigned>,
+    editing: OrderedMap<VolumeId, Assigned>,
     journal: Uncompared<Journal>,
     interners: Uncompared<Interners>,
 }
 
-#[allow(missing_docs, reason = "the methods are those of BTreeMap")]
+#[allow(missing_docs, reason = "the methods are those of OrderedMap")]
 impl Volumes {
     pub fn len(&self) -> usize {
         self.all.len()
@@ -131,7 +131,7 @@ impl Volumes {
     ) -> Box<dyn Iterator<Item = (VolumeId, &VolumeInfo)> + '_> {
         let mut shapes: Vec<_> =
             self.indexes.by_shape.values().filter(|ids| ids.get_min().is_some_and(|id| matches(&self[id]))).collect();
-        shapes.sort_by_key(|ids| ids.get_min().copied());
+        shapes.order_by_key(|ids| ids.get_min().copied());
         Box::new(shapes.into_iter().flatten().map(move |id: &VolumeId| (*id, &self[id])))
     }
 

@@ -1,8 +1,7 @@
 //! Volumes: made, found ready, deleted, forgotten.
 
-use std::collections::BTreeSet;
+use holdfast_common::{DiskId, Epoch, GroupId, Incarnation, NodeId, OrderedSet, ReplicaId, VolumeId};
 
-use holdfast_common::{DiskId, Epoch, GroupId, Incarnation, NodeId, ReplicaId, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::{
     ActivateVolume, ClusterReply, ConfirmDrops, CreateVolume, DeleteVolume, RestoreVolume, SetVolume,
@@ -48,7 +47,7 @@ impl ClusterState {
             return Err(Refusal::NameTaken(command.name));
         }
         let code = CodeMode::new(command.data_shards, command.parity_shards)?;
-        let failed: BTreeSet<DiskId> = command.failed_disks.iter().copied().map(DiskId).collect();
+        let failed: OrderedSet<DiskId> = command.failed_disks.iter().copied().map(DiskId).collect();
         self.check_width(code, &failed)?;
         let replicas = self.check_replicas(&command.replicas)?;
         let storage = storage_of(command.storage, code)?;
@@ -78,7 +77,7 @@ impl ClusterState {
                 created_ns: time_ns,
                 changed_ns: 0,
                 request: command.request,
-                drop_pending: BTreeSet::new(),
+                drop_pending: OrderedSet::new(),
             },
         );
         Ok(ClusterReply { volume: volume.0, ..ClusterReply::default() })
@@ -88,17 +87,17 @@ impl ClusterState {
     ///
     /// # Errors
     /// [`Refusal::TooFewDisks`].
-    fn check_width(&self, code: CodeMode, failed: &BTreeSet<DiskId>) -> Result<(), Refusal> {
+    fn check_width(&self, code: CodeMode, failed: &OrderedSet<DiskId>) -> Result<(), Refusal> {
         let have =
             self.nodes_of(Role::Datanode).flat_map(|(_, n)| n.disks.keys()).filter(|d| !failed.contains(d)).count();
         if have < code.width() { Err(Refusal::TooFewDisks { code, have }) } else { Ok(()) }
     }
 
-    pub(super) fn check_replicas(&self, proposed: &[u64]) -> Result<BTreeSet<NodeId>, Refusal> {
+    pub(super) fn check_replicas(&self, proposed: &[u64]) -> Result<OrderedSet<NodeId>, Refusal> {
         if self.nodes_of(Role::Metanode).next().is_none() {
             return Err(Refusal::NoMetanodes);
         }
-        let replicas: BTreeSet<NodeId> = proposed.iter().copied().map(NodeId).collect();
+        let replicas: OrderedSet<NodeId> = proposed.iter().copied().map(NodeId).collect();
         let known = |node: &NodeId| self.nodes.get(node).is_some_and(|n| n.role == Role::Metanode);
         if replicas.len() != proposed.len() || replicas.len().is_multiple_of(2) || !replicas.iter().all(known) {
             return Err(Refusal::BadReplicas);
@@ -188,7 +187,7 @@ impl ClusterState {
     /// Deleting it again, or what was deleted and forgotten, is no error: the proposal may be a repetition.
     pub(super) fn delete_volume(&mut self, command: &DeleteVolume) -> Result<ClusterReply, Refusal> {
         let volume = VolumeId(command.volume);
-        let mut pending: BTreeSet<NodeId> = self.nodes_of(Role::Datanode).map(|(node, _)| node).collect();
+        let mut pending: OrderedSet<NodeId> = self.nodes_of(Role::Datanode).map(|(node, _)| node).collect();
         let was_made = (FIRST_VOLUME..self.next_volume).contains(&volume.0);
         match self.volumes.get_mut(&volume) {
             Some(info) if info.incarnation.0 != command.incarnation => return Err(Refusal::NoSuchVolumeId(volume)),

@@ -39,7 +39,7 @@ struct Rig {
     options: VolmgrOptions,
     now: Now,
     volmgr: SteppedVolmgr,
-    answers: BTreeMap<u64, Result<VolmgrResponse, Denial>>,
+    answers: OrderedMap<u64, Result<VolmgrResponse, Denial>>,
     next_ticket: u64,
 }
 
@@ -54,7 +54,7 @@ impl Rig {
         let (log, snapshots) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
         let now = Now { monotonic_ns: 5_000_000_000, wall_ns: 1_000 };
         let volmgr = SteppedVolmgr::open(options, log.root(), snapshots.root(), now).unwrap();
-        let answers = BTreeMap::new();
+        let answers = OrderedMap::new();
         let mut rig = Self { log, snapshots, options, now, volmgr, answers, next_ticket: 1 };
         rig.start();
         rig

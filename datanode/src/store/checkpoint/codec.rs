@@ -1,11 +1,10 @@
 //! The bytes of a checkpoint and of its shard log; see `docs/internals/formats/shard-store.md`. Decoders return `None` for anything
 //! that no store writes.
 
-use std::collections::BTreeMap;
+use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, Nonce, OrderedMap, VolumeId};
 use std::sync::Arc;
 
 use bytes::BufMut as _;
-use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, Nonce, VolumeId};
 use holdfast_erasure::geometry::is_extended;
 
 use super::stream::{Prefix, Sink, Source};
@@ -98,7 +97,7 @@ fn encode_segments(sink: &mut Sink<'_>, index: &Index) {
 
 fn encode_shards(sink: &mut Sink<'_>, volumes: &ShardsByVolume) {
     // Stripes are interned, so their addresses tell them apart.
-    let (mut numbers, mut stripes) = (BTreeMap::new(), Vec::new());
+    let (mut numbers, mut stripes) = (OrderedMap::new(), Vec::new());
     for entry in volumes.values().flat_map(|shards| shards.values()) {
         numbers.entry(Arc::as_ptr(&entry.stripe)).or_insert_with(|| {
             stripes.push(entry.stripe);

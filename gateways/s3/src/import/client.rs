@@ -1,5 +1,6 @@
 //! Reads from the source. It sends only GET and HEAD, and only to the given address: redirects are not followed.
 
+use holdfast_common::Order;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
@@ -64,7 +65,7 @@ impl Request {
 
     pub(super) fn with(mut self, name: &'static str, value: &str) -> Self {
         self.query.push((name, urlencoding::encode(value).into_owned()));
-        self.query.sort();
+        self.query.order();
         self
     }
 

@@ -1,6 +1,7 @@
 //! Finds the keys that MinIO does not list. On its drives, an object is a directory with a file `xl.meta`, and listings do not
 //! descend into it, so `a` hides `a/b`. Only names are read from the drive.
 
+use holdfast_serving::task::spawn_blocking;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -45,7 +46,7 @@ fn walk(bucket: &Path, keys: &mpsc::Sender<io::Result<String>>) -> io::Result<()
 /// Searches the directory of a bucket in the background.
 pub(super) fn search(bucket: PathBuf) -> mpsc::Receiver<io::Result<String>> {
     let (sender, receiver) = mpsc::channel(QUEUED_MAX);
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         if let Err(error) = walk(&bucket, &sender) {
             drop(sender.blocking_send(Err(error)));
         }

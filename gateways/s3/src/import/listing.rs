@@ -1,6 +1,6 @@
 //! Turns the pages of a source's listing into the history of each key. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{Order, OrderedMap, OrderedSet};
 
 use s3s::dto::{Timestamp, TimestampFormat};
 use time::OffsetDateTime;
@@ -27,7 +27,7 @@ pub(super) struct Version {
 }
 
 /// Keys with their versions, the newest first.
-pub(super) type Histories = BTreeMap<String, Vec<Version>>;
+pub(super) type Histories = OrderedMap<String, Vec<Version>>;
 
 fn time_ns(text: &str) -> Result<i64> {
     let time = Timestamp::parse(TimestampFormat::DateTime, text).ok().map(OffsetDateTime::from);
@@ -53,14 +53,14 @@ impl Version {
 
 /// Some servers list delete markers apart from versions. Times decide only between the two kinds, since clocks can go back.
 fn ordered(listed: Vec<Version>) -> Vec<Version> {
-    let mut seen = BTreeSet::new();
+    let mut seen = OrderedSet::new();
     let (mut markers, mut objects): (Vec<_>, Vec<_>) =
         listed.into_iter().rev().enumerate().partition(|(_, it)| it.is_marker);
     let rank = |list: &[(usize, Version)]| list.last().map(|(position, it)| (it.time_ns, *position));
     let merged = std::iter::from_fn(|| if rank(&markers) > rank(&objects) { markers.pop() } else { objects.pop() });
     let mut all: Vec<_> = merged.map(|(_, it)| it).filter(|it| seen.insert(it.id.clone())).collect();
     // SeaweedFS marks a replaced null version as the latest too.
-    all.sort_by_key(|it| std::cmp::Reverse(it.is_latest.then_some(it.time_ns)));
+    all.order_by_key(|it| std::cmp::Reverse(it.is_latest.then_some(it.time_ns)));
     all
 }
 

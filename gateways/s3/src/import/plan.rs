@@ -2,7 +2,7 @@
 //!
 //! Every version gets its final place before any is copied, so that they can be stored in any order, or in a later run.
 
-use std::collections::BTreeMap;
+use holdfast_common::{Order, OrderedMap};
 
 use holdfast_proto::object::Lock;
 
@@ -35,7 +35,7 @@ enum Item {
 
 /// Both lists have the newest version first. With `deletes`, the source prevails over the volume.
 pub(super) fn plan(listed: &[Version], stored: &[Entry], deletes: bool) -> Plan {
-    let mut missing: BTreeMap<&str, usize> = listed.iter().map(|it| &*it.id).zip(0..).collect();
+    let mut missing: OrderedMap<&str, usize> = listed.iter().map(|it| &*it.id).zip(0..).collect();
     let (mut plan, mut kept) = (Plan::default(), Vec::new());
     for (index, entry) in stored.iter().enumerate() {
         let Some(position) = missing.remove(entry.version()) else {
@@ -58,7 +58,7 @@ pub(super) fn plan(listed: &[Version], stored: &[Entry], deletes: bool) -> Plan 
         }
     }
     let mut missing: Vec<_> = missing.into_values().collect();
-    missing.sort_unstable();
+    missing.order();
     let (mut missing, mut items) = (missing.into_iter().peekable(), Vec::new());
     for (index, position) in kept {
         let is_newer =
@@ -92,7 +92,7 @@ impl Plan {
             free = free.saturating_sub(1);
         }
         self.moves.reverse();
-        self.copies.sort_by_key(|(it, _)| (self.replaced.iter().all(|(other, _)| other != it), *it));
+        self.copies.order_by_key(|(it, _)| (self.replaced.iter().all(|(other, _)| other != it), *it));
     }
 }
 
@@ -121,7 +121,7 @@ mod tests {
 
     fn import(listed: &[Version], stored: &[Entry], deletes: bool, copies_max: usize) -> Vec<Entry> {
         let plan = plan(listed, stored, deletes);
-        let mut names: BTreeMap<_, _> = stored.iter().map(|it| (it.name.clone(), it.clone())).collect();
+        let mut names: OrderedMap<_, _> = stored.iter().map(|it| (it.name.clone(), it.clone())).collect();
         names.retain(|name, _| !deletes || plan.extra.iter().all(|index| stored[*index].name != *name));
         for (index, slot) in plan.moves {
             let mut entry = names.remove(&stored[index].name).unwrap();

@@ -1,6 +1,6 @@
 //! The counts and problems of an import.
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
 use std::fmt::Display;
 
 use parking_lot::Mutex;
@@ -47,7 +47,7 @@ pub struct Totals {
 pub struct Report {
     pub(super) totals: Mutex<Totals>,
     problems: Mutex<Vec<Problem>>,
-    said: Mutex<BTreeSet<String>>,
+    said: Mutex<OrderedSet<String>>,
     observer: Box<dyn Fn(&Problem) + Send + Sync>,
 }
 

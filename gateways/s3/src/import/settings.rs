@@ -1,6 +1,6 @@
 //! Imports the settings of a bucket. Each is checked as if a client had put it, and is installed whole or not at all.
 
-use std::collections::BTreeMap;
+use holdfast_common::OrderedMap;
 
 use holdfast_proto::object::{Settings, Versioning};
 use s3s::{dto, s3_error};
@@ -156,11 +156,11 @@ async fn change(run: &Run, change: impl Fn(&mut Settings)) -> Result<()> {
 }
 
 /// The source's settings by subresource. One that is not set is `None`, and one that could not be read is absent.
-pub(super) struct Documents(BTreeMap<&'static str, Option<Vec<u8>>>);
+pub(super) struct Documents(OrderedMap<&'static str, Option<Vec<u8>>>);
 
 impl Documents {
     pub(super) async fn read(client: &Client, bucket: &str, report: &Report) -> Result<Self> {
-        let (mut all, mut denied) = (Self(BTreeMap::new()), Vec::new());
+        let (mut all, mut denied) = (Self(OrderedMap::new()), Vec::new());
         for name in [&["versioning", "object-lock"][..], &EARLY[..], &[LAST][..], &UNSUPPORTED[..]].concat() {
             match client.subresource(Request::get(bucket), name).await {
                 Ok(text) => {

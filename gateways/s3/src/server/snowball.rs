@@ -2,7 +2,8 @@
 //!
 //! The archive is first stored without a name and verified. Then each entry is a `PutObject` of its own, with its own access check.
 
-use std::collections::BTreeSet;
+use holdfast_common::OrderedSet;
+use holdfast_serving::task::spawn_blocking;
 
 use bytes::Bytes;
 use futures::stream::{self, FuturesUnordered};
@@ -66,7 +67,7 @@ pub(super) async fn upload(router: &Router, request: Parts, bucket: &str, body: 
     let turn = tokio::time::timeout(STALL, EXTRACTIONS.acquire()).await;
     let turn = turn.map_err(|_| s3_error!(SlowDown, "The gateway is extracting too many archives."))?;
     let ((pieces, input), (output, members)) = (mpsc::channel(1), mpsc::channel(1));
-    let unpacking = tokio::task::spawn_blocking(move || {
+    let unpacking = spawn_blocking(move || {
         let _turn = turn;
         archive::unpack(input, &output)
     });
@@ -101,7 +102,7 @@ async fn store_all(
 ) -> Result<Option<Response<Body>>> {
     let skips_errors = is_set(request, "x-amz-meta-minio-snowball-ignore-errors");
     let skips_directories = is_set(request, "x-amz-meta-minio-snowball-ignore-dirs");
-    let (mut running, mut names, mut next) = (FuturesUnordered::new(), BTreeSet::<String>::new(), None::<Member>);
+    let (mut running, mut names, mut next) = (FuturesUnordered::new(), OrderedSet::<String>::new(), None::<Member>);
     loop {
         // Entries of the same name are stored in their order.
         if let Some(member) = next.take_if(|it| names.len() < ENTRIES_MAX && !names.contains(&it.name)) {

@@ -5,7 +5,7 @@ pub(crate) mod transition;
 
 pub(crate) use clock::Clock;
 
-use std::collections::BTreeSet;
+use holdfast_common::{Order, OrderedSet};
 
 use holdfast_proto::object::Tag;
 use s3s::dto::{self, BucketLifecycleConfiguration, LifecycleRule, Timestamp, TimestampFormat};
@@ -42,7 +42,7 @@ pub(crate) fn prefixes(lifecycle: &BucketLifecycleConfiguration) -> Vec<String> 
     };
     let rules = lifecycle.rules.iter().filter(affects_versions);
     let mut all = Vec::from_iter(rules.map(|it| filter_of(it).prefix.unwrap_or_default()));
-    all.sort_unstable();
+    all.order();
     all.dedup_by(|next, kept| next.starts_with(kept.as_str()));
     all
 }
@@ -63,7 +63,7 @@ fn check_filter(rule: &LifecycleRule) -> Result<()> {
         "A rule has either a prefix or a filter, and nothing beside And."
     );
     require!(rule.filter.iter().all(|it| it.and != Some(Default::default())), MalformedXML, "And cannot be empty.");
-    let (filter, mut keys) = (filter_of(rule), BTreeSet::new());
+    let (filter, mut keys) = (filter_of(rule), OrderedSet::new());
     require!(
         filter.prefix.as_deref().is_none_or(key::is_prefix),
         InvalidArgument,
@@ -94,7 +94,7 @@ fn check_filter(rule: &LifecycleRule) -> Result<()> {
 
 pub(crate) fn check(lifecycle: &BucketLifecycleConfiguration) -> Result<()> {
     require!(!lifecycle.rules.is_empty(), MalformedXML, "A lifecycle configuration needs a rule.");
-    let mut ids = BTreeSet::new();
+    let mut ids = OrderedSet::new();
     for rule in &lifecycle.rules {
         require!(
             rule.id.iter().all(|id| id.len() <= 255 && ids.insert(id)),

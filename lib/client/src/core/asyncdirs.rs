@@ -13,15 +13,14 @@ use super::{Asker, Cache, Core, Key, Moment, MutateResult, OpId, Response, State
 use crate::Error;
 use bytes::Bytes;
 use commit_points::CommitPoints;
-use holdfast_common::InodeId;
 use holdfast_common::limits::RESERVED_INODES_MAX;
+use holdfast_common::{InodeId, OrderedMap};
 use holdfast_proto::lease::{Acquire, Place};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Deferred, MutateResponse, Mutation, ReserveInodes, read_request};
 use journal::{Entry, Journal};
 use lost_changes::LostChanges;
 use prediction::{Obstacle, Prediction, predict};
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -39,7 +38,7 @@ pub(crate) struct AsyncDirs {
     is_reserving: bool,
     reserve_at: Moment,
     /// Inodes that are not acquired before then.
-    paused: BTreeMap<InodeId, Moment>,
+    paused: OrderedMap<InodeId, Moment>,
     sweep_at: Moment,
     pub(super) journal: Journal,
     pub(crate) lost: LostChanges,

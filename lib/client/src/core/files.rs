@@ -15,13 +15,13 @@ use super::reading::readahead::Readahead;
 use super::{Key, Sabotage};
 use crate::{Error, FileHandle, OpenMode};
 use changes::Changes;
-use holdfast_common::{InodeId, Rights};
+use holdfast_common::{InodeId, OrderedMap, Rights};
 use holdfast_proto::meta::{Attr, MutateResponse, ReadResponse};
 use inode::{Frozen, Inode};
 use loss::Guard;
 use names::LookedUp;
 use questions::Questions;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
 pub(crate) struct OpenFile {
@@ -47,10 +47,10 @@ const LOSSES_REMEMBERED_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Files {
-    handles: BTreeMap<u64, OpenFile>,
+    handles: OrderedMap<u64, OpenFile>,
     next_handle: u64,
     pub(crate) looked_up: LookedUp,
-    inodes: BTreeMap<InodeId, Inode>,
+    inodes: OrderedMap<InodeId, Inode>,
     maps: MapBudget,
     pub(crate) questions: Questions,
     /// Inodes that stay only for a lost write, in the order of their last use: at most [`LOSSES_REMEMBERED_MAX`].
@@ -62,7 +62,7 @@ pub(crate) struct Files {
     /// Keys of the ledger whose records this step may have changed.
     pub(crate) touched: Vec<Key>,
     /// Also for inodes that are not open: a change that is retried must not overtake later writes.
-    changes: BTreeMap<InodeId, Changes>,
+    changes: OrderedMap<InodeId, Changes>,
     sabotage: Sabotage,
 }
 

@@ -14,13 +14,13 @@ use super::{Effects, Moment, Sabotage};
 use crate::kernel::{DIGESTION, Invalidation};
 use deferred::Ahead;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, NAMES_WITHHELD_MS};
-use holdfast_common::{InodeId, Rights};
+use holdfast_common::{InodeId, OrderedMap, Rights};
 use holdfast_proto::lease::{ByteRange, Kept};
 use holdfast_proto::meta::{Attr, Grant, Kind};
 pub(super) use loans::Loan;
 use loans::Loans;
 pub(crate) use names::Names;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Leases without rights that stay for their stamps.
@@ -90,22 +90,22 @@ impl Lease {
 
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
-    leases: BTreeMap<InodeId, Lease>,
+    leases: OrderedMap<InodeId, Lease>,
     /// Nothing is believed from then on, unless it is renewed.
     valid_until: Moment,
     /// Stands for `void_through` of the leases that are forgotten.
     floor: u64,
     ended: VecDeque<InodeId>,
     /// Counts of own changes under way. Others may have seen their effect already.
-    changing: BTreeMap<InodeId, u32>,
+    changing: OrderedMap<InodeId, u32>,
     /// They outlast terms.
     pub(crate) loans: Loans,
     /// For the leases with the right HOLD_RANGE.
-    ranges: BTreeMap<InodeId, ByteRange>,
+    ranges: OrderedMap<InodeId, ByteRange>,
     /// Inodes whose changes may be deferred, each with the first sweep since its last use.
-    deferrable: BTreeMap<InodeId, Option<Moment>>,
+    deferrable: OrderedMap<InodeId, Option<Moment>>,
     /// They outlast terms.
-    ahead: BTreeMap<InodeId, Ahead>,
+    ahead: OrderedMap<InodeId, Ahead>,
     /// Releases that the leader is to be told.
     kept: Vec<Kept>,
     bytes: usize,

@@ -7,7 +7,7 @@ mod calls;
 use super::asyncdirs::journal::Follower;
 use super::{Answer, Core, Moment, OpId, State};
 use crate::Error;
-use holdfast_common::Ascending;
+use holdfast_common::OrderedMap;
 use holdfast_common::limits::{FLUSH_DEADLINE_MS, REQUEST_DEADLINE_MS};
 use std::time::Duration;
 
@@ -25,15 +25,15 @@ struct Operation {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Operations(Ascending<OpId, Box<Operation>>);
+pub(crate) struct Operations(OrderedMap<OpId, Box<Operation>>);
 
 impl Operations {
     pub(super) fn contains(&self, op: OpId) -> bool {
-        self.0.contains(&op)
+        self.0.contains_key(&op)
     }
 
     pub(super) fn newest(&self) -> OpId {
-        self.0.iter().last().map_or(OpId(0), |(op, _)| *op)
+        self.0.last_key_value().map_or(OpId(0), |(op, _)| *op)
     }
 
     /// The end of the journal when the operation began.
@@ -149,7 +149,7 @@ impl Core {
     }
 
     pub(super) fn abort_all(&mut self, error: &Error) {
-        for op in Vec::from_iter(self.operations.0.iter().map(|(op, _)| *op)) {
+        for op in Vec::from_iter(self.operations.0.keys().copied()) {
             self.abort(op, error.clone());
         }
     }

@@ -11,10 +11,10 @@ use super::effects::{AttemptId, Send, Wire};
 use super::{Effects, Members, Moment, Note, RequestId, Response, Sabotage};
 use crate::{CallFailed, Error};
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
-use holdfast_common::{Ascending, Incarnation, NodeId, Pauses, SessionId, VolumeId};
+use holdfast_common::{Incarnation, NodeId, OrderedMap, OrderedSet, Pauses, SessionId, VolumeId};
 use holdfast_proto::meta::{Code, MutateRequest, Mutation, ReadRequest, mutation, read_request};
 use holdfast_proto::verdict::{Verdict, judge};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -82,11 +82,11 @@ pub(crate) struct Requests<A> {
     leader: Option<SocketAddr>,
     session: Option<SessionId>,
     next_sequence: u64,
-    outstanding: Ascending<u64>,
+    outstanding: OrderedSet<u64>,
     next_id: u64,
     /// Boxed, to be moved cheaply.
-    requests: Ascending<RequestId, Box<Request<A>>>,
-    retries: Ascending<(Moment, RequestId)>,
+    requests: OrderedMap<RequestId, Box<Request<A>>>,
+    retries: OrderedSet<(Moment, RequestId)>,
     /// Without a number or a session yet, in their order.
     waiting: VecDeque<RequestId>,
     /// The mount takes leases.
@@ -94,7 +94,7 @@ pub(crate) struct Requests<A> {
     /// The volume manager's last word. Alone it proves nothing: after a restore, it may not know a volume that is served.
     is_deleted: bool,
     /// Metanodes that have refused the credential, or lack a deleted volume, since the last other response of any.
-    deniers: BTreeSet<SocketAddr>,
+    deniers: OrderedSet<SocketAddr>,
     sabotage: Sabotage,
 }
 
@@ -125,14 +125,14 @@ impl<A> Requests<A> {
             leader: None,
             session: None,
             next_sequence: 1,
-            outstanding: Ascending::default(),
+            outstanding: OrderedSet::default(),
             next_id: 0,
-            requests: Ascending::default(),
-            retries: Ascending::default(),
+            requests: OrderedMap::default(),
+            retries: OrderedSet::default(),
             waiting: VecDeque::new(),
             caches: false,
             is_deleted: false,
-            deniers: BTreeSet::new(),
+            deniers: OrderedSet::new(),
             sabotage,
         }
     }
@@ -225,7 +225,7 @@ impl<A> Requests<A> {
     /// Sends what waits, as far as the bound on numbers in flight allows.
     fn pump(&mut self, now: Moment, members: &Members, out: &mut Effects) {
         while let Some(id) = self.waiting.pop_front() {
-            if self.requests.contains(&id) && !self.dispatch(id, now, members, out) {
+            if self.requests.contains_key(&id) && !self.dispatch(id, now, members, out) {
                 self.waiting.push_front(id);
                 return;
             }
@@ -248,12 +248,12 @@ impl<A> Requests<A> {
             }
             if is_mutation && request.sequence.is_none() {
                 // The table keeps every reply from the oldest unanswered number on, and refuses what it has no room for (R8).
-                let oldest = self.outstanding.first().map_or(self.next_sequence, |(sequence, ())| *sequence);
+                let oldest = self.outstanding.first().map_or(self.next_sequence, |sequence| *sequence);
                 if self.next_sequence - oldest >= SESSION_IN_FLIGHT_MAX as u64 {
                     return false;
                 }
                 request.sequence = Some(self.next_sequence);
-                self.outstanding.insert(self.next_sequence, ());
+                self.outstanding.insert(self.next_sequence);
                 self.next_sequence += 1;
             }
             request.session = session;
@@ -268,7 +268,7 @@ impl<A> Requests<A> {
 
     fn send(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) {
         let to = self.address(members);
-        let floor = self.outstanding.first().map(|(sequence, ())| *sequence);
+        let floor = self.outstanding.first().copied();
         let Some(request) = self.requests.get_mut(&id) else { return };
         let Some(to) = to else {
             out.ask_volmgr = true;
@@ -316,18 +316,18 @@ impl<A> Requests<A> {
     fn retry_at(&mut self, id: RequestId, at: Moment) {
         if let Some(request) = self.requests.get_mut(&id) {
             request.retry_at = Some(at);
-            self.retries.insert((at, id), ());
+            self.retries.insert((at, id));
         }
     }
 
     /// Time of the next [`Requests::tick`] that has something to do.
     pub(crate) fn wake(&self) -> Option<Moment> {
-        self.retries.first().map(|((at, _), ())| *at)
+        self.retries.first().map(|(at, _)| *at)
     }
 
     /// Tries again what has paused long enough.
     pub(crate) fn tick(&mut self, now: Moment, members: &Members, out: &mut Effects) {
-        while let Some((at, id)) = self.retries.first().map(|(key, ())| *key).filter(|(at, _)| *at <= now) {
+        while let Some((at, id)) = self.retries.first().copied().filter(|(at, _)| *at <= now) {
             self.retries.remove(&(at, id));
             if let Some(request) = self.requests.get_mut(&id) {
                 request.retry_at = None;

@@ -4,12 +4,11 @@ use super::Shell;
 use crate::core::effects::Input;
 use crate::kernel::Invalidation;
 use crate::runtime::Work;
-use holdfast_common::InodeId;
-use std::collections::BTreeMap;
+use holdfast_common::{InodeId, OrderedMap};
 use std::sync::{Arc, Weak};
 
 #[derive(Default)]
-pub(super) struct StalePages(BTreeMap<InodeId, usize>);
+pub(super) struct StalePages(OrderedMap<InodeId, usize>);
 
 impl StalePages {
     pub(super) fn begin(&mut self, what: &Invalidation) {

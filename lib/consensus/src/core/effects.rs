@@ -1,10 +1,9 @@
 //! Effects of a turn. [`crate::order`] says in which order they happen; `records` must be durable before the core is
 //! told `persisted`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{LogIndex, NodeId, OrderedMap, OrderedSet, RaftGroupId};
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 
 use super::backlog::BacklogJob;
 use crate::log::record::{Record, SnapshotMark};
@@ -59,7 +58,7 @@ pub(crate) struct SnapshotOut {
 
 /// Work that a turn leaves to its shell.
 pub(crate) struct Effects<P, R> {
-    pub(crate) messages: BTreeMap<NodeId, Vec<GroupMessage>>,
+    pub(crate) messages: OrderedMap<NodeId, Vec<GroupMessage>>,
     pub(crate) snapshots: Vec<SnapshotOut>,
     pub(crate) records: Vec<Record>,
     pub(crate) installs: Vec<Install>,
@@ -74,13 +73,13 @@ pub(crate) struct Effects<P, R> {
     /// Raft groups that stop, and why.
     pub(crate) broken: Vec<(RaftGroupId, StopReason)>,
     /// Raft groups whose status or lease may have changed.
-    pub(crate) touched: BTreeSet<RaftGroupId>,
+    pub(crate) touched: OrderedSet<RaftGroupId>,
 }
 
 impl<P, R> Default for Effects<P, R> {
     fn default() -> Self {
         Self {
-            messages: BTreeMap::new(),
+            messages: OrderedMap::new(),
             snapshots: Vec::new(),
             records: Vec::new(),
             installs: Vec::new(),
@@ -91,7 +90,7 @@ impl<P, R> Default for Effects<P, R> {
             removals: Vec::new(),
             backlog: Vec::new(),
             broken: Vec::new(),
-            touched: BTreeSet::new(),
+            touched: OrderedSet::new(),
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Place of a real node's effects: handles, the outbox, and the worker's threads.
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap, RaftGroupId};
 use std::sync::{Arc, mpsc};
 
-use holdfast_common::{NodeId, RaftGroupId};
 use holdfast_storage::Directory;
 
 use super::Groups;
@@ -26,7 +25,7 @@ pub(super) struct DriverSite<'a, S> {
     pub(super) outbox: &'a dyn Outbox,
     pub(super) groups: &'a Groups<S>,
     /// Raft groups of this turn, which no handle knows before they are durable.
-    pub(super) created: &'a BTreeMap<RaftGroupId, Group<S>>,
+    pub(super) created: &'a OrderedMap<RaftGroupId, Group<S>>,
     pub(super) snapshots: &'a dyn Directory,
     pub(super) jobs: &'a mpsc::Sender<Job>,
     pub(super) backlog_jobs: &'a mpsc::Sender<(RaftGroupId, BacklogJob)>,

@@ -1,8 +1,6 @@
 //! Somebody who says which nodes have a replica, as a volume manager does, and changes his mind, also half-way.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use holdfast_common::{NodeId, Random, ReplicaId};
+use holdfast_common::{NodeId, OrderedMap, OrderedSet, Random, ReplicaId};
 
 use crate::members::{Founding, Members, Plan};
 
@@ -10,14 +8,14 @@ pub(super) struct Manager {
     founders: Vec<NodeId>,
     pub(super) plan: Plan,
     /// Replicas that nodes have or are to have.
-    hosts: BTreeMap<NodeId, ReplicaId>,
+    hosts: OrderedMap<NodeId, ReplicaId>,
     /// Nodes that are known to have none.
-    free: BTreeSet<NodeId>,
+    free: OrderedSet<NodeId>,
     /// Replicas that nodes ever had.
-    counts: BTreeMap<NodeId, u16>,
+    counts: OrderedMap<NodeId, u16>,
     /// Replicas that know that a plan is carried out.
-    knowing: BTreeSet<(u64, ReplicaId)>,
-    pub(super) fulfilled: BTreeSet<u64>,
+    knowing: OrderedSet<(u64, ReplicaId)>,
+    pub(super) fulfilled: OrderedSet<u64>,
 }
 
 impl Manager {
@@ -32,8 +30,8 @@ impl Manager {
             hosts,
             free,
             counts,
-            knowing: BTreeSet::new(),
-            fulfilled: BTreeSet::new(),
+            knowing: OrderedSet::new(),
+            fulfilled: OrderedSet::new(),
         }
     }
 
@@ -90,7 +88,7 @@ impl Manager {
         self.free.insert(node);
     }
 
-    pub(super) fn hosts(&self) -> BTreeSet<NodeId> {
+    pub(super) fn hosts(&self) -> OrderedSet<NodeId> {
         self.hosts.keys().copied().collect()
     }
 

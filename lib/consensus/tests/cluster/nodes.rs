@@ -1,13 +1,12 @@
 //! Nodes of one process, wired by an outbox that calls the others directly, over a map as state machine.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{LogIndex, NodeId, OrderedMap, OrderedSet, RaftGroupId};
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 use holdfast_consensus::{
     Broken, Founding, Group, GroupMessage, Node, NodeConfig, Outbox, ProposeError, Role, Snapshot, StateMachine,
 };
@@ -20,7 +19,7 @@ pub(crate) const GROUP: RaftGroupId = RaftGroupId(7);
 /// A map; a command is `key=value` and answers with the value before. `break` breaks it, `panic` panics.
 #[derive(Default)]
 pub(crate) struct Map {
-    pub(crate) entries: Arc<BTreeMap<String, String>>,
+    pub(crate) entries: Arc<OrderedMap<String, String>>,
     pub(crate) applied: LogIndex,
 }
 
@@ -50,7 +49,7 @@ impl StateMachine for Map {
     }
 }
 
-struct Frozen(Arc<BTreeMap<String, String>>, LogIndex);
+struct Frozen(Arc<OrderedMap<String, String>>, LogIndex);
 
 impl Snapshot for Frozen {
     fn write_to(&self, to: &mut dyn Write) -> io::Result<()> {
@@ -61,8 +60,8 @@ impl Snapshot for Frozen {
 
 #[derive(Default)]
 struct Wires {
-    nodes: BTreeMap<NodeId, Weak<Node<Map>>>,
-    cut: BTreeSet<NodeId>,
+    nodes: OrderedMap<NodeId, Weak<Node<Map>>>,
+    cut: OrderedSet<NodeId>,
     /// Sending from this one panics, unless its driver's own thread does it.
     panics: Option<NodeId>,
 }
@@ -112,8 +111,8 @@ impl Outbox for Wire {
 pub(crate) struct Cluster {
     directory: tempfile::TempDir,
     wires: Arc<RwLock<Wires>>,
-    outboxes: BTreeMap<NodeId, Weak<Wire>>,
-    pub(crate) nodes: BTreeMap<NodeId, Arc<Node<Map>>>,
+    outboxes: OrderedMap<NodeId, Weak<Wire>>,
+    pub(crate) nodes: OrderedMap<NodeId, Arc<Node<Map>>>,
     pub(crate) tune: fn(&mut NodeConfig),
     pub(crate) voters: Vec<NodeId>,
 }
@@ -122,7 +121,7 @@ impl Cluster {
     pub(crate) fn start(count: u64, tune: fn(&mut NodeConfig)) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let voters: Vec<NodeId> = (1..=count).map(NodeId).collect();
-        let (wires, outboxes, nodes) = (Arc::default(), BTreeMap::new(), BTreeMap::new());
+        let (wires, outboxes, nodes) = (Arc::default(), OrderedMap::new(), OrderedMap::new());
         let mut cluster = Self { directory, wires, outboxes, nodes, tune, voters: voters.clone() };
         for id in &voters {
             cluster.open(*id);

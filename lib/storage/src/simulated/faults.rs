@@ -1,8 +1,6 @@
 //! Faults of a simulated machine while it runs, by chance or on request.
 
-use std::collections::BTreeMap;
-
-use holdfast_common::Random;
+use holdfast_common::{OrderedMap, Random};
 
 const MILLION: u64 = 1_000_000;
 
@@ -97,13 +95,13 @@ pub(super) struct Trouble {
     pub(super) faults: Faults,
     pub(super) counts: Counts,
     pub(super) random: Random,
-    planned: BTreeMap<Fault, u64>,
+    planned: OrderedMap<Fault, u64>,
 }
 
 impl Trouble {
     pub(super) fn new(seed: u64) -> Self {
         let (faults, counts) = (Faults::default(), Counts::default());
-        Self { faults, counts, random: Random::new(seed), planned: BTreeMap::new() }
+        Self { faults, counts, random: Random::new(seed), planned: OrderedMap::new() }
     }
 
     pub(super) fn plan(&mut self, fault: Fault, count: u64) {

@@ -1,8 +1,6 @@
 //! The names of a directory, as they are and as they are on the disk.
 
-use std::collections::BTreeMap;
-
-use holdfast_common::Random;
+use holdfast_common::{OrderedMap, Random};
 
 use super::faults::Counts;
 
@@ -23,7 +21,7 @@ enum Change {
     },
 }
 
-type Map = BTreeMap<String, u64>;
+type Map = OrderedMap<String, u64>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {

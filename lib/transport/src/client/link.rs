@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_common::Ascending;
+use holdfast_common::OrderedMap;
 use holdfast_proto::control::Role;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -58,7 +58,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Calls {
-    waiting: Ascending<u64, Waiting>,
+    waiting: OrderedMap<u64, Waiting>,
     /// Time at which the deadlines are looked at next; `None` while nothing waits.
     look_at: Option<Instant>,
     /// Set once, when the connection ended. No call may wait from then on, for nobody would answer it.
@@ -91,7 +91,7 @@ impl Calls {
         late.retain(|stream| self.waiting.get_mut(stream).is_some_and(|call| call.deadline.has_passed(now, progress)));
         let senders =
             late.into_iter().filter_map(|stream| Some((stream, self.waiting.remove(&stream)?.sender))).collect();
-        self.look_at = self.waiting.iter().map(|(_, call)| call.deadline.look_at()).min();
+        self.look_at = self.waiting.values().map(|call| call.deadline.look_at()).min();
         senders
     }
 }

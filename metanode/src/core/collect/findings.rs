@@ -1,8 +1,7 @@
 //! Shards that comparisons found missing or damaged, until they are there again. People are told of them, and they say which orders are urgent.
 
-use holdfast_common::{ChunkId, DiskId};
+use holdfast_common::{ChunkId, DiskId, OrderedSet};
 use holdfast_table::Wanting;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Most chunks noted of a disk. The lowest ones stay, so that the notes of several disks are about the same chunks.
@@ -26,7 +25,7 @@ impl Findings {
     ) {
         let former = self.0.get(&disk);
         let kept = former.into_iter().flatten().copied().filter(|chunk| !is_outdated(*chunk));
-        let chunks: BTreeSet<ChunkId> = kept.chain(lacked).collect();
+        let chunks: OrderedSet<ChunkId> = kept.chain(lacked).collect();
         if former.map_or(!chunks.is_empty(), |former| *former != chunks) {
             Arc::make_mut(&mut self.0).insert(disk, chunks.into_iter().take(FINDINGS_PER_DISK_MAX).collect());
         }

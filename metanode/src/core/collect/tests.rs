@@ -24,11 +24,11 @@ struct World {
     session: u64,
     inode: u64,
     /// Shards by disk, each chunk, number and nonce.
-    shards: BTreeMap<u64, BTreeSet<(u64, u32, u64)>>,
+    shards: OrderedMap<u64, OrderedSet<(u64, u32, u64)>>,
     /// Disks and chunks whose shard there is damaged.
-    damaged: BTreeSet<(u64, u64)>,
-    floors: BTreeMap<u64, u64>,
-    silent: BTreeSet<u64>,
+    damaged: OrderedSet<(u64, u64)>,
+    floors: OrderedMap<u64, u64>,
+    silent: OrderedSet<u64>,
     /// Disks asked, and for what.
     asked: Vec<(u64, &'static str)>,
     /// Entries of the leader's own.
@@ -36,7 +36,7 @@ struct World {
     page_shards: usize,
     names_damage: bool,
     /// By what the deletions said.
-    looked_up: BTreeSet<u64>,
+    looked_up: OrderedSet<u64>,
     /// Disks that were asked to rebuild, and whether that was urgent.
     ordered: Vec<(u64, bool)>,
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::core::testing::{Rig, VOLUME, assignment, create, question, unlink};
+use holdfast_common::OrderedMap;
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_proto::Wire;
 use holdfast_proto::control::TableAssignment;
@@ -12,7 +13,6 @@ use holdfast_proto::meta::{
 };
 use holdfast_table::FEATURE_LEVEL;
 use holdfast_transport::HEADER_BYTES_MAX;
-use std::collections::BTreeMap;
 
 fn answer(view: &mut impl View, request: &ReadRequest, barrier: Result<(), ReadError>) -> ReadResponse {
     attempt(view, request, Default::default(), barrier, Waited::default()).unwrap()
@@ -144,8 +144,8 @@ fn longest(group: u64) -> BlockGroup {
 }
 
 /// The groups that changed behind a cursor, which moves on, and the bytes of all answers.
-fn fetch_groups(rig: &mut Rig, cursor: &mut (u64, u64)) -> (BTreeMap<u64, BlockGroup>, usize) {
-    let (mut fetched, mut total_bytes) = (BTreeMap::new(), 0);
+fn fetch_groups(rig: &mut Rig, cursor: &mut (u64, u64)) -> (OrderedMap<u64, BlockGroup>, usize) {
+    let (mut fetched, mut total_bytes) = (OrderedMap::new(), 0);
     loop {
         let page = read(rig, 0, Op::GetGroups(GetGroups { since: Some(cursor.0), after_group: cursor.1 }));
         let bytes = page.encoded_len();
@@ -180,7 +180,7 @@ fn twenty_thousand_groups_reach_a_client_each_once_in_answers_that_fit_a_frame_a
         apply(&mut rig, mutation::Op::SetGroupState(SetGroupState { group: full.group, state }));
         apply(&mut rig, mutation::Op::AddGroups(AddGroups { groups: vec![added.clone()] }));
         let (changed, _) = fetch_groups(&mut rig, &mut cursor);
-        assert!(changed.keys().copied().eq([vacated.group, full.group, added.group]), "{:?}", changed.keys());
+        assert!(changed.keys().copied().eq([vacated.group, full.group, added.group]), "{changed:?}");
         assert_eq!((changed[&vacated.group].slots[3].disk, changed[&full.group].state), (0, state));
         assert!(fetch_groups(&mut rig, &mut cursor).0.is_empty());
     }

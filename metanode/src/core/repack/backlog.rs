@@ -3,9 +3,8 @@
 use super::census::{Census, Coverage};
 use super::survey::CHUNKS_MAX;
 use super::targets::{Demand, Targets, is_exposed};
-use holdfast_common::ChunkId;
+use holdfast_common::{ChunkId, OrderedMap, OrderedSet};
 use holdfast_table::Table;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Extents looked at in one round.
 const LOOKS_MAX: usize = 65_536;
@@ -26,7 +25,7 @@ pub(super) struct Route {
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// Up to [`CHUNKS_MAX`] each, in the order of files.
-    pub(super) queues: BTreeMap<Route, Vec<(ChunkId, u64)>>,
+    pub(super) queues: OrderedMap<Route, Vec<(ChunkId, u64)>>,
     /// Also of the chunks that no queue has.
     pub(super) pending_bytes: u64,
     pub(super) exposed_bytes: u64,
@@ -41,7 +40,7 @@ impl Backlog {
         census: &mut Census<Demand>,
         table: &Table,
         now_ns: i64,
-        skipped: &BTreeSet<ChunkId>,
+        skipped: &OrderedSet<ChunkId>,
     ) -> bool {
         let [mut of_files, of_chunks] = [(); 2].map(|()| Targets::new(table, now_ns));
         of_files.due_ns = self.due_ns;
@@ -63,7 +62,7 @@ impl Backlog {
         is_skipped: bool,
     ) {
         let Some(record) = table.readable(chunk) else { return };
-        let mut by_layout = BTreeMap::<u32, u64>::new();
+        let mut by_layout = OrderedMap::<u32, u64>::new();
         for (range, demand) in &coverage.ranges {
             if let Some(target) = targets.destination(*demand, &record) {
                 *by_layout.entry(target.layout).or_default() += range.len() as u64;

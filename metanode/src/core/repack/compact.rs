@@ -11,9 +11,8 @@ use super::splits::Orderer;
 use crate::core::duties::{self, REPACK};
 use crate::core::patience::Patience;
 use crate::core::view::View;
-use holdfast_common::ChunkId;
+use holdfast_common::{ChunkId, Order, OrderedMap, OrderedSet};
 use holdfast_table::Table;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A rewrite of some chunks, or of some ranges of files.
 #[derive(Debug, Default)]
@@ -24,7 +23,7 @@ pub(super) struct Pass {
     pub(super) urgent: bool,
     pub(super) repacked_count: u64,
     pub(super) is_out_of_space: bool,
-    pub(super) unreadable: BTreeSet<ChunkId>,
+    pub(super) unreadable: OrderedSet<ChunkId>,
     /// There are more sparse chunks than it has room for.
     is_partial: bool,
 }
@@ -32,7 +31,7 @@ pub(super) struct Pass {
 /// Compaction in one term.
 #[derive(Debug, Default)]
 pub(super) struct Compactor {
-    reclaimers: BTreeMap<u32, Reclaimer>,
+    reclaimers: OrderedMap<u32, Reclaimer>,
     /// Of the last pass over sparse chunks.
     layout: u32,
     hidden: HiddenWaste,
@@ -84,7 +83,7 @@ impl Compactor {
         let mut spaces: Vec<Space> = self.reclaimers.keys().map(space).collect();
         let largest = spaces.iter().max_by_key(|space| space.whole.live_bytes).map(|space| space.layout);
         // The layouts take turns.
-        spaces.sort_by_key(|space| space.layout <= self.layout);
+        spaces.order_by_key(|space| space.layout <= self.layout);
         // It goes first, since it empties the chunks of an image that would otherwise be repacked too. Its budget of waste ends its turn.
         self.look_for_splits(view, &spaces, converter);
         for space in &spaces {

@@ -16,10 +16,9 @@ use crate::core::known::Known;
 use crate::core::patience::{PAUSE_MS_MIN, Patience};
 use crate::core::view::View;
 use holdfast_common::limits::CHUNK_BYTES_MAX;
-use holdfast_common::{ChunkId, Pauses};
+use holdfast_common::{ChunkId, OrderedSet, Pauses};
 use holdfast_proto::storage::Conversion;
 use holdfast_table::{LogPosition, Table};
-use std::collections::BTreeSet;
 
 /// Part of the floor's interval that lies between two surveys at least.
 const SURVEY_PART: u64 = 12;
@@ -85,9 +84,9 @@ impl Baseline {
         if self.preferences_ns != table.preferences_ns() || self.due_ns.is_some_and(|due_ns| due_ns <= now_ns) {
             return None;
         }
-        let mut chunks = BTreeSet::from_iter(table.referenced_chunks().since(self.referenced)?);
+        let mut chunks = OrderedSet::from_iter(table.referenced_chunks().since(self.referenced)?);
         chunks.extend(table.released_chunks().since(self.released)?);
-        let files = BTreeSet::from_iter(table.redated_files().since(self.redated)?);
+        let files = OrderedSet::from_iter(table.redated_files().since(self.redated)?);
         let mut extents =
             files.into_iter().flat_map(|file| table.remnants((file, 0)).take_while(move |it| it.inode == file));
         chunks.extend(extents.by_ref().take(REDATED_EXTENTS_MAX).map(|it| it.run.chunk));
@@ -119,7 +118,7 @@ pub(super) struct Converter {
     pass: Option<Pass>,
     obstacle: Option<Obstacle>,
     /// Left out for their neighbors' sake, until the time given.
-    unreadable: (BTreeSet<ChunkId>, u64),
+    unreadable: (OrderedSet<ChunkId>, u64),
     /// While passes fail.
     pauses: Option<Pauses>,
     /// The count of changes of nodes and disks.

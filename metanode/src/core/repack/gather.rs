@@ -7,11 +7,10 @@ use super::FAILURES_MAX;
 use super::batch::{Batch, Purpose, Source, file_bytes};
 use super::spans::{Span, spans_of};
 use super::targets::{Targets, form_of};
-use holdfast_common::ChunkId;
+use holdfast_common::{ChunkId, Order, OrderedMap, OrderedSet};
 use holdfast_proto::classes::Target;
 use holdfast_table::{Fill, Remnant, Run, Table};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// References that are read in one round. As many are sorted together, besides those of one chunk.
 pub(super) const REFERENCES_MAX: usize = 1 << 17;
@@ -28,7 +27,7 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Gatherer {
     /// The chunks to take from, with their live bytes when they were last seen.
-    chunks: BTreeMap<ChunkId, u64>,
+    chunks: OrderedMap<ChunkId, u64>,
     /// Those whose references are not read yet, the next one last, and the references to that one so far.
     unread: Vec<ChunkId>,
     references: Vec<Remnant>,
@@ -40,19 +39,19 @@ pub(super) struct Gatherer {
     /// Of a conversion: the layout for which it takes data, and the time by which files have aged.
     conversion: Option<(u32, i64)>,
     /// None is empty.
-    batches: BTreeMap<Target, Batch>,
+    batches: OrderedMap<Target, Batch>,
 }
 
 impl Gatherer {
     pub(super) fn new(table: &Table, chunks: impl IntoIterator<Item = ChunkId>) -> Self {
         let chunks = chunks.into_iter().filter_map(|chunk| Some((chunk, table.fill(chunk)?.live_bytes)));
-        let chunks = BTreeMap::from_iter(chunks.filter(|(_, live_bytes)| *live_bytes > 0));
+        let chunks = OrderedMap::from_iter(chunks.filter(|(_, live_bytes)| *live_bytes > 0));
         Self { unread: chunks.keys().rev().copied().collect(), chunks, stage: Stage::Read(0), ..Self::default() }
     }
 
     /// Takes only these extents, which must not be shared.
     pub(super) fn defragmenting(table: &Table, extents: Vec<Remnant>) -> Self {
-        let all = Self::new(table, BTreeSet::from_iter(extents.iter().map(|it| it.run.chunk)));
+        let all = Self::new(table, OrderedSet::from_iter(extents.iter().map(|it| it.run.chunk)));
         let spans = extents.into_iter().map(Span::from).collect();
         Self { purpose: Purpose::Defragment, unread: Vec::new(), spans, ..all }
     }
@@ -124,7 +123,7 @@ impl Gatherer {
         if count < REFERENCES_MAX && !self.unread.is_empty() {
             return Stage::Read(count);
         }
-        self.spans.sort_unstable_by_key(|span| Reverse((span.references[0].inode, span.references[0].file_offset)));
+        self.spans.order_by_key(|span| Reverse((span.references[0].inode, span.references[0].file_offset)));
         Stage::Take
     }
 

@@ -7,9 +7,8 @@ use super::survey::{Aims, Survey};
 use crate::core::marks::Marks;
 use crate::core::patience::Patience;
 use crate::core::view::View;
-use holdfast_common::ChunkId;
+use holdfast_common::{ChunkId, OrderedSet};
 use holdfast_table::{Fill, Table};
-use std::collections::BTreeSet;
 
 /// Part of a mark's interval after which another is noted.
 const MARK_PART: u64 = 5;
@@ -49,7 +48,7 @@ pub(super) struct Reclaimer {
     /// Space that the last pass could not give back.
     pub(super) stuck_bytes: u64,
     /// Chunks of which the last pass could not read something. The next one leaves them out, for their neighbors' sake.
-    pub(super) unreadable: BTreeSet<ChunkId>,
+    pub(super) unreadable: OrderedSet<ChunkId>,
 }
 
 impl Reclaimer {

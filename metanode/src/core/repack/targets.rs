@@ -2,7 +2,7 @@
 //! so rewriting cannot undo itself.
 
 use crate::core::view::View;
-use holdfast_common::InodeId;
+use holdfast_common::{InodeId, Order};
 use holdfast_proto::classes::{Preference, Target};
 use holdfast_proto::meta::{Attr, ChunkRecord};
 use holdfast_proto::storage::{Compression, Storage};
@@ -59,7 +59,7 @@ pub(super) fn is_exposed(table: &Table, record: &ChunkRecord) -> bool {
 /// original, and then the older one.
 fn by_heat(storage: &Storage) -> Vec<u32> {
     let mut left: Vec<_> = storage.live_classes().collect();
-    left.sort_by_key(|(_, class)| {
+    left.order_by_key(|(_, class)| {
         Reverse(storage.layout(class.layout).map(|it| (it.zones_count > 0, it.parity_shards)))
     });
     let next = || {

@@ -8,15 +8,13 @@ use crate::level::{CONTENTION_LEVEL, STRICT_LEVEL};
 use crate::records::{Inode, Run};
 use crate::sabotage::Sabotage;
 use crate::state::{PAGE, detached};
-use crate::tree::inserted;
 use crate::{Fault, Outcome, Table};
 use holdfast_common::limits::{COMMIT_EXTENTS_MAX, FILE_BYTES_MAX};
-use holdfast_common::{ChunkId, InodeId, SessionId};
+use holdfast_common::{ChunkId, InodeId, OrderedMap, SessionId};
 use holdfast_proto::meta::{Code, Commit, CommitResult, Extent, FileCommit, Kind, MutateResponse};
-use std::collections::BTreeMap;
 
 /// Verdict on a chunk of a commit: its length if files may use it, or the refusal.
-type Verdicts = BTreeMap<u64, Result<u32, Code>>;
+type Verdicts = OrderedMap<u64, Result<u32, Code>>;
 
 impl Table {
     pub(crate) fn commit(&mut self, op: &Commit, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
@@ -94,7 +92,7 @@ impl Table {
         match &file.inline {
             Some(inline) => {
                 let length_bytes = self.chunks.judge_inline(inline, &file.extents, self.feature_level())?;
-                check_extents(&file.extents, size_bytes, &inserted([(0, Ok(length_bytes))].into_iter()))?;
+                check_extents(&file.extents, size_bytes, &[(0, Ok(length_bytes))].into())?;
             }
             None => check_extents(&file.extents, size_bytes, verdicts)?,
         }

@@ -4,12 +4,11 @@ use crate::Table;
 use crate::level::STRICT_LEVEL;
 use crate::records::{Member, Owed};
 use crate::state::{Capacity, Chunks, Fill, Set};
-use crate::tree::{PackedTree, inserted};
-use holdfast_common::{ChunkId, DiskId, GroupId};
+use crate::tree::PackedTree;
+use holdfast_common::{ChunkId, DiskId, GroupId, OrderedSet};
 use holdfast_proto::Wire;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord};
 use holdfast_proto::storage::Storage;
-use std::collections::BTreeSet;
 use std::ops::Bound;
 
 impl Table {
@@ -49,9 +48,9 @@ impl Table {
 
     /// Every disk that may have shards, with its node, ascending: those of the block groups' slots, and those that left one.
     #[must_use]
-    pub fn disks(&self) -> BTreeSet<Member> {
+    pub fn disks(&self) -> OrderedSet<Member> {
         let groups = self.chunks.groups();
-        inserted(groups.index().disks().chain(groups.departed_disks()))
+        groups.index().disks().chain(groups.departed_disks()).collect()
     }
 
     /// The chunks and block groups.

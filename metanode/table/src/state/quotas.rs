@@ -6,14 +6,13 @@
 mod tests;
 
 use super::sessions::{ACCOUNTS_MAX, Reservations, accounts};
-use crate::tree::{Digest, Hasher, PackedTree, Tree, inserted};
+use crate::tree::{Digest, Hasher, PackedTree, Tree};
 use crate::{Broken, Denial, Outcome, broken};
 use bytes::Bytes;
-use holdfast_common::InodeId;
+use holdfast_common::{InodeId, Order, OrderedMap, OrderedSet};
 use holdfast_proto::meta::{Code, FsStat};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 const QUOTAS_MAX: usize = 1 << 16;
@@ -35,7 +34,7 @@ impl Digest for Quotas {
 /// The accounts of an inode, and the bytes that it adds to each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
-    pub(crate) accounts: BTreeSet<u64>,
+    pub(crate) accounts: OrderedSet<u64>,
     pub(crate) bytes: u64,
 }
 
@@ -99,8 +98,8 @@ impl Quotas {
         if all.len() > ACCOUNTS_MAX {
             let mut by_free =
                 Vec::from_iter(all.into_iter().map(|account| (self.free_bytes(account, reserved), account)));
-            by_free.sort_unstable();
-            all = inserted(by_free.into_iter().take(ACCOUNTS_MAX).map(|(_, account)| account));
+            by_free.order();
+            all = by_free.into_iter().take(ACCOUNTS_MAX).map(|(_, account)| account).collect();
         }
         all.into_iter().flat_map(u64::to_le_bytes).collect()
     }
@@ -109,7 +108,7 @@ impl Quotas {
     pub(crate) fn footprint(&self, uid: u32, gid: u32, scopes: impl Iterator<Item = InodeId>, bytes: u64) -> Footprint {
         let owners = [key(AccountKind::User, uid.into()), key(AccountKind::Group, gid.into())];
         let all = scopes.map(|it| key(AccountKind::Directory, it.0)).chain(owners);
-        Footprint { accounts: inserted(all.filter(|it| self.accounts.contains(it))), bytes }
+        Footprint { accounts: all.filter(|it| self.accounts.contains(it)).collect(), bytes }
     }
 
     /// Books the footprints of inodes before and after a change. False if an account has grown beyond a limit.
@@ -118,7 +117,7 @@ impl Quotas {
         changed: Vec<(InodeId, Footprint, Footprint)>,
         reserved: &Reservations,
     ) -> Result<bool, Broken> {
-        let mut changes = BTreeMap::<u64, (i128, i128)>::new();
+        let mut changes = OrderedMap::<u64, (i128, i128)>::new();
         for (id, former, present) in changed {
             for (sign, Footprint { accounts, bytes }) in [(-1, former), (1, present)] {
                 let is_counted = |account: &u64| self.accounts.get(account).is_some_and(|it| id.0 < it.counted_below);
@@ -177,9 +176,9 @@ impl Quotas {
         let (mut next, mut counting) = (self.clone(), self.counting.iter().map(|(key, ())| key).peekable());
         let Some(&(start, _)) = counting.peek() else { return next };
         let behind = std::iter::from_fn(|| counting.next_if(|(at, _)| *at == start)).take(budget);
-        let mut found: BTreeMap<u64, Quota> = inserted(
-            behind.filter_map(|(_, account)| Some((account, next.remove(self.accounts.get(&account)?.account?)?))),
-        );
+        let mut found: OrderedMap<u64, Quota> = behind
+            .filter_map(|(_, account)| Some((account, next.remove(self.accounts.get(&account)?.account?)?)))
+            .collect();
         let ahead = counting.map(|(at, _)| at).find(|at| *at > start).unwrap_or(COUNTED);
         let mut inodes = inodes_from(InodeId(start)).take_while(|(id, _)| id.0 < ahead);
         for (_, Footprint { accounts, bytes }) in inodes.by_ref().take(budget) {
@@ -214,7 +213,7 @@ impl Quotas {
 
     /// Whether the usage equals the sum of these footprints.
     pub(crate) fn add_up_to(&self, all: impl Iterator<Item = (InodeId, Footprint)>) -> bool {
-        let mut left: BTreeMap<_, _> = inserted(self.accounts_from(0));
+        let mut left: OrderedMap<_, _> = self.accounts_from(0).collect();
         for (id, Footprint { accounts, bytes }) in all.take_while(|_| self.len() > 0) {
             for account in accounts {
                 let Some(quota) = left.get_mut(&account).filter(|it| id.0 < it.counted_below) else { continue };

@@ -1,6 +1,7 @@
 //! Carries the tasks of one simulated process, in the caller's thread, in the order in which they were woken.
 
-use std::collections::{BTreeMap, VecDeque};
+use holdfast_common::OrderedMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -39,7 +40,7 @@ struct Task {
 /// The tasks. Dropping it ends the process: no task goes on.
 #[derive(Default)]
 pub(super) struct Executor {
-    tasks: BTreeMap<u64, Task>,
+    tasks: OrderedMap<u64, Task>,
     ready: Arc<Ready>,
     next_task: u64,
 }

@@ -1,6 +1,6 @@
 //! World of a simulated client: its clock, its tasks, and calls that become packets of the simulated network.
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,6 @@ use bytes::Bytes;
 use holdfast_client::CallFailed;
 use holdfast_client::network::{Call, Network, Timed};
 use holdfast_client::runtime::{Runtime, Work};
-use holdfast_common::NodeId;
 use holdfast_proto::control::Volume;
 use holdfast_proto::data::{
     PutShardRequest, PutShardResponse, ReadShardsRequest, ReadShardsResponse, ReserveSpaceRequest, ReserveSpaceResponse,
@@ -67,8 +66,8 @@ pub(super) struct State {
     /// Numbers of the reads that were dropped before their answers came.
     pub(super) cancelled: Vec<u64>,
     next: u64,
-    waiting: BTreeMap<u64, Waiting>,
-    sleeping: BTreeMap<u64, oneshot::Sender<()>>,
+    waiting: OrderedMap<u64, Waiting>,
+    sleeping: OrderedMap<u64, oneshot::Sender<()>>,
 }
 
 /// The seams of one client; clones are the same one.

@@ -1,9 +1,8 @@
 //! Orders to repack chunks on a datanode: what it asks of others for them.
 
-use std::collections::BTreeMap;
+use holdfast_common::{Nonce, OrderedMap, Random};
 use std::time::Duration;
 
-use holdfast_common::{Nonce, Random};
 use holdfast_datanode::{SteppedDatanode, SteppedRepack};
 use holdfast_proto::data::RepackRequest;
 use holdfast_transport::RpcError;
@@ -25,9 +24,9 @@ enum Asked {
 #[derive(Default)]
 pub(super) struct Repacks {
     orders: Vec<(u64, RepackRequest)>,
-    under_way: BTreeMap<u64, SteppedRepack>,
+    under_way: OrderedMap<u64, SteppedRepack>,
     /// By ticket: the order's call, and what was asked.
-    asked: BTreeMap<u64, (u64, Asked)>,
+    asked: OrderedMap<u64, (u64, Asked)>,
 }
 
 impl Repacks {

@@ -1,9 +1,8 @@
 //! Check that a deposed leader answers no read that arrives after its successor was elected.
 
-use std::collections::BTreeSet;
+use holdfast_common::{NodeId, OrderedSet};
 use std::sync::Arc;
 
-use holdfast_common::NodeId;
 use holdfast_consensus::{GroupStatus, Role};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, ReadRequest};
@@ -15,12 +14,12 @@ use crate::truth::Truth;
 pub(super) struct DeposedReads {
     node: NodeId,
     truth: Arc<Mutex<Truth>>,
-    calls: BTreeSet<u64>,
+    calls: OrderedSet<u64>,
 }
 
 impl DeposedReads {
     pub(super) fn new(node: NodeId, truth: &Arc<Mutex<Truth>>) -> Self {
-        Self { node, truth: Arc::clone(truth), calls: BTreeSet::new() }
+        Self { node, truth: Arc::clone(truth), calls: OrderedSet::new() }
     }
 
     pub(super) fn arrived(&mut self, call: u64, request: &ReadRequest, status: Option<GroupStatus>) {

@@ -10,7 +10,7 @@ use crate::empty_table::empty_table;
 use crate::scenario::Scenario;
 use executor::Task;
 use holdfast_common::limits::PROTOCOL_LEVEL;
-use holdfast_common::{RaftGroupId, SessionId, VolumeId};
+use holdfast_common::{OrderedMap, OrderedSet, RaftGroupId, SessionId, VolumeId};
 use holdfast_consensus::{DamagedFile, GroupStatus, LogFailed, NodeConfig, OpenError, SteppedNode, Turn};
 use holdfast_metanode::platform::{Platform, within};
 use holdfast_metanode::{Context, Known, Reporter, Reporting, Starts, TableMachine};
@@ -19,7 +19,6 @@ use holdfast_proto::metanode::Neighbours;
 use holdfast_storage::Directory;
 use holdfast_table::{FEATURE_LEVEL, Sabotage, Table};
 use platform::SteppedPlatform;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 pub(crate) use types::{Answer, Event, MetanodeOptions, Now, Output, Question};
@@ -41,7 +40,7 @@ pub(crate) struct SteppedMetanode {
     starts: Starts,
     features: Scenario,
     /// Tasks of the requests that are not answered yet, by ticket.
-    requests: BTreeMap<u64, Arc<Task>>,
+    requests: OrderedMap<u64, Arc<Task>>,
     sabotage: Sabotage,
     refused: bool,
 }
@@ -84,7 +83,7 @@ impl SteppedMetanode {
             platform,
             starts: Starts::sabotaged(sabotage),
             features,
-            requests: BTreeMap::new(),
+            requests: OrderedMap::new(),
             sabotage,
             refused: false,
         })
@@ -199,7 +198,7 @@ impl SteppedMetanode {
     }
 
     /// The standing of all its replicas.
-    pub(crate) fn replicas(&self) -> BTreeMap<RaftGroupId, GroupStatus> {
+    pub(crate) fn replicas(&self) -> OrderedMap<RaftGroupId, GroupStatus> {
         replicas_of(&self.platform.node())
     }
 
@@ -221,7 +220,7 @@ impl SteppedMetanode {
     }
 
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
-    pub(crate) fn shunned(&self, volume: VolumeId) -> BTreeSet<SessionId> {
+    pub(crate) fn shunned(&self, volume: VolumeId) -> OrderedSet<SessionId> {
         self.context.shunned(volume)
     }
 

@@ -1,10 +1,9 @@
 //! Names: a few clients make, link, rename, remove and list the same few names in the same directories.
 
-use std::collections::BTreeMap;
+use holdfast_common::{InodeId, OrderedMap, Owner};
 
 use bytes::Bytes;
 use holdfast_client::{NewNode, RenameMode};
-use holdfast_common::{InodeId, Owner};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{Kind, Link, NameGuard, Step, Transact, Unlink};
@@ -167,7 +166,7 @@ async fn look(desk: &mut Desk, parent: InodeId, name: Name) {
 async fn list(desk: &mut Desk, parent: InodeId) {
     let low = desk.truth().observed;
     if let Ok(entries) = desk.fs.read_directory(parent, 0, LISTING_MAX, false).await.map(|page| page.entries) {
-        let seen: BTreeMap<Vec<u8>, u64> =
+        let seen: OrderedMap<Vec<u8>, u64> =
             entries.into_iter().map(|entry| (entry.name.to_vec(), entry.inode.0)).collect();
         desk.truth().listed(low, parent.0, &seen);
     }

@@ -1,10 +1,9 @@
 //! Processes of all clients use the same name, inodes, pages, sizes, lock and log at the same time, through their kernels.
 
-use std::collections::BTreeSet;
+use holdfast_common::{InodeId, OrderedSet, Owner};
 use std::sync::Arc;
 
 use holdfast_client::{Error, FileHandle, Lock, NewNode, OpenMode, WriteAt};
-use holdfast_common::{InodeId, Owner};
 
 use super::{Desk, RETRY_PAUSE, for_all};
 use crate::kernel::{Cell, Model, OpenFile, PAGES, Place, session_of};
@@ -273,8 +272,8 @@ async fn append(desk: &Desk, handle: FileHandle) -> Result<(), Error> {
     desk.truth().sharing.appended.insert(number);
     let wanted = desk.truth().sharing.appended.clone();
     let bytes = desk.fs.read(handle, 0, 1 << 20).await?.concat();
-    let found: BTreeSet<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
-    let has_all = found.is_superset(&wanted) || !desk.truth().is_coherent();
+    let found: OrderedSet<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+    let has_all = wanted.is_subset(&found) || !desk.truth().is_coherent();
     let is_whole = has_all && found.len() * size_of::<u32>() == bytes.len() && !found.contains(&0);
     assert!(
         is_whole,

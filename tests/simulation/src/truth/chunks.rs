@@ -1,10 +1,9 @@
 //! When chunk ids were given out and chunks freed, by true time: no clock that a process has may let anybody be early.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{ChunkId, DiskId, GroupId, Nonce, OrderedMap, OrderedSet};
 
 use holdfast_common::limits::FREED_CHUNK_DELAY_MS;
 use holdfast_common::proof::ShardName;
-use holdfast_common::{ChunkId, DiskId, GroupId, Nonce};
 use holdfast_metanode::Patience;
 use holdfast_proto::data::{DeleteShardsRequest, DeleteShardsResponse, Status};
 use holdfast_proto::meta::mutation::Op;
@@ -33,17 +32,17 @@ const FREED_MAX: usize = 1 << 20;
 struct Freed {
     at_ns: u64,
     /// Those that readers may still ask for it: a disk that gets a slot later is asked by nobody who knows the chunk.
-    disks: BTreeSet<DiskId>,
+    disks: OrderedSet<DiskId>,
 }
 
 /// Fates of all chunks.
 #[derive(Default)]
 pub(crate) struct Chunks {
     /// Times at which ranges were given out, by first id.
-    given: BTreeMap<u64, u64>,
-    freed: BTreeMap<u64, Freed>,
+    given: OrderedMap<u64, u64>,
+    freed: OrderedMap<u64, Freed>,
     /// Slots and disks that have a shard of a freed chunk for sure and did not confirm its deletion yet.
-    unconfirmed: BTreeMap<u64, (GroupId, BTreeSet<(u8, DiskId)>)>,
+    unconfirmed: OrderedMap<u64, (GroupId, OrderedSet<(u8, DiskId)>)>,
     /// The last one of these, in the table's order.
     last_freed: (i64, ChunkId),
     /// Freed and forgotten.
@@ -59,7 +58,7 @@ pub(crate) struct Chunks {
     /// Those of them that put a badly split file in order.
     pub(crate) ordered: u64,
     /// Chunks that a leader has ordered for that.
-    pub(crate) ordering: BTreeSet<u64>,
+    pub(crate) ordering: OrderedSet<u64>,
     /// Writes that came inline, new chunks that took such, and the memory of those that are left.
     pub(crate) inlined: u64,
     pub(crate) spilled: u64,
@@ -223,7 +222,7 @@ fn holder(slot: &GroupSlot) -> DiskId {
 }
 
 /// Slots of a chunk's shards, each with this disk.
-fn holders(chunk: &ChunkRecord, table: &Table) -> BTreeSet<(u8, DiskId)> {
+fn holders(chunk: &ChunkRecord, table: &Table) -> OrderedSet<(u8, DiskId)> {
     let group = table.group(GroupId(chunk.group));
     let slot = |slot: &u8| Some((*slot, holder(group.as_ref()?.slots.get(usize::from(*slot))?)));
     chunk.slots.iter().filter_map(slot).collect()

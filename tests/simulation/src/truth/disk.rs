@@ -1,9 +1,8 @@
 //! What is known of one datanode's disk: the shards that may be there, and what it must refuse.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{ChunkId, Incarnation, Nonce, OrderedMap, OrderedSet, VolumeId, proof};
 
 use bytes::Bytes;
-use holdfast_common::{ChunkId, Incarnation, Nonce, VolumeId, proof};
 use holdfast_datanode::{ChunkKey, DataResponse, ShardKey, VolumeKey};
 use holdfast_proto::data::{
     DeleteShardsRequest, ListShardsRequest, ListShardsResponse, PutShardRequest, ShardData, ShardHeader, ShardName,
@@ -34,14 +33,14 @@ pub(crate) struct Shard {
 /// A datanode's disk.
 #[derive(Default)]
 pub(super) struct Disk {
-    pub(super) shards: BTreeMap<ShardKey, Shard>,
+    pub(super) shards: OrderedMap<ShardKey, Shard>,
     /// Below, puts are refused.
-    pub(super) floors: BTreeMap<VolumeKey, u64>,
-    pub(super) dropped: BTreeSet<VolumeKey>,
+    pub(super) floors: OrderedMap<VolumeKey, u64>,
+    pub(super) dropped: OrderedSet<VolumeKey>,
     /// Volumes that may be dropped: nobody heard how it ended.
-    pub(super) dropping: BTreeSet<VolumeKey>,
+    pub(super) dropping: OrderedSet<VolumeKey>,
     /// Sessions that asked for space: volume and number.
-    pub(super) reserving: BTreeSet<(u64, u64)>,
+    pub(super) reserving: OrderedSet<(u64, u64)>,
     pub(super) failed: bool,
 }
 
@@ -229,7 +228,7 @@ impl Disk {
     pub(super) fn listed(
         &self,
         volume: VolumeKey,
-        listed: &BTreeMap<ShardKey, Nonce>,
+        listed: &OrderedMap<ShardKey, Nonce>,
         from: u64,
         to: u64,
     ) -> Result<(), String> {
@@ -253,7 +252,7 @@ impl Disk {
             return Err("shards of a dropped volume are listed".to_owned());
         }
         let entry = |shard: &ShardSummary| (shard_key(volume, shard.chunk, shard.shard), Nonce(shard.nonce));
-        let listed: BTreeMap<ShardKey, Nonce> = response.shards.iter().map(entry).collect();
+        let listed: OrderedMap<ShardKey, Nonce> = response.shards.iter().map(entry).collect();
         let last = response.shards.last().map_or(request.after_chunk, |shard| shard.chunk);
         self.listed(volume, &listed, request.after_chunk + 1, if response.end { u64::MAX } else { last })
     }

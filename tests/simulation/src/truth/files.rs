@@ -1,11 +1,11 @@
 //! Possible contents of each file, by its inode: exactly what its holder wrote, and after a crash or a loss that was
 //! told, for each byte what was durable or what was written since.
 
-use std::collections::{BTreeMap, VecDeque};
+use holdfast_common::{InodeId, OrderedMap};
+use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
-use holdfast_common::InodeId;
 
 /// A change of a file.
 #[derive(Clone)]
@@ -84,7 +84,7 @@ const NOTES_MAX: usize = 14;
 
 /// All files that were ever held; inodes are never used twice.
 #[derive(Default)]
-pub(crate) struct Files(BTreeMap<u64, File>);
+pub(crate) struct Files(OrderedMap<u64, File>);
 
 impl Files {
     pub(crate) fn file(&mut self, inode: InodeId) -> &mut File {

@@ -1,8 +1,6 @@
 //! Inodes that programs have open: none may be reaped, whether it has a name or not, unless its session was lost.
 
-use std::collections::BTreeMap;
-
-use holdfast_common::InodeId;
+use holdfast_common::{InodeId, OrderedMap};
 
 struct Open {
     count: u64,
@@ -19,7 +17,7 @@ struct Created {
 }
 
 /// By inode and the client's key.
-type ByClient<T> = BTreeMap<(InodeId, Vec<u8>), T>;
+type ByClient<T> = OrderedMap<(InodeId, Vec<u8>), T>;
 
 /// The entries of all clients for an inode.
 fn of_inode<T>(entries: &ByClient<T>, inode: InodeId) -> impl Iterator<Item = (&[u8], &T)> {

@@ -1,10 +1,9 @@
 //! Answers that datanodes may give: a shard that was said to be durable is there until it was deleted with a proof,
 //! what was deleted never returns, and no byte leaves that was not put under that very name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{DiskId, NodeId, Nonce, OrderedMap, OrderedSet, Random, proof};
 
 use bytes::Bytes;
-use holdfast_common::{DiskId, NodeId, Nonce, Random, proof};
 use holdfast_datanode::{ChunkKey, DataRequest, DataResponse, HeldShard, ShardKey, VolumeKey};
 use holdfast_proto::data::{
     LostShard, PutShardRequest, ReadShardsRequest, ReadShardsResponse, RebuildShardsResponse, ShardHeader, ShardRange,
@@ -20,11 +19,11 @@ use crate::machines::STRANGER_VOLUMES;
 /// Knowledge of all disks.
 #[derive(Default)]
 pub(crate) struct Shards {
-    disks: BTreeMap<NodeId, Disk>,
+    disks: OrderedMap<NodeId, Disk>,
     /// The machine whose disk loses and alters what it holds: there, nothing but wrong bytes is a mistake.
     pub(crate) rotting: Option<NodeId>,
     /// Chunk, shard and attempt of all that was ever answered as durable.
-    acknowledged: BTreeSet<(u64, u32, u64)>,
+    acknowledged: OrderedSet<(u64, u32, u64)>,
     /// Shards that were read and compared.
     pub(crate) compared: u64,
     /// Puts that had to be refused.
@@ -32,7 +31,7 @@ pub(crate) struct Shards {
     /// Shards made from others of their chunks.
     pub(crate) rebuilt: u64,
     /// Contents of all shards that clients ever put, by chunk, number and attempt: what is rebuilt must be the same.
-    contents: BTreeMap<(ShardKey, Nonce), Bytes>,
+    contents: OrderedMap<(ShardKey, Nonce), Bytes>,
     /// The volume that the stranger uses, and the chunk it gave last.
     pub(crate) stranger: (u64, u64),
     pub(crate) volume_key: Option<Secret>,
@@ -252,7 +251,7 @@ impl Shards {
     }
 
     /// A machine has dropped volumes.
-    pub(crate) fn dropped(&mut self, node: NodeId, volumes: BTreeSet<VolumeKey>) {
+    pub(crate) fn dropped(&mut self, node: NodeId, volumes: OrderedSet<VolumeKey>) {
         self.disk(node).0.dropped.extend(volumes);
     }
 
@@ -271,7 +270,7 @@ impl Shards {
         if disk.failed {
             return Err("its disk failed, and serves again".to_owned());
         }
-        let mut volumes: BTreeMap<VolumeKey, BTreeMap<ShardKey, Nonce>> = BTreeMap::new();
+        let mut volumes: OrderedMap<VolumeKey, OrderedMap<ShardKey, Nonce>> = OrderedMap::new();
         for key in disk.shards.keys() {
             volumes.entry(key.chunk.volume).or_default();
         }

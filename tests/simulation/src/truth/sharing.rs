@@ -1,10 +1,9 @@
 //! Calls that have returned on any mount, which every later call must see (D5).
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{InodeId, LogIndex, OrderedMap, OrderedSet};
 use std::sync::Weak;
 
 use holdfast_common::limits::CACHE_VALIDITY_MS;
-use holdfast_common::{InodeId, LogIndex};
 
 use super::Truth;
 use crate::clock::shortest_ns;
@@ -24,23 +23,23 @@ pub(crate) struct Register {
 #[derive(Default)]
 pub(crate) struct Sharing {
     last_number: u32,
-    registers: BTreeMap<Cell, Register>,
+    registers: OrderedMap<Cell, Register>,
     /// A mount that reads its own write does not make it durable, even if another mount has written since.
-    written: BTreeSet<(Cell, u64, usize)>,
+    written: OrderedSet<(Cell, u64, usize)>,
     /// For each shared name the entry of its last change that has returned.
-    renamed: BTreeMap<Place, LogIndex>,
+    renamed: OrderedMap<Place, LogIndex>,
     /// True time at which that was.
     renamed_at: u64,
     /// By client.
-    pub(crate) kernels: BTreeMap<usize, Weak<Model>>,
+    pub(crate) kernels: OrderedMap<usize, Weak<Model>>,
     /// A change has returned since the kernels' caches were last judged.
     pub(crate) has_news: bool,
     /// For the session of a crashed worker, the one that took over before it could expire.
-    pub(crate) heirs: BTreeMap<u64, u64>,
+    pub(crate) heirs: OrderedMap<u64, u64>,
     /// Session that holds the lock.
     pub(crate) locker: u64,
     /// Records that were appended and synced.
-    pub(crate) appended: BTreeSet<u32>,
+    pub(crate) appended: OrderedSet<u32>,
     pub(crate) cached_count: u64,
     pub(crate) locks_count: u64,
     pub(crate) resizes_count: u64,
@@ -54,9 +53,9 @@ pub(crate) struct Sharing {
     /// The tree of [`crate::scenario::Feature::Removals`] has been built.
     pub(crate) has_tree: bool,
     /// Its names whose removal has returned.
-    pub(crate) gone: BTreeSet<Place>,
+    pub(crate) gone: OrderedSet<Place>,
     /// Cells with a write that has not succeeded. Nobody else writes them, so that their numbers ascend.
-    pub(crate) being_written: BTreeSet<Cell>,
+    pub(crate) being_written: OrderedSet<Cell>,
 }
 
 impl Sharing {

@@ -1,9 +1,8 @@
 //! The expected contents of each snapshot: a full copy of the live tree, made by the entry that took it.
 
-use std::collections::BTreeMap;
+use holdfast_common::{FileOffset, InodeId, LogIndex, OrderedMap};
 
 use bytes::Bytes;
-use holdfast_common::{FileOffset, InodeId, LogIndex};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Attr, Kind, MutateResponse};
 use holdfast_proto::snapshots::live;
@@ -26,14 +25,14 @@ const TAIL_BYTES: u64 = 256 << 10;
 pub(crate) struct Node {
     pub(crate) attr: Attr,
     /// With live inode numbers.
-    pub(crate) names: BTreeMap<Bytes, InodeId>,
+    pub(crate) names: OrderedMap<Bytes, InodeId>,
     /// Of a symbolic link, or of a file up to [`TAIL_BYTES`].
     pub(crate) content: Bytes,
-    pub(crate) xattrs: BTreeMap<Bytes, Bytes>,
+    pub(crate) xattrs: OrderedMap<Bytes, Bytes>,
 }
 
 /// A tree, by live inode numbers.
-pub(crate) type Image = BTreeMap<InodeId, Node>;
+pub(crate) type Image = OrderedMap<InodeId, Node>;
 
 /// The changes that had returned when a snapshot was requested.
 struct Request {
@@ -41,14 +40,14 @@ struct Request {
     /// Sessions that each client had lost when it mounted. With a further one it may lose writes.
     losses: [u64; CLIENTS],
     /// Changes of each tree.
-    trees: BTreeMap<u32, usize>,
+    trees: OrderedMap<u32, usize>,
 }
 
 #[derive(Default)]
 pub(crate) struct Snapshots {
     /// By id, until they are deleted.
-    pub(crate) images: BTreeMap<u64, (Snapshot, Image)>,
-    requests: BTreeMap<String, Request>,
+    pub(crate) images: OrderedMap<u64, (Snapshot, Image)>,
+    requests: OrderedMap<String, Request>,
 }
 
 impl Truth {

@@ -1,9 +1,8 @@
 //! Files that one client writes until its session is lost, and another from then on.
 
-use std::collections::BTreeMap;
+use holdfast_common::{InodeId, OrderedMap};
 
 use bytes::Bytes;
-use holdfast_common::InodeId;
 
 /// State of one file.
 enum State {
@@ -28,7 +27,7 @@ struct Takeover {
 
 /// All of them; inodes are never used twice.
 #[derive(Default)]
-pub(crate) struct Takeovers(BTreeMap<InodeId, Takeover>);
+pub(crate) struct Takeovers(OrderedMap<InodeId, Takeover>);
 
 impl Takeovers {
     /// A client has made a file under a session, and alone writes it.

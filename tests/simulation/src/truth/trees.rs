@@ -1,8 +1,7 @@
 //! Trees that one process changes by asynchronous operations. The table must always show a prefix of them (R21).
 
-use std::collections::BTreeMap;
+use holdfast_common::{InodeId, OrderedMap};
 
-use holdfast_common::InodeId;
 use holdfast_table::Table;
 
 use crate::kernel::Place;
@@ -12,7 +11,7 @@ use crate::spelling::Name;
 const NAMES: usize = 3;
 
 /// The owner of the inode under each name. Every create and chown uses a new one.
-pub(crate) type Owners = BTreeMap<Place, u32>;
+pub(crate) type Owners = OrderedMap<Place, u32>;
 
 pub(crate) struct Tree {
     pub(crate) places: Vec<Place>,
@@ -41,9 +40,9 @@ pub(crate) fn owners_in(table: &Table, places: &[Place]) -> Owners {
 #[derive(Default)]
 pub(crate) struct Trees {
     /// By a number of their own, until they are finished or their session ends.
-    pub(crate) live: BTreeMap<u32, Tree>,
+    pub(crate) live: OrderedMap<u32, Tree>,
     /// For each owner that a chown has set, the one that it replaced.
-    pub(crate) replaced: BTreeMap<u32, u32>,
+    pub(crate) replaced: OrderedMap<u32, u32>,
     pub(crate) lost_count: u64,
 }
 

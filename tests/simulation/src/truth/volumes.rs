@@ -1,8 +1,7 @@
 //! Volumes that come and go beside the one that is worked on, and what a run asks of space, volumes, clients and logs.
 
-use std::collections::BTreeSet;
+use holdfast_common::{Incarnation, OrderedSet, Random, VolumeId};
 
-use holdfast_common::{Incarnation, Random, VolumeId};
 use holdfast_proto::control::Volume;
 use holdfast_table::Table;
 
@@ -88,7 +87,7 @@ impl Demands {
 #[derive(Default)]
 pub(crate) struct Volumes {
     /// Those whose table was once ready, on a replica that led.
-    ready: BTreeSet<(VolumeId, Incarnation)>,
+    ready: OrderedSet<(VolumeId, Incarnation)>,
     /// Count of names used.
     pub(crate) names: u64,
     pub(crate) made: u64,

@@ -1,6 +1,6 @@
 //! The security status: who is behind the policy, and what expires soon.
 
-use holdfast_common::NodeId;
+use holdfast_common::{NodeId, Order};
 use holdfast_proto::control::ClientLevels;
 use holdfast_proto::security::{Claims, Mode, Overview};
 
@@ -23,7 +23,7 @@ impl Manager {
             claims.expires_s.saturating_sub_unsigned(WARNING_S.min(claims.lifetime_s() / 3)) <= now_s
         };
         let mut expiring: Vec<_> = security.unrevoked().filter(is_expiring).collect();
-        expiring.sort_by_key(|claims| (claims.expires_s < now_s, claims.expires_s));
+        expiring.order_by_key(|claims| (claims.expires_s < now_s, claims.expires_s));
         // A node may not have received the certificate that is on record.
         let is_outdated = |claims: &&Claims| match claims.node().map(|grant| NodeId(grant.node)) {
             _ if claims.expires_s < now_s || security.policy.authorities.len() < 2 => false,

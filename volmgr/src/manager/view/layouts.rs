@@ -1,8 +1,7 @@
 //! The disks, failure domains and free space that the cluster offers to a layout.
 
-use std::collections::BTreeMap;
+use holdfast_common::{DiskId, OrderedMap};
 
-use holdfast_common::DiskId;
 use holdfast_proto::control::{FailureDomain, LayoutStatus, Role};
 use holdfast_proto::storage::Layout;
 
@@ -30,7 +29,11 @@ impl View<'_> {
     }
 
     /// The reason why the disks in service would be too few for a layout if they had these labels.
-    pub(in crate::manager) fn shortage(&self, layout: &Layout, labels: &BTreeMap<DiskId, String>) -> Option<Shortage> {
+    pub(in crate::manager) fn shortage(
+        &self,
+        layout: &Layout,
+        labels: &OrderedMap<DiskId, String>,
+    ) -> Option<Shortage> {
         let pool = Pool::new(layout, Spread { places: self.places(), apart: Apart::Disks }, labels, std::iter::empty());
         pool.zones_among(&self.spaces, |disk| disk.member()).err()
     }

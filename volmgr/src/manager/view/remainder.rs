@@ -1,8 +1,7 @@
 //! A volume's redundancy without some nodes (decision 11). It visits each block group once, and no chunk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{DiskId, NodeId, OrderedMap, OrderedSet, VolumeId};
 
-use holdfast_common::{DiskId, NodeId, VolumeId};
 use holdfast_proto::control::Remainder;
 
 use super::View;
@@ -11,10 +10,10 @@ use crate::state::{NodeState, VolumeInfo, code_of};
 /// The disks that are in service now.
 #[derive(Default)]
 struct Disks {
-    stopping: BTreeSet<DiskId>,
-    staying: BTreeSet<DiskId>,
+    stopping: OrderedSet<DiskId>,
+    staying: OrderedSet<DiskId>,
     /// Those of nodes that are unready.
-    doubtful: BTreeSet<DiskId>,
+    doubtful: OrderedSet<DiskId>,
 }
 
 impl View<'_> {
@@ -31,7 +30,7 @@ impl View<'_> {
         if without.is_empty() {
             return Vec::new();
         }
-        let without: BTreeSet<NodeId> = without.iter().copied().map(NodeId).collect();
+        let without: OrderedSet<NodeId> = without.iter().copied().map(NodeId).collect();
         let mut disks = Disks::default();
         for space in self.spaces.iter().filter(|space| self.is_alive(space.node)) {
             if without.contains(&space.node) {
@@ -48,9 +47,9 @@ impl View<'_> {
     fn remainder(&self, id: VolumeId, info: &VolumeInfo, disks: &Disks) -> Remainder {
         let current_replicas = self.manager.lags.current(id, info);
         let mut remainder = Remainder { volume: id.0, current_replicas, ..Remainder::default() };
-        let (mut affected, mut is_writable) = (BTreeSet::new(), BTreeMap::<u32, bool>::new());
+        let (mut affected, mut is_writable) = (OrderedSet::new(), OrderedMap::<u32, bool>::new());
         for group in info.groups.values() {
-            let slots_on = |set: &BTreeSet<DiskId>| -> Vec<u8> {
+            let slots_on = |set: &OrderedSet<DiskId>| -> Vec<u8> {
                 (0..=u8::MAX)
                     .zip(&group.members)
                     .filter(|(_, it)| set.contains(&it.disk))

@@ -1,8 +1,7 @@
 //! What the disk that takes a lost one's place must be, case by case, and against random clusters.
 
-use std::collections::BTreeMap;
+use holdfast_common::{NodeId, OrderedMap};
 
-use holdfast_common::NodeId;
 use proptest::prelude::*;
 
 use super::*;
@@ -12,7 +11,7 @@ use crate::state::Member;
 
 /// Nodes by the host that each is on; the node of index 0 has id 100 and disk 0.
 struct Cluster {
-    places: BTreeMap<NodeId, Place<'static>>,
+    places: OrderedMap<NodeId, Place<'static>>,
     candidates: Vec<Candidate>,
 }
 
@@ -177,7 +176,7 @@ proptest! {
         let names: Vec<_> = hosts.iter().map(|host| ["a", "b", "c", "d", "e", "f"][*host]).collect();
         let group: Vec<u64> = (0..width).collect();
         let apart = |cluster: &Cluster, group: &[u64]| {
-            let hosts: std::collections::BTreeSet<_> = group.iter().map(|disk| cluster.places[&node_of(*disk)]).collect();
+            let hosts: holdfast_common::OrderedSet<_> = group.iter().map(|disk| cluster.places[&node_of(*disk)]).collect();
             hosts.len() == group.len()
         };
         let cluster = cluster(&names).lose(0);

@@ -1,18 +1,17 @@
 //! The records of issued credentials. Indexes keep the cost of one entry independent of their number.
 
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{OrderedMap, OrderedSet, Uncompared};
 
-use holdfast_common::Uncompared;
 use holdfast_proto::security::{Claims, CredentialRecord};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Credentials {
-    records: BTreeMap<u64, CredentialRecord>,
+    records: OrderedMap<u64, CredentialRecord>,
     /// The name and ID of each record that is not revoked.
-    names: BTreeSet<(String, u64)>,
+    names: OrderedSet<(String, u64)>,
     /// The end of validity and ID of each record.
-    expiries: BTreeSet<(i64, u64)>,
-    revoked: BTreeSet<u64>,
+    expiries: OrderedSet<(i64, u64)>,
+    revoked: OrderedSet<u64>,
     /// No record was forgotten since [`Self::may_have_forgotten`] was last called. It only saves work.
     is_unchanged: Uncompared<bool>,
 }
@@ -124,7 +123,7 @@ mod tests {
             let named = ids_where(&|it| !it.revoked && it.claims.as_ref().unwrap().name == name);
             assert_eq!(all.named(&name).map(|it| it.id), named.first().copied());
             assert_eq!(all.revoked(), ids_where(&|it| it.revoked));
-            let expired = BTreeSet::from_iter(all.expired_by(time_s).map(|(id, _)| id));
+            let expired = OrderedSet::from_iter(all.expired_by(time_s).map(|(id, _)| id));
             assert_eq!(Vec::from_iter(expired), ids_where(&|it| it.valid_until_s <= time_s));
         }
     }

@@ -1,6 +1,6 @@
 //! The lifecycle actions that change the storage class of objects and old versions.
 
-use std::collections::BTreeSet;
+use holdfast_common::{Order, OrderedSet};
 
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule, Timestamp};
 
@@ -37,12 +37,12 @@ pub(super) fn of_rule(rule: &LifecycleRule) -> impl Iterator<Item = Transition<'
 }
 
 /// The names of all destinations.
-pub(crate) fn classes(lifecycle: &BucketLifecycleConfiguration) -> BTreeSet<&str> {
+pub(crate) fn classes(lifecycle: &BucketLifecycleConfiguration) -> OrderedSet<&str> {
     lifecycle.rules.iter().flat_map(of_rule).map(|it| it.class).collect()
 }
 
 pub(super) fn check(rule: &LifecycleRule) -> Result<()> {
-    let (mut classes, mut times) = (BTreeSet::new(), BTreeSet::new());
+    let (mut classes, mut times) = (OrderedSet::new(), OrderedSet::new());
     for Transition { class, days, date, exempt_count } in of_rule(rule) {
         require!(
             !class.is_empty() && coldness(class) != Some(0),
@@ -100,9 +100,7 @@ impl Candidate<'_> {
     ) -> Option<&'a str> {
         let all = lifecycle.rules.iter().filter(|rule| self.matches(rule)).flat_map(of_rule);
         let mut steps: Vec<_> = all.filter_map(|it| Some((it.deadline(self)?, coldness(it.class), it.class))).collect();
-        steps.sort_unstable_by_key(|&(deadline, coldness, class)| {
-            (deadline.time_ns(self, clock.day_ns), coldness, class)
-        });
+        steps.order_by_key(|&(deadline, coldness, class)| (deadline.time_ns(self, clock.day_ns), coldness, class));
         let ahead = steps.into_iter().rev().take_while(|(.., next)| !next.eq_ignore_ascii_case(class));
         let mut colder = ahead.filter(|(_, next, _)| next.is_none() || *next > coldness(class));
         colder.find(|(deadline, ..)| clock.has_reached(*deadline, self)).map(|(.., next)| next)

@@ -3,12 +3,12 @@
 //! One batch is in flight at a time, so the table always has a prefix. A *position* counts the changes before it.
 
 use crate::core::{Moment, OpId, RequestId};
-use holdfast_common::InodeId;
 use holdfast_common::limits::BATCH_CHANGES_MAX;
+use holdfast_common::{InodeId, OrderedSet};
 use holdfast_proto::Wire;
 use holdfast_proto::meta::{Batch, Deferred};
 use smallvec::SmallVec;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A change that nobody waits for is sent after this.
@@ -36,7 +36,7 @@ pub(crate) enum Follower {
 pub(crate) struct Journal {
     entries: VecDeque<Entry>,
     /// The inodes that they create.
-    created: BTreeSet<u64>,
+    created: OrderedSet<u64>,
     /// Position of the first entry.
     start: u64,
     /// Entries in the batch that is in flight.
@@ -119,7 +119,7 @@ impl Journal {
     /// The batch in flight.
     pub(super) fn sent_batch(&self) -> Batch {
         let sent = || self.entries.range(..self.sent_count);
-        let mut inodes = BTreeSet::new();
+        let mut inodes = OrderedSet::new();
         inodes.extend(sent().flat_map(|entry| &entry.inodes).map(|inode| inode.0));
         let changes = sent().map(|entry| entry.change.clone()).collect();
         Batch { changes, inodes: inodes.into_iter().collect(), files: Vec::new() }

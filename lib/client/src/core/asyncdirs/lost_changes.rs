@@ -3,8 +3,7 @@
 use crate::Error;
 use crate::core::formats::records::Flags;
 use crate::core::{Key, OpId};
-use holdfast_common::InodeId;
-use std::collections::BTreeMap;
+use holdfast_common::{InodeId, OrderedMap};
 
 /// Inodes that are remembered for lost changes: as many as two full journals can have.
 const LOST_MAX: usize = 1 << 14;
@@ -14,7 +13,7 @@ const LOST_MAX: usize = 1 << 14;
 pub(crate) struct LostChanges {
     is_unreported: bool,
     /// Each with whether a change of it, or the fsync of any of them, has failed for the loss.
-    inodes: BTreeMap<InodeId, bool>,
+    inodes: OrderedMap<InodeId, bool>,
     /// The newest operation that was under way at the last loss. It and all before it may depend on what was lost.
     last_op: Option<OpId>,
     /// Keys of the ledger whose records this step may have changed.

@@ -7,10 +7,9 @@
 mod zones;
 
 use crate::core::Moment;
-use holdfast_common::{DiskId, GroupId, NodeId};
+use holdfast_common::{DiskId, GroupId, NodeId, OrderedMap, OrderedSet};
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot, GroupState, NodeAddress};
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,18 +65,18 @@ pub(crate) struct Member {
 
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    groups: BTreeMap<GroupId, Arc<BlockGroup>>,
+    groups: OrderedMap<GroupId, Arc<BlockGroup>>,
     /// Groups that take chunks, by layout and in a stable order.
-    open: BTreeMap<u32, Vec<GroupId>>,
-    nodes: BTreeMap<NodeId, NodePlace>,
+    open: OrderedMap<u32, Vec<GroupId>>,
+    nodes: OrderedMap<NodeId, NodePlace>,
 
     /// Every change of groups up to this number is known.
     changes: u64,
     /// Of addresses and liveness, as the table told them last: equal for equal ones, not ordered.
     nodes_version: u64,
-    health: BTreeMap<DiskId, Health>,
+    health: OrderedMap<DiskId, Health>,
     /// Disks that had no room for some write, and how long they are taken for full.
-    full_until: BTreeMap<DiskId, Moment>,
+    full_until: OrderedMap<DiskId, Moment>,
     home: Home,
     /// The zone that follows from `home`; empty if there is none.
     zone: String,
@@ -228,7 +227,7 @@ impl Members {
 
     /// Whether some group of a layout has this many members, within reach or not, whose disks serve and are neither of these, which were full for
     /// one write, nor were full for any within the last second.
-    pub(crate) fn have_room(&self, layout: u32, wanted: usize, full: &BTreeSet<DiskId>, now: Moment) -> bool {
+    pub(crate) fn have_room(&self, layout: u32, wanted: usize, full: &OrderedSet<DiskId>, now: Moment) -> bool {
         let was_full = |disk| full.contains(&disk) || self.full_until.get(&disk).is_some_and(|until| now < *until);
         let has_room = |slot: &&GroupSlot| {
             let disk = DiskId(slot.disk);

@@ -5,10 +5,10 @@
 //! places the next append over that write. So what was known of an inode is kept until every question that was asked
 //! before it was let go has ended: no answer goes back behind it.
 
-use holdfast_common::{Ascending, InodeId};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet};
 use holdfast_proto::meta::Attr;
 use holdfast_proto::timeline::CORRECTION_NS_MIN;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// A question's number, ascending in the order of asking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,9 +18,9 @@ pub(crate) struct Question(u64);
 #[derive(Debug, Default)]
 pub(crate) struct Questions {
     next: u64,
-    under_way: Ascending<u64>,
+    under_way: OrderedSet<u64>,
     /// Attributes, each with the number of the first question that was asked afterwards and so cannot be older.
-    let_go: BTreeMap<InodeId, (Attr, u64)>,
+    let_go: OrderedMap<InodeId, (Attr, u64)>,
     /// As above, in the order of letting go.
     order: VecDeque<(u64, InodeId)>,
 }
@@ -29,14 +29,14 @@ impl Questions {
     pub(crate) fn begin(&mut self) -> Question {
         let number = self.next;
         self.next += 1;
-        self.under_way.insert(number, ());
+        self.under_way.insert(number);
         Question(number)
     }
 
     /// The answer was taken in, or will never be.
     pub(crate) fn end(&mut self, question: Question) {
         self.under_way.remove(&question.0);
-        let oldest = self.under_way.first().map_or(self.next, |(number, ())| *number);
+        let oldest = self.under_way.first().map_or(self.next, |number| *number);
         while let Some((before, inode)) = self.order.front().copied().filter(|(before, _)| *before <= oldest) {
             self.order.pop_front();
             if self.let_go.get(&inode).is_some_and(|(_, kept)| *kept == before) {

@@ -5,9 +5,8 @@
 use super::names::{NameKey, name_key};
 use crate::core::Moment;
 use crate::kernel::DIGESTION;
-use holdfast_common::InodeId;
 use holdfast_common::limits::NAMES_WITHHELD_MS;
-use std::collections::BTreeMap;
+use holdfast_common::{InodeId, OrderedMap};
 use std::time::Duration;
 
 /// A restriction ends when it has not been useful for this long.
@@ -51,9 +50,9 @@ pub(crate) struct Contention {
     recalled_loans: Series,
     /// One name that is replaced again and again makes no series.
     last_recalled: NameKey,
-    lookups: BTreeMap<NameKey, Series>,
+    lookups: OrderedMap<NameKey, Series>,
     /// Directories in which other mounts change subdirectories (true) or other names (false). No name of that kind is hot until then.
-    changing: BTreeMap<(InodeId, bool), Moment>,
+    changing: OrderedMap<(InodeId, bool), Moment>,
 }
 
 impl Contention {

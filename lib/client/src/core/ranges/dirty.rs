@@ -5,9 +5,8 @@
 //! out, so that no more than twice the bytes counted are held, and no more than once the buffer is copied.
 
 use bytes::{Bytes, BytesMut};
-use holdfast_common::FileOffset;
 use holdfast_common::limits::PAGE_BYTES;
-use std::collections::BTreeMap;
+use holdfast_common::{FileOffset, OrderedMap};
 
 /// A buffer grows up to this; beyond, the next write starts another. One kernel write request is at most 1 MiB.
 const GROWING_BYTES_MAX: usize = 256 << 10;
@@ -63,7 +62,7 @@ impl Piece {
 /// Ranges of one file by offset.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct DirtyMap {
-    pieces: BTreeMap<FileOffset, Piece>,
+    pieces: OrderedMap<FileOffset, Piece>,
     bytes: usize,
 }
 

@@ -13,9 +13,8 @@
 //! It is a value beside the core, not a part of it: a warm read looks at every block it touches, and a step of the core for each
 //! costs many times the look, under the lock that everything else wants. No decision of the core depends on it.
 
-use holdfast_common::ChunkId;
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use holdfast_common::{ChunkId, OrderedMap};
+use std::collections::VecDeque;
 
 /// Bytes of a block: a part of one shard. Shorter at a shard's end, and at the ends of a long extent.
 pub(crate) const BLOCK_BYTES: u32 = 256 << 10;
@@ -66,7 +65,7 @@ struct Body {
 /// The blocks of one mount; `B` is a block's bytes, cheap to clone.
 #[derive(Debug, Default)]
 pub(crate) struct Blocks<B> {
-    slots: BTreeMap<BlockKey, Slot<B>>,
+    slots: OrderedMap<BlockKey, Slot<B>>,
     /// Eviction order: oldest first, second chance for the used.
     bodies: VecDeque<Body>,
     /// Blocks that scans have read completely, oldest first.
@@ -118,11 +117,10 @@ impl<B: Clone + Default> Blocks<B> {
     /// budget. A claim ends by [`Blocks::fill`] or [`Blocks::abandon`].
     pub(crate) fn claim(&mut self, key: BlockKey, length_bytes: usize) -> bool {
         let counted = length_bytes + ENTRY_BYTES;
-        if self.loading_bytes + counted > self.budget_bytes {
+        if self.loading_bytes + counted > self.budget_bytes || self.slots.contains_key(&key) {
             return false;
         }
-        let Entry::Vacant(slot) = self.slots.entry(key) else { return false };
-        slot.insert(Slot::Loading(counted));
+        self.slots.insert(key, Slot::Loading(counted));
         self.loading_bytes += counted;
         self.evict();
         true

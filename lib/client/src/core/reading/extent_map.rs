@@ -5,9 +5,8 @@
 //! record stays as long as an extent names it.
 
 use crate::core::ranges::Ranges;
-use holdfast_common::{ChunkId, FileOffset};
+use holdfast_common::{ChunkId, FileOffset, OrderedMap};
 use holdfast_proto::meta::{ChunkRecord, Extent, FileMap};
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -51,8 +50,8 @@ struct Named {
 /// The known part of one file's map.
 #[derive(Debug, Default)]
 pub(crate) struct ExtentMap {
-    extents: BTreeMap<FileOffset, CachedExtent>,
-    chunks: BTreeMap<ChunkId, Named>,
+    extents: OrderedMap<FileOffset, CachedExtent>,
+    chunks: OrderedMap<ChunkId, Named>,
     /// Inline data and encodings in the records.
     attached_bytes: usize,
     known: Ranges,
@@ -71,7 +70,7 @@ impl ExtentMap {
         let mut to = map.offset.saturating_add(map.covered_bytes);
         // What was known of the range before is of the same version, and given whole again.
         self.cut(FileOffset(from), FileOffset(to));
-        let mut records = BTreeMap::new();
+        let mut records = OrderedMap::new();
         records.extend(map.chunks.iter().map(|record| (record.chunk, record)));
         for extent in &map.extents {
             if let Some(record) = records.get(&extent.chunk) {
@@ -254,7 +253,7 @@ mod tests {
                     }
                 }
                 prop_assert_eq!(&seen, &model);
-                let named: std::collections::BTreeSet<_> = model.iter().flatten().map(|(chunk, _)| *chunk).collect();
+                let named: holdfast_common::OrderedSet<_> = model.iter().flatten().map(|(chunk, _)| *chunk).collect();
                 prop_assert_eq!(map.chunks.keys().map(|chunk| chunk.0).collect::<Vec<_>>(), named.into_iter().collect::<Vec<_>>());
                 for (at, cell) in (0u64..).zip(&model) {
                     prop_assert_eq!(unknown(&map, at, at + 1).is_none(), cell.is_some());
@@ -305,7 +304,7 @@ mod tests {
                     }
                 }
                 assert_eq!(seen, model.iter().map(|cell| cell.flatten()).collect::<Vec<_>>(), "seed {seed}");
-                let named: std::collections::BTreeSet<_> = seen.iter().flatten().map(|(chunk, _)| chunk).collect();
+                let named: holdfast_common::OrderedSet<_> = seen.iter().flatten().map(|(chunk, _)| chunk).collect();
                 assert_eq!(map.chunks.len(), named.len(), "seed {seed}: records that no extent names are gone");
             }
             map.clear();

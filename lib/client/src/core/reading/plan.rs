@@ -3,9 +3,8 @@
 use super::extent_map::MappedRange;
 use crate::core::effects::PlanPiece;
 use bytes::Bytes;
-use holdfast_common::FileOffset;
+use holdfast_common::{FileOffset, OrderedMap};
 use holdfast_proto::meta::Inline;
-use std::collections::BTreeMap;
 
 /// A range being looked up. Nothing that is put covers what was put before.
 #[derive(Debug)]
@@ -13,12 +12,12 @@ pub(crate) struct Plan {
     from: FileOffset,
     to: FileOffset,
     /// Pieces by their offset, with their ends.
-    pieces: BTreeMap<FileOffset, (FileOffset, PlanPiece)>,
+    pieces: OrderedMap<FileOffset, (FileOffset, PlanPiece)>,
 }
 
 impl Plan {
     pub(crate) fn new(from: FileOffset, to: FileOffset) -> Self {
-        Self { from, to, pieces: BTreeMap::new() }
+        Self { from, to, pieces: OrderedMap::new() }
     }
 
     /// The parts of `from..to` that no layer has given, ascending.

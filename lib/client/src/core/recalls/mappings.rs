@@ -5,9 +5,8 @@
 
 use super::Recalls;
 use crate::core::{Effects, Files, Moment, Note};
-use holdfast_common::{InodeId, Rights};
+use holdfast_common::{InodeId, OrderedSet, Rights};
 use holdfast_proto::lease::{Kept, Recall, RecallKind};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Within this time, a file is named once, and at most [`FILES_MAX`] are.
@@ -17,7 +16,7 @@ const FILES_MAX: usize = 10;
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
     /// Files whose pages a new leader is about to recall as a precaution.
-    attached: BTreeSet<InodeId>,
+    attached: OrderedSet<InodeId>,
     /// The warnings of the last period.
     warned: Vec<(InodeId, Moment)>,
 }

@@ -2,8 +2,7 @@
 //!
 //! Closes travel with keep-alives, so they can cross an open of the same inode. That open is then sent again.
 
-use holdfast_common::InodeId;
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet};
 
 /// Most releases in one keep-alive.
 const RELEASED_MAX: usize = 16 << 10;
@@ -12,7 +11,7 @@ const RELEASED_MAX: usize = 16 << 10;
 #[derive(Debug, Default)]
 struct Opening {
     /// Releases that were sent meanwhile. The leader may have seen either first.
-    crossed: BTreeSet<InodeId>,
+    crossed: OrderedSet<InodeId>,
     /// A list of all open inodes was sent meanwhile, or the session ended.
     is_unlisted: bool,
 }
@@ -22,12 +21,12 @@ pub(crate) struct OpeningId(u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct OpenInodes {
-    counts: BTreeMap<InodeId, u32>,
+    counts: OrderedMap<InodeId, u32>,
     /// Closed, and not yet reported to the leader.
-    released: BTreeSet<InodeId>,
+    released: OrderedSet<InodeId>,
     /// Reported by the keep-alive in flight.
-    sent: BTreeSet<InodeId>,
-    openings: BTreeMap<OpeningId, Opening>,
+    sent: OrderedSet<InodeId>,
+    openings: OrderedMap<OpeningId, Opening>,
     next_opening: u64,
 }
 
@@ -59,7 +58,7 @@ impl OpenInodes {
 
     /// Closed inodes that the leader may not have heard of. Some may have been opened again.
     pub(crate) fn unconfirmed_releases(&self) -> Vec<u64> {
-        self.released.union(&self.sent).map(|inode| inode.0).collect()
+        (&self.released | &self.sent).iter().map(|inode| inode.0).collect()
     }
 
     /// Must precede the opens.

@@ -8,7 +8,7 @@ use crate::kernel::Invalidation;
 use crate::{CallFailed, Error, FileHandle, OpenMode, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::SESSION_LEASE_MS;
-use holdfast_common::{ChunkId, Incarnation, InodeId, NodeId, VolumeId};
+use holdfast_common::{ChunkId, Incarnation, InodeId, NodeId, OrderedMap, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::data::{DiskGrant, PutShardResponse, Status};
@@ -18,7 +18,6 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::storage::Storage;
 use holdfast_transport::RpcError;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -39,7 +38,7 @@ pub(crate) struct Bench {
     pub(crate) packs: Vec<PackChunk>,
     pub(crate) puts: Vec<PutChunk>,
     pub(crate) reserves: Vec<Reserve>,
-    pub(crate) told: BTreeMap<OpId, Told>,
+    pub(crate) told: OrderedMap<OpId, Told>,
     pub(crate) notes: Vec<Note>,
     pub(crate) invalidations: Vec<((InodeId, u64), Invalidation)>,
     pub(crate) ledger: Records,
@@ -54,7 +53,7 @@ pub(crate) struct Bench {
     pub(crate) groups_changes: u64,
     pub(crate) storage: Option<Box<Storage>>,
     /// Attributes of files in the table.
-    pub(crate) files: BTreeMap<u64, Attr>,
+    pub(crate) files: OrderedMap<u64, Attr>,
     pub(crate) session: u64,
     pub(crate) next_chunk: u64,
     next_op: u64,
@@ -179,7 +178,7 @@ impl Bench {
             packs: Vec::new(),
             puts: Vec::new(),
             reserves: Vec::new(),
-            told: BTreeMap::new(),
+            told: OrderedMap::new(),
             notes: Vec::new(),
             invalidations: Vec::new(),
             ledger: Records::new(),
@@ -190,7 +189,7 @@ impl Bench {
             groups: vec![BlockGroup { group: 1, epoch: 1, slots, ..BlockGroup::default() }],
             groups_changes: 1,
             storage: None,
-            files: BTreeMap::new(),
+            files: OrderedMap::new(),
             session: 0,
             next_chunk: 1000,
             next_op: 0,

@@ -2,12 +2,10 @@
 
 use crate::Table;
 use crate::state::{PAGE, accounts};
-use crate::tree::inserted;
 use bytes::Bytes;
-use holdfast_common::{InodeId, SessionId};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet, SessionId};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::volume::Quota;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands for the volume's own quota. No directory, user or group has this account.
 pub const VOLUME_ACCOUNT: u64 = 0;
@@ -24,7 +22,7 @@ pub struct Shortage {
 }
 
 /// The bytes and inodes that an operation adds, by account.
-type Demand = BTreeMap<u64, (u64, u64)>;
+type Demand = OrderedMap<u64, (u64, u64)>;
 
 impl Table {
     /// The accounts in which an operation does not fit now. `None` if more quota would not help it.
@@ -32,7 +30,7 @@ impl Table {
         let plain_bytes = self.sessions.known(session).ok()?.reserved_bytes;
         let (demand, own_bytes): (Demand, u64) = match op {
             Op::ReserveQuota(op) => (
-                inserted(accounts(&op.payer).chain([VOLUME_ACCOUNT]).map(|account| (account, (op.bytes, 0)))),
+                accounts(&op.payer).chain([VOLUME_ACCOUNT]).map(|account| (account, (op.bytes, 0))).collect(),
                 self.sessions.reservations().held(session, plain_bytes, &op.payer),
             ),
             op => (self.demand(op, session)?, 0),
@@ -71,14 +69,14 @@ impl Table {
         trial.scratch.is_trial = true;
         trial.dispatch(op, &op.effects(), session, self.last_time_ns()).ok()?;
         let footprints = std::mem::take(&mut trial.scratch).footprints;
-        let touched: BTreeSet<u64> = inserted(footprints.keys().flat_map(|id| trial.footprint(*id).accounts));
+        let touched: OrderedSet<u64> = footprints.keys().flat_map(|id| trial.footprint(*id).accounts).collect();
         trial.book(footprints).ok()?;
         let growth = |account| {
             let ((old, _), (new, _)) = (self.account(account)?, trial.account(account)?);
             let bytes = new.used_bytes.saturating_sub(old.used_bytes);
             Some((account, (bytes, new.used_inodes.saturating_sub(old.used_inodes))))
         };
-        Some(inserted(touched.into_iter().chain([VOLUME_ACCOUNT]).filter_map(growth)))
+        Some(touched.into_iter().chain([VOLUME_ACCOUNT]).filter_map(growth).collect())
     }
 
     /// Reduces shortages by the quota that freeing an inode would return.

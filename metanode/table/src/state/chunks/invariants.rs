@@ -7,8 +7,7 @@ use crate::level::{HEALING_LEVEL, OWED_LEVEL};
 use crate::records::Run;
 use crate::state::check::{Check, CheckProgress, ensure};
 use crate::state::sessions::Sessions;
-use holdfast_common::{ChunkId, GroupId, InodeId};
-use std::collections::BTreeMap;
+use holdfast_common::{ChunkId, GroupId, InodeId, OrderedMap};
 use std::ops::Range;
 
 impl Chunks {
@@ -46,7 +45,7 @@ impl Chunks {
     }
 
     pub(crate) fn check_chunks(&self, progress: &CheckProgress) -> Check {
-        let mut used: BTreeMap<GroupId, u64> = BTreeMap::new();
+        let mut used: OrderedMap<GroupId, u64> = OrderedMap::new();
         let (mut freed, mut stripes) = (0, Stripes::default());
         for (id, chunk) in progress.scan(self.all.iter()) {
             let bytes = chunk.live_bytes;

@@ -3,11 +3,9 @@
 use super::Chunks;
 use super::groups::SlotKey;
 use crate::records::Chunk;
-use crate::tree::inserted;
 use holdfast_common::proof::ShardName;
-use holdfast_common::{ChunkId, DiskId, GroupId};
+use holdfast_common::{ChunkId, DiskId, GroupId, Order, OrderedSet};
 use holdfast_proto::meta::ChunkRecord;
-use std::collections::BTreeSet;
 use std::ops::Bound;
 
 impl Chunks {
@@ -57,12 +55,12 @@ impl Chunks {
         &self,
         (disk, slots): (DiskId, &[SlotKey]),
         (after, mut to): (ChunkId, ChunkId),
-        there: &BTreeSet<ShardName>,
+        there: &OrderedSet<ShardName>,
         most: usize,
     ) -> Vec<(ChunkRecord, usize)> {
         let mut lacked = Vec::new();
         let keep_lowest = |lacked: &mut Vec<(ChunkRecord, usize)>| {
-            lacked.sort_unstable_by_key(|(chunk, _)| chunk.chunk);
+            lacked.order_by_key(|(chunk, _)| chunk.chunk);
             lacked.truncate(most);
         };
         for (group, slot) in slots {
@@ -110,7 +108,7 @@ impl Chunks {
 
     /// Count of files that have inline chunks.
     pub fn inline_files_count(&self) -> usize {
-        inserted::<BTreeSet<_>, _>(self.inline.iter().map(|(_, chunk)| chunk.inode)).len()
+        OrderedSet::from_iter(self.inline.iter().map(|(_, chunk)| chunk.inode)).len()
     }
 
     /// The live chunks of a block group above `after`, up to `to`.

@@ -2,9 +2,9 @@
 
 use super::{Member, Members, UNREACHED_FAILURES_MIN};
 use crate::core::Moment;
+use holdfast_common::OrderedSet;
 use holdfast_erasure::CodeMode;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord};
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(crate) enum Home {
     Nowhere,
     Zone(String),
     /// The zone of the nodes at these addresses, if they agree.
-    Host(BTreeSet<IpAddr>),
+    Host(OrderedSet<IpAddr>),
 }
 
 impl Members {

@@ -10,9 +10,9 @@ use super::packer::PlannedChunk;
 use crate::core::cluster::depth::LARGE_JOBS_MIN;
 use crate::core::{JobId, Moment};
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX};
-use holdfast_common::{InodeId, Pauses};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet, Pauses};
 use holdfast_proto::meta::{ChunkRecord, Extent};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Most bytes of one job: four chunks.
@@ -187,7 +187,7 @@ impl Lane {
     /// second waits for the first to be committed, which would then wait for its own job.
     fn take_works(&mut self, count_max: usize) -> Vec<Work> {
         let mut works: Vec<Work> = Vec::new();
-        let mut inodes = BTreeSet::new();
+        let mut inodes = OrderedSet::new();
         let (mut bytes, mut pieces_count) = (0, 0);
         while let Some(next) = self.queue.front() {
             bytes += next.bytes;
@@ -211,8 +211,8 @@ impl Lane {
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
     /// Each lane has a queue for ordinary data, and one for that of leased ranges.
-    lanes: BTreeMap<(u32, bool), Lane>,
-    jobs: BTreeMap<JobId, Job>,
+    lanes: OrderedMap<(u32, bool), Lane>,
+    jobs: OrderedMap<JobId, Job>,
     next_job: u64,
     pub(super) large_jobs_max: Option<usize>,
 }

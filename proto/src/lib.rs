@@ -21,6 +21,7 @@ packages!(
     snapshot, storage, volume
 );
 
+pub mod advisory_locks;
 mod claims;
 pub mod classes;
 mod deduplication;

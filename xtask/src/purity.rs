@@ -32,7 +32,10 @@ struct Room {
 }
 
 const ROOMS: &[Room] = &[
-    Room { modules: &["lib/client/src/core", "lib/locks/src", "gateways/nbd/src/protocol"], also: &["Mutex"] },
+    Room {
+        modules: &["lib/client/src/core", "proto/src/advisory_locks", "gateways/nbd/src/protocol"],
+        also: &["Mutex"],
+    },
     Room {
         modules: &[
             "lib/consensus/src/core",

@@ -10,8 +10,8 @@ use clap::{Args, Subcommand};
 use holdfast_admin::text::counted;
 use holdfast_proto::volume::Purge;
 use holdfast_proto::volume::manage::Change;
-use holdfast_trash::{Entry, Store, entries};
 use holdfast_volume::as_path;
+use holdfast_volume::trash::{Entry, Store, entries};
 use serde_json::{Value, json};
 
 use self::scope::Scope;

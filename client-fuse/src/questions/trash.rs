@@ -13,7 +13,7 @@ use holdfast_common::InodeId;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
 use holdfast_proto::volume::{Inspection, Report, Restore, Summary};
-use holdfast_trash::{Found, Store};
+use holdfast_volume::trash::{Found, Store};
 
 use super::{Channel, open_directory, set_xattr};
 use crate::measured;

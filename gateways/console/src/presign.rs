@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use holdfast_sigv4::{ALGORITHM, Stamp, UNSIGNED};
+use holdfast_security::sigv4::{ALGORITHM, Stamp, UNSIGNED};
 use serde::Deserialize;
 use urlencoding::encode;
 

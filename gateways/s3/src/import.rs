@@ -19,7 +19,7 @@ mod settings;
 
 pub use client::SourceUrl;
 pub use error::Error;
-pub use holdfast_sigv4::Signer;
+pub use holdfast_security::sigv4::Signer;
 pub use listing::count_keys;
 pub use report::{Problem, Report, Totals};
 

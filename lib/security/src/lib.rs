@@ -14,6 +14,7 @@ mod gateway_tls;
 mod journal;
 mod keyring;
 mod peer;
+pub mod sigv4;
 mod stream;
 mod time;
 mod tls;

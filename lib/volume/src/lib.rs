@@ -1,4 +1,4 @@
-//! What every front end needs to work on a volume: opening a session, resolving a path, listing a directory and walking a tree.
+//! What every front end needs to work on a volume: opening a session, resolving a path, listing a directory, walking a tree and restoring from the trash.
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -10,6 +10,7 @@ mod paths;
 mod refusals;
 mod sessions;
 mod tasks;
+pub mod trash;
 pub mod trees;
 mod unreachable;
 

@@ -33,7 +33,7 @@ use contests::Contests;
 use directories::Directories;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, SESSION_LEASE_MS};
 use holdfast_common::{InodeId, OrderedMap, OrderedSet, Rights, SessionId, Term};
-use holdfast_locks::LockTable;
+use holdfast_proto::advisory_locks::LockTable;
 use holdfast_proto::lease::{ByteRange, LockAnswer, Recall, RecallKind};
 use holdfast_proto::meta::Kind;
 use holdfast_table::{Need, Sabotage, Table};

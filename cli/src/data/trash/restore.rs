@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::text::counted;
-use holdfast_trash::{Left, Report, Request, Store};
+use holdfast_volume::trash::{Left, Report, Request, Store};
 use serde_json::json;
 
 use super::scope::Scope;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use holdfast_client::FileSystem;
 use holdfast_client_fuse::questions::Channel;
-use holdfast_trash::Store;
+use holdfast_volume::trash::Store;
 use serde_json::Value;
 
 use crate::common::output::{show_path, with_path};

@@ -1,7 +1,7 @@
 //! Signature Version 4, for any region.
 
 use holdfast_common::Order;
-pub(crate) use holdfast_sigv4::{ALGORITHM, UNSIGNED};
+pub(crate) use holdfast_security::sigv4::{ALGORITHM, UNSIGNED};
 use hyper::HeaderMap;
 use hyper::http::request::Parts;
 use ring::digest::{SHA256, digest};
@@ -60,7 +60,7 @@ impl Scope {
     }
 
     pub(super) fn signing_key(&self, secret: &str) -> hmac::Key {
-        holdfast_sigv4::signing_key(secret, &self.path)
+        holdfast_security::sigv4::signing_key(secret, &self.path)
     }
 
     pub(super) fn claim(self, place: &'static str, texts: Vec<String>, signature: &str, now_s: i64) -> Claim {

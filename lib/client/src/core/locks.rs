@@ -2,7 +2,7 @@
 
 use super::{Answer, Asker, Core, Files, Key, Moment, OpId, ReadResult, RequestId, State, missing};
 use crate::{Error, FileHandle};
-use holdfast_locks::LockTable;
+use holdfast_proto::advisory_locks::LockTable;
 use holdfast_proto::lease::{Lock, LockAction, LockRequest, LockVerdict};
 use holdfast_proto::meta::read_request;
 use std::collections::VecDeque;

@@ -5,7 +5,7 @@ use crate::Error;
 use crate::core::effects::{Answer, Call};
 use crate::runtime::within;
 use holdfast_common::{InodeId, Pauses};
-use holdfast_locks::{ASK_AGAIN_MS, RELEASE_DELAY_MS_MAX};
+use holdfast_proto::advisory_locks::{ASK_AGAIN_MS, RELEASE_DELAY_MS_MAX};
 use holdfast_proto::lease::{Lock, LockAction, LockAnswer, LockRequest, LockVerdict};
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use crate::{find, unless};
 use anyhow::Result;
 use bytes::Bytes;
 use holdfast_client::{Attributes, FileSystem, NewNode, NodeKind, Owner, XattrMode};
@@ -11,7 +12,6 @@ use holdfast_proto::meta::Code;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Inspection, Report, Restore, Summary};
-use holdfast_volume::{find, unless};
 
 const MARK_XATTR: &[u8] = b"trusted.holdfast.restore";
 

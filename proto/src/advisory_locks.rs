@@ -2,11 +2,9 @@
 //!
 //! A volume's leader has the table of all sessions. Each mount [follows](LockTable::follow) its own locks in another one, from which
 //! it tells the next leader. Both stay equal because only a session's own requests change its locks: a waiter is woken, and asks again.
-//!
-//! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
+use crate::lease::{Lock, LockAction, LockAnswer, LockRequest, LockVerdict};
 use holdfast_common::OrderedMap;
-use holdfast_proto::lease::{Lock, LockAction, LockAnswer, LockRequest, LockVerdict};
 
 /// Most locks on one file. Every request looks at all of them.
 const FILE_LOCKS_MAX: usize = 16 << 10;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+use crate::as_path;
 use anyhow::Result;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::volume::Trashed;
-use holdfast_volume::as_path;
 
 use super::journals::{Journals, database_of, doubtful};
 use super::mark::Mark;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+use crate::{Rest, walk};
 use anyhow::{Context as _, Result};
 use holdfast_common::InodeId;
 use holdfast_proto::volume::{Inspection, Restore};
-use holdfast_volume::{Rest, walk};
 use nix::libc;
 
 use super::journals::database_of;

@@ -1,6 +1,4 @@
 //! Signs S3 requests with Signature Version 4. Pure.
-//!
-//! This crate is internal: its API may change in any release.
 
 use std::time::SystemTime;
 

@@ -1,6 +1,4 @@
 //! Restores a tree from a volume's trash as it stood before its deletion (decision 27).
-//!
-//! This crate is internal: its API may change in any release.
 
 mod journals;
 mod mark;
@@ -14,10 +12,10 @@ mod tests;
 
 use std::path::PathBuf;
 
+use crate::as_path;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::volume::{Remover, TrashEntry, Trashed};
-use holdfast_volume::as_path;
 
 pub use plan::{Left, Plan, Request};
 pub use rebuild::Report;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use crate::{as_path, each};
 use anyhow::{Error, Result};
-use holdfast_volume::{as_path, each};
 
 use super::selection::{Chosen, PAUSE_NS};
 use super::{Entry, Store};

@@ -21,6 +21,7 @@ mod roles;
 mod security;
 mod volumes;
 
+use holdfast_common::name_service;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -28,7 +29,7 @@ use anyhow::Result;
 use clap::CommandFactory as _;
 use holdfast_host::config;
 use holdfast_host::roles::Refused;
-use holdfast_process::{allocator, block_on, identity, logging, name_service, signals, stdio};
+use holdfast_process::{allocator, block_on, identity, logging, signals, stdio};
 
 use crate::args::{Cli, Command};
 use crate::common::location::BadArgument;

@@ -3,12 +3,13 @@
 //! its peers and tells clients where datanodes are.
 
 use crate::core::known::{Known, News};
+use holdfast_common::name_service::lookup_host;
 use holdfast_common::{NodeId, OrderedMap, VolumeId};
 use holdfast_node::superblock::{self, Kind, SuperblockError};
 use holdfast_proto::control::{Endpoint, HeartbeatResponse};
 use holdfast_proto::metanode::Neighbours as Record;
 use parking_lot::RwLock;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -153,7 +154,7 @@ impl Neighbours {
 
 /// Blocks: it may look the name up.
 fn resolve(address: &str) -> Option<SocketAddr> {
-    address.parse().ok().or_else(|| address.to_socket_addrs().ok()?.next())
+    lookup_host(address).ok()?.first().copied()
 }
 
 #[cfg(test)]

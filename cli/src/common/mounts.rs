@@ -1,6 +1,6 @@
 //! Translates between full addresses and this host's mounts. A mount's source has the names from the time of mounting, which may have changed.
 
-use std::net::ToSocketAddrs as _;
+use holdfast_common::name_service::lookup_host;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -78,7 +78,7 @@ async fn local_path(address: &VolumeAddress) -> Result<PathBuf> {
 /// Each `HOST:PORT` of a list, and the addresses that it resolves to.
 fn spellings(volmgrs: &str) -> Vec<String> {
     let named = volmgrs.parse::<Volmgrs>().map(|it| it.all()).unwrap_or_default();
-    let resolved = named.iter().filter_map(|it| it.to_socket_addrs().ok()).flatten();
+    let resolved = named.iter().filter_map(|it| lookup_host(it).ok()).flatten();
     resolved.map(|it| it.to_string()).chain(named.iter().cloned()).collect()
 }
 

@@ -8,7 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use holdfast_admin::text::show_path;
 use holdfast_admin::volume::{COUNTED, quota_state};
 use holdfast_common::InodeId;
-use holdfast_process::name_service::external_account;
+use holdfast_common::name_service::external_account;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Account, AccountKind, Quota};

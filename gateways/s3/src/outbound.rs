@@ -46,9 +46,10 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) async fn open(url: &Uri) -> Result<Self, StdError> {
-        let (host, has_tls) =
-            (url.host().unwrap_or_default().trim_matches(['[', ']']), url.scheme_str() == Some("https"));
-        let socket = TcpStream::connect((host, url.port_u16().unwrap_or(if has_tls { 443 } else { 80 }))).await?;
+        let (host, has_tls) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
+        let port = url.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
+        let socket = TcpStream::connect(&*holdfast_control::look_up(format!("{host}:{port}")).await?).await?;
+        let host = host.trim_matches(['[', ']']);
         socket.set_nodelay(true)?;
         let stream = if has_tls {
             Either::Left(Box::new(TLS.connect(host.to_owned().try_into()?, socket).await?))

@@ -115,7 +115,8 @@ async fn finish(progress: &ShutdownProgress) {
 
 /// If not, no election can succeed.
 async fn is_another_listening(volmgr: &VolumeManager, own: Option<SocketAddr>) -> bool {
-    let attempts = volmgr.known().all().into_iter().map(|address| timeout(PROBE_MAX, TcpStream::connect(address)));
+    let connect = |address| async { TcpStream::connect(&*holdfast_control::look_up(address).await?).await };
+    let attempts = volmgr.known().all().into_iter().map(|address| timeout(PROBE_MAX, connect(address)));
     join_all(attempts).await.into_iter().flatten().flatten().any(|stream| stream.peer_addr().ok() != own)
 }
 

@@ -65,7 +65,7 @@ pub async fn survey(list: &str, keyring: &Keyring, cluster: &Cluster, limit: Dur
 
 /// An entry with its IP addresses; `None` if the lookup takes too long to tell.
 async fn resolve(entry: String, deadline: Instant) -> Option<(String, Vec<String>)> {
-    let found = timeout_at(deadline, tokio::net::lookup_host(entry.clone())).await.ok()?;
+    let found = timeout_at(deadline, holdfast_control::look_up(entry.clone())).await.ok()?;
     Some((entry, found.into_iter().flatten().map(|address| address.to_string()).collect()))
 }
 

@@ -14,6 +14,7 @@ pub mod injected;
 pub mod limits;
 pub mod meter;
 pub mod mode;
+pub mod name_service;
 mod number;
 mod offset;
 pub mod ordered;

@@ -1,5 +1,6 @@
 //! TCP connections to volume managers: name resolution, and attempts that overlap (RFC 8305, section 5).
 
+use holdfast_common::name_service::lookup_host;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -70,8 +71,12 @@ impl Resolver {
     }
 }
 
-async fn look_up(name: String) -> io::Result<Vec<SocketAddr>> {
-    Ok(tokio::net::lookup_host(name).await?.collect())
+/// Resolves `HOST:PORT`.
+pub async fn look_up(name: String) -> io::Result<Vec<SocketAddr>> {
+    match name.parse() {
+        Ok(address) => Ok(vec![address]),
+        Err(_) => tokio::task::spawn_blocking(move || lookup_host(&name)).await?,
+    }
 }
 
 /// Starts the attempts in order, each when the one before has failed or used up its head start. Returns the first success, or a denial, or else the last error.

@@ -9,7 +9,6 @@ pub mod allocator;
 pub mod identity;
 pub mod listen;
 pub mod logging;
-pub mod name_service;
 pub mod readiness;
 pub mod signals;
 pub mod systemd;

@@ -1,6 +1,7 @@
 //! An address to listen on, as people write it: an IP address or a host name, and a port.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use holdfast_common::name_service::lookup_host;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use anyhow::{Context as _, Result};
 use serde::Deserialize;
@@ -44,7 +45,7 @@ impl Listen {
             return Ok(literal);
         }
         let failed = || format!("cannot resolve {}", self.0);
-        let address = choose(self.0.to_socket_addrs().with_context(failed)?, is_local).with_context(failed)?;
+        let address = choose(lookup_host(&self.0).with_context(failed)?.into_iter(), is_local).with_context(failed)?;
         // Debian maps a host's own name to 127.0.1.1.
         if address.ip().is_loopback() && !self.0.contains("localhost") {
             eprintln!(

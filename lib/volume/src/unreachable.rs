@@ -50,7 +50,8 @@ async fn probe(volmgrs: &str, identity: &MountIdentity, volume: &str) -> Vec<(En
     let asked = timeout(PROBE_TIMEOUT, look_up).await;
     let Ok(Ok(volume)) = asked else { return Vec::new() };
     let probe = |node: Endpoint| async move {
-        let failure = match timeout(PROBE_TIMEOUT, TcpStream::connect(node.address.clone())).await {
+        let connect = async { TcpStream::connect(&*holdfast_control::look_up(node.address.clone()).await?).await };
+        let failure = match timeout(PROBE_TIMEOUT, connect).await {
             Ok(connected) => connected.err().map(|error| error.kind().to_string()),
             Err(_) => Some("timed out".to_owned()),
         };

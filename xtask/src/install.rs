@@ -113,6 +113,12 @@ const CONTAINER_RUNTIME: [&str; 3] = ["containerd", "containernetworking-plugins
 
 pub(crate) const PYTHON_DIRECTORY: &str = "target/python";
 
+/// Programs that the build of the tests needs.
+pub(crate) fn compilers() -> Result<()> {
+    debian_packages(&[("cc", "build-essential")])?;
+    toolchain_components()
+}
+
 /// Programs of `cargo xtask check`.
 pub(crate) fn tools_of_check() -> Result<()> {
     debian_packages(TEST_PROGRAMS)?;

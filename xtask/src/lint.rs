@@ -2,8 +2,8 @@
 
 use crate::command::{self, TESTS_PROFILE, cargo};
 use crate::tally::Tally;
-use crate::{house, install, source};
-use anyhow::Result;
+use crate::{house, install, nextest, source};
+use anyhow::{Context, Result};
 use std::path::Path;
 use std::process::Command;
 
@@ -40,16 +40,20 @@ pub(crate) fn sources() -> Result<Tally> {
     Ok(tally)
 }
 
-/// clippy, in the profile of the build, so that build scripts and procedural macros are compiled once.
-pub(crate) fn clippy() -> Result<Tally> {
-    let check = |name, targets: &[&str]| {
-        let mut clippy = cargo();
-        clippy.args(["clippy", "--profile", TESTS_PROFILE, "--workspace", "--quiet"]).args(targets);
-        command::check(name, clippy.args(["--", "-D", "warnings"]))
-    };
-    let mut tally = check("clippy", &["--all-targets"])?;
-    tally += check("clippy without features", &["--no-default-features", "--bins"])?;
-    Ok(tally)
+/// The warnings of rustc and Clippy in the build of the tests, which cargo has cached.
+pub(crate) fn warnings() -> Result<Tally> {
+    let mut build = nextest::build_of(nextest::ALL_TARGETS)?;
+    let output = build.args(["--quiet", "--message-format", "short"]).output().context("cannot run cargo")?;
+    let messages = String::from_utf8_lossy(&output.stderr);
+    print!("{messages}");
+    Ok(Tally::check("clippy", output.status.success() && !messages.contains("warning"), &messages))
+}
+
+/// Clippy on the build of the quick start, which has no optional feature and no simulated disks.
+pub(crate) fn without_features() -> Result<Tally> {
+    let mut clippy = cargo();
+    clippy.args(["clippy", "--profile", TESTS_PROFILE, "--no-default-features", "--quiet", "--", "-D", "warnings"]);
+    command::check("clippy without features", &mut clippy)
 }
 
 /// cargo-deny. Advisory databases are not available offline; `deny.toml` lists the known advisories.

@@ -11,7 +11,9 @@ use std::process::Command;
 
 /// nextest's directory, below the workspace root wherever cargo's target directory is.
 const STORE: &str = "target/nextest";
-/// Lowers the optimization level of test programs.
+/// With the tests, cargo also builds the binaries of packages that have integration tests.
+pub(crate) const ALL_TARGETS: &[&str] = &["--lib", "--tests", "--examples", "--bin", "holdfast-bench"];
+/// Lints test programs, and lowers their optimization level.
 const WRAPPER: &str = "xtask/rustc-for-tests.sh";
 /// Words that select end-to-end suites and tests; the harness reads it.
 const FILTER_VARIABLE: &str = "HOLDFAST_TEST_FILTER";
@@ -20,13 +22,24 @@ fn programs_list() -> PathBuf {
     Path::new(STORE).join("programs.json")
 }
 
-/// Builds the tests, the libraries that they preload, and the binaries of packages with integration tests. Only clippy checks examples.
-/// The whole workspace is always selected: a single package would need other features of its dependencies, which would be compiled twice.
-pub(crate) fn build() -> Result<()> {
+/// A build of these targets. The whole workspace is always selected: a single package would need other features of its
+/// dependencies, which would be compiled twice.
+pub(crate) fn build_of(targets: &[&str]) -> Result<Command> {
     let mut build = cargo();
-    build.args(["build", "--profile", TESTS_PROFILE, "--workspace", "--lib", "--tests", "--bin", "holdfast-bench"]);
+    build.args(["build", "--profile", TESTS_PROFILE, "--workspace"]).args(targets);
     build.envs(std::env::var_os("RUSTC_WRAPPER").map(|outer| ("HOLDFAST_RUSTC_WRAPPER", outer)));
-    command::require(build.env("RUSTC_WRAPPER", std::path::absolute(WRAPPER)?))?;
+    build.env("RUSTC_WRAPPER", std::path::absolute(WRAPPER)?);
+    Ok(build)
+}
+
+/// Compiles everything that the tests run, and the examples.
+pub(crate) fn compile() -> Result<()> {
+    command::require(&mut build_of(ALL_TARGETS)?)
+}
+
+/// Builds and lists the test programs.
+pub(crate) fn build() -> Result<()> {
+    compile()?;
     fs::create_dir_all(STORE).with_context(|| format!("cannot create {STORE}"))?;
     let list = File::create(programs_list()).context("cannot create the list of test programs")?;
     let mut command = cargo();

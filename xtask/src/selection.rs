@@ -6,7 +6,7 @@ pub(crate) struct Selection<P: clap::ValueEnum + Send + Sync + 'static> {
     /// Run only this part; may be repeated
     #[arg(long, value_enum)]
     only: Vec<P>,
-    /// End-to-end suites that run at once [default: 4]
+    /// End-to-end suites that run at once [default: 5]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) jobs: Option<u16>,
     /// Run only the tests whose names contain one of these words, or the end-to-end suites of these names

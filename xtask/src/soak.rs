@@ -1,7 +1,8 @@
 //! `cargo xtask soak`: builds the file system and runs the soak of the end-to-end tests' harness on it.
 
-use crate::command::{self, TESTS_PROFILE};
+use crate::command::{self};
 use crate::install;
+use crate::nextest;
 use anyhow::{Context, Result, bail};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -33,7 +34,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     install::tools_of_soak()?;
     command::build(&["--release", "--package", "holdfast"])?;
-    command::build(&["--profile", TESTS_PROFILE, "--package", "holdfast-tests", "--bins"])?;
+    command::require(&mut nextest::build_of(&["--test", "e2e"])?)?;
     let soak = command::tests_directory()?.join("soak");
     let seed = arguments.seed.map(|seed| seed.to_string());
     let status = Command::new(&soak)

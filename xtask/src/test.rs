@@ -34,8 +34,8 @@ pub(crate) fn check() -> ExitCode {
     let stages = Stages::new();
     if stages.prepare("install", install::tools_of_check) {
         stages.run("source lint", lint::sources);
-        stages.run("clippy", lint::clippy);
         if stages.prepare("build", nextest::build) {
+            stages.run("clippy", lint::warnings);
             stages.run("unit", || Run::new("unit").results());
             stages.run("simulation", || sim::campaign(0, CHECK_SEEDS));
             stages.run("smoke test", || Run::new("e2e").suite_tests(&[SMOKE_SUITE.to_owned()]).results());
@@ -47,21 +47,24 @@ pub(crate) fn check() -> ExitCode {
 /// Runs `cargo xtask test`.
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let stages = Stages::new();
-    if !stages.prepare("install", install::tools_of_test) {
+    if !stages.prepare("compilers", install::compilers) {
+        return stages.close();
+    }
+    let is_ready = std::thread::scope(|scope| {
+        let tools = scope.spawn(|| install_and_lint(&stages, arguments));
+        stages.prepare("build", nextest::compile) & tools.join().unwrap_or(false)
+    });
+    if !is_ready || !stages.prepare("list", nextest::build) {
         return stages.close();
     }
     if arguments.wants(Part::Lint) {
-        stages.run("source lint", lint::sources);
-    }
-    let needs_build = [Part::Unit, Part::Sim, Part::E2e, Part::Soak].into_iter().any(|part| arguments.wants(part));
-    if needs_build && !stages.prepare("build", nextest::build) {
-        return stages.close();
-    }
-    if arguments.wants(Part::Unit) {
-        stages.run("unit", || Run::new("unit").tests(&arguments.filters).results());
+        stages.run("clippy", lint::warnings);
     }
     std::thread::scope(|scope| {
         scope.spawn(|| run_in_background(&stages, arguments));
+        if arguments.wants(Part::Unit) {
+            stages.run("unit", || Run::new("unit").tests(&arguments.filters).results());
+        }
         let suites = Run::new("e2e").jobs(arguments.jobs);
         if arguments.wants(Part::E2e) {
             stages.run("end to end", || suites.suite_tests(&arguments.filters).results());
@@ -72,11 +75,20 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     stages.close()
 }
 
-/// The end-to-end suites mostly wait. Stages that need only processor time take what the suites leave.
+/// Runs beside the build. Returns whether the tools were installed.
+fn install_and_lint(stages: &Stages, arguments: &Arguments) -> bool {
+    let is_installed = stages.prepare("install", install::tools_of_test);
+    if is_installed && arguments.wants(Part::Lint) {
+        stages.run("source lint", lint::sources);
+    }
+    is_installed
+}
+
+/// Stages without timeouts take the processor time that the other tests leave.
 fn run_in_background(stages: &Stages, arguments: &Arguments) {
     command::lower_thread_priority();
     if arguments.wants(Part::Lint) {
-        stages.run("clippy", lint::clippy);
+        stages.run("quick start", lint::without_features);
         stages.run("dependencies", lint::dependencies);
     }
     if arguments.wants(Part::Sim) {

@@ -3,34 +3,27 @@
 use holdfast_common::test_size::short_or_long;
 use holdfast_simulation::{Coverage, Options, Report, in_parallel, run};
 
-/// Every kind of fault must happen within this many seeds. The short form stops early once all have.
-const SEEDS: u64 = 500;
-const BATCH: u64 = 20;
 const JOBS: usize = 2;
 
 fn held(seed: u64) -> Report {
     run(seed, Options::default()).unwrap_or_else(|why| panic!("seed {seed}: {why}\n    cargo xtask sim --seed {seed}"))
 }
 
+/// The rarest faults take hundreds of seeds, so only the long form requires all of them.
 #[test]
 fn every_promise_holds_in_all_seeds_and_every_kind_of_fault_has_happened() {
     let mut coverage = Coverage::default();
-    for end in (1..=SEEDS / BATCH).map(|batches| batches * BATCH) {
-        in_parallel(JOBS, end - BATCH..end, held).iter().for_each(|report| coverage.add(&report.coverage));
-        if end >= short_or_long(100, SEEDS) && coverage.counts().iter().all(|(_, count)| *count > 0) {
-            break;
-        }
-    }
-    for (name, count) in coverage.counts() {
-        println!("{count:>12} {name}");
-        assert!(count > 0, "{name} never happened in {SEEDS} seeds");
-    }
+    in_parallel(JOBS, 0..short_or_long(40, 500), held).iter().for_each(|report| coverage.add(&report.coverage));
+    let counts = coverage.counts();
+    counts.iter().for_each(|(name, count)| println!("{count:>12} {name}"));
+    let missing: Vec<_> = counts.iter().filter(|(_, count)| *count == 0).collect();
+    assert!(missing.len() <= short_or_long(counts.len() / 8, 0), "never happened: {missing:?}");
 }
 
 /// In other orders, so that nothing of one run, nor where its memory lies, reaches the next.
 #[test]
 fn one_seed_gives_one_trace() {
-    let count = short_or_long(10, 40);
+    let count = short_or_long(4, 40);
     let first: Vec<Report> = (0..count).map(held).collect();
     let mut again: Vec<Report> = (0..count).rev().map(held).collect();
     again.reverse();

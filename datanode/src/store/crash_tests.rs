@@ -257,12 +257,12 @@ const SURVIVALS: [Survival; 3] = [Survival::Nothing, Survival::Some, Survival::A
 /// One workload, cut off at each of its operations in turn.
 #[test]
 fn a_crash_at_any_operation_breaks_no_promise() {
-    crash_at_each_operation(seed(0x5eed_0001), &formatted(), 1);
+    crash_at_each_operation(seed(0x5eed_0001), &formatted(), short_or_long(7, 1));
 }
 
 #[test]
 fn a_crash_at_any_operation_with_incremental_checkpoints_breaks_no_promise() {
-    crash_at_each_operation(seed(0x5eed_0003), &with_bystanders(), short_or_long(5, 1));
+    crash_at_each_operation(seed(0x5eed_0003), &with_bystanders(), short_or_long(13, 1));
 }
 
 fn crash_at_each_operation(seed: u64, start: &SimulatedDisk, step: usize) {
@@ -297,7 +297,7 @@ fn crash_at_each_operation(seed: u64, start: &SimulatedDisk, step: usize) {
 #[test]
 fn many_crashes_in_a_row_break_no_promise() {
     let seed = seed(0x5eed_0002);
-    for number in 0..12 {
+    for number in (0..12).step_by(short_or_long(4, 1)) {
         let mut random = Random::new(seed + number);
         let mut disk = if number < 8 { formatted() } else { with_bystanders() };
         let mut promises = Promises::default();

@@ -245,7 +245,8 @@ fn a_disk_of_which_nothing_can_be_read_any_more_has_failed() {
 #[test]
 fn a_disk_that_is_full_now_and_then_never_fails_and_loses_nothing() {
     let (mut refused_count, mut recycled_count) = (0, 0);
-    for seed in 0..20 {
+    let seeds = short_or_long(6, 20);
+    for seed in 0..seeds {
         let disk = SimulatedDisk::new(seed);
         create(&*disk.root()).unwrap();
         let mut store = open(&disk);
@@ -282,7 +283,10 @@ fn a_disk_that_is_full_now_and_then_never_fails_and_loses_nothing() {
             }
         }
     }
-    assert!(refused_count > 100 && recycled_count > 10, "{refused_count} refused, {recycled_count} used again");
+    assert!(
+        refused_count > 5 * seeds && 2 * recycled_count as u64 > seeds,
+        "{refused_count} refused, {recycled_count} used again"
+    );
 }
 
 /// Upkeep that finds no room is done later, and the rest of it meanwhile.

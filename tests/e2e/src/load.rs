@@ -16,7 +16,7 @@ const OLD_BLOCKS: u64 = 40;
 
 /// The pause of each writer and of the reader between two steps. Without one they take all cores while a test waits for timeouts.
 fn pause() -> Duration {
-    short_or_long(Duration::from_millis(30), Duration::ZERO)
+    short_or_long(Duration::from_millis(80), Duration::ZERO)
 }
 
 /// A load that has ended, to be checked from other mounts too.
@@ -69,13 +69,18 @@ pub fn under_load_at(mount: &Path, seed: u64, faults: impl FnOnce(&Signal, &Atom
 /// # Panics
 /// As there, or if fio fails.
 pub fn under_fio_at(mount: &Path, seed: u64, faults: impl FnOnce(&Signal, &AtomicU64)) -> Load {
-    const JOB: &str = "--name=job --rw=randwrite --bs=32k --size=4M --rate=4M --fsync=16 --direct=1 --fallocate=none --verify=crc32c --verify_fatal=1 --verify_state_save=0";
+    const JOB: &str = "--name=job --rw=randwrite --bs=32k --size=4M --fsync=16 --direct=1 --fallocate=none --verify=crc32c --verify_fatal=1 --verify_state_save=0";
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for round in (1..).take_while(|_| !stop.load(Ordering::Relaxed)) {
                 let own = [format!("--randseed={round}"), format!("--filename={}/fio", mount.display())];
-                Run::new("fio").args(JOB.split(' ')).args(own).limit(seconds(120)).ok();
+                Run::new("fio")
+                    .args(JOB.split(' '))
+                    .args(own)
+                    .arg(short_or_long("--rate=2M", "--rate=4M"))
+                    .limit(seconds(120))
+                    .ok();
             }
         });
         let _guard = StopGuard(&stop);

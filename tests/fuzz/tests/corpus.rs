@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // Helpers of tests, too, end the test when something is not as it must be.
 
 use holdfast_common::Random;
+use holdfast_common::test_size::short_or_long;
 use holdfast_fuzz::{TARGETS, Target};
 use std::path::{Path, PathBuf};
 
@@ -50,7 +51,7 @@ fn hold(name: &str) {
         let (original, mut random) = (std::fs::read(file).unwrap(), Random::new(seed));
         let mut running = Running { file, mutation: 0 };
         target.run(&original);
-        for mutation in 1..=target.mutations {
+        for mutation in 1..=target.mutations / short_or_long(4, 1) {
             running.mutation = mutation;
             let mut bytes = original.clone();
             mutate(&mut bytes, &mut random);

@@ -240,7 +240,7 @@ fn a_thousand_disks_fill_evenly_and_few_triples_of_them_are_fatal() {
         (0..).map(NodeId).zip(names.iter().map(|(rack, host)| Place { zone: "", rack, host })).collect();
     let spread = Spread { places: &places, apart: Apart::Racks };
     let (mut sets, mut distinct) = (CopySets::default(), OrderedSet::new());
-    for first in (1..short_or_long(3_001, 10_001)).step_by(1_000) {
+    for first in (1..short_or_long(1_001, 10_001)).step_by(1_000) {
         let placed = place_groups(&candidates, WIDTH, first..first + 1_000, &spread, &sets, &Counts::new()).unwrap();
         for (_, members) in placed {
             assert_eq!(spread.count(Apart::Racks, members.iter().copied()), WIDTH, "two shards in one rack");

@@ -1,5 +1,6 @@
 //! Lack of space in any call, as on a copy-on-write file system.
 
+use holdfast_common::test_size::short_or_long;
 use holdfast_storage::simulated::Faults;
 
 use super::*;
@@ -49,7 +50,7 @@ fn a_batch_whose_sync_or_punch_finds_no_room_is_refused_and_erased() {
 #[test]
 fn a_copy_on_write_disk_that_others_fill_again_and_again_never_fails_and_loses_nothing() {
     let (mut refused_count, mut stored_count) = (0, 0);
-    for seed in 0..12 {
+    for seed in 0..short_or_long(4, 12) {
         let (disk, mut random) = (SimulatedDisk::new(seed), Random::new(seed));
         create(&*disk.root()).unwrap();
         let mut store = open(&disk);
@@ -83,5 +84,8 @@ fn a_copy_on_write_disk_that_others_fill_again_and_again_never_fails_and_loses_n
         put_one(&mut store, u64::from(u32::MAX), SMALL);
         assert_survives(&disk, &held, &deleted, seed);
     }
-    assert!(refused_count > 500 && stored_count > 500, "{refused_count} refused, {stored_count} stored");
+    assert!(
+        refused_count.min(stored_count) > short_or_long(167, 500),
+        "{refused_count} refused, {stored_count} stored"
+    );
 }

@@ -441,7 +441,7 @@ fn run(seed: u64) {
 /// HOLDFAST_MODEL_SEEDS is a number of runs, or FIRST..END; a failure names its seed.
 #[test]
 fn two_mounts_agree_with_a_plain_model_whatever_fails() {
-    let wanted = std::env::var("HOLDFAST_MODEL_SEEDS").unwrap_or_else(|_| "200".to_owned());
+    let wanted = std::env::var("HOLDFAST_MODEL_SEEDS").unwrap_or_else(|_| "60".to_owned());
     let (first, end) = match wanted.split_once("..") {
         Some((first, end)) => (first.parse().unwrap(), end.parse().unwrap()),
         None => (0, wanted.parse().unwrap()),

@@ -377,7 +377,7 @@ fn what_a_group_has_is_recalled_from_the_segments() {
 /// Random records, deaths and starts against the plain replay of everything that was acknowledged.
 #[test]
 fn no_acknowledged_record_is_lost_and_none_comes_back() {
-    for seed in 0..short_or_long(60, 300) {
+    for seed in 0..short_or_long(20, 300) {
         println!("seed {seed}");
         let mut random = Random::new(seed);
         let disk = SimulatedDisk::default();

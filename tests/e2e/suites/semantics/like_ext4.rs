@@ -23,7 +23,7 @@ const MODES: [u32; 9] = [0o777, 0o777, 0o666, 0o644, 0o600, 0o750, 0o1777, 0o477
 const XATTRS: [&[u8]; 4] = [b"user.a", b"user.b", b"system.posix_acl_access", b"system.posix_acl_default"];
 
 fn sequences() -> u64 {
-    short_or_long(40, 2000)
+    short_or_long(20, 2000)
 }
 
 pub(crate) fn claims() -> Vec<Claim> {

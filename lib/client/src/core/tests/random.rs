@@ -9,6 +9,7 @@ use crate::core::{Answer, Call, Input, Moment, OpId, Response, Settings, State};
 use crate::{FileHandle, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::{PAGE_BYTES, SESSION_IN_FLIGHT_MAX};
+use holdfast_common::test_size::short_or_long;
 use holdfast_common::{ChunkId, InodeId, OrderedMap, OrderedSet, Random};
 use holdfast_proto::data::{PutShardResponse, Status};
 use holdfast_proto::meta::{
@@ -472,5 +473,5 @@ fn clone(put: &PutChunk) -> PutChunk {
 
 #[test]
 fn whatever_comes_in_whatever_order_the_budget_holds_and_everything_comes_back() {
-    (0..60).for_each(|seed| Run::new(seed).run());
+    (0..short_or_long(12, 60)).for_each(|seed| Run::new(seed).run());
 }

@@ -19,7 +19,7 @@ await() {
     local deadline=$((SECONDS + 120))
     until "$@" > /dev/null; do
         [ $SECONDS -lt $deadline ]
-        sleep 0.2
+        sleep 0.4
     done
 }
 

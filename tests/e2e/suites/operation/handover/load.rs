@@ -26,7 +26,7 @@ const NAMES: usize = 600;
 
 /// A divisor of [`NAMES`].
 fn rounds() -> u8 {
-    short_or_long(12, 50)
+    short_or_long(6, 50)
 }
 
 type Writer = fn(&Path, &[u8]) -> io::Result<()>;

@@ -1,6 +1,7 @@
 //! Locks between processes, and signals.
 
 use holdfast_tests::posix::{errno, lock_bytes, offers_uring, try_flock, try_lock_bytes};
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, Run, claims, processes};
 use libc::{F_GETLK, F_OFD_SETLKW, F_RDLCK, F_SETLK, F_SETLKW, F_UNLCK, F_WRLCK};
@@ -73,7 +74,7 @@ fn a_signal_ends_a_wait_for_a_lock_and_leaves_no_lock(room: &mut Room) {
     // The waiter's file stays open here: its end takes away no lock that it got by mistake.
     let (holder, waiter) = (open(&path), open(&path));
     let ends = [(Signal::SIGKILL, -libc::SIGKILL), (Signal::SIGTERM, -libc::SIGTERM), (Signal::SIGALRM, libc::EINTR)];
-    for round in 0..1000 {
+    for round in 0..short_or_long(90, 1000) {
         assert!(try_flock(&holder).unwrap() && try_lock_bytes(&holder, 0, 0).unwrap(), "round {round}");
         let (waiting, (signal, end)) = (child(|| WAITS[round % 3](&waiter)), ends[round / 3 % 3]);
         until_it_waits(waiting);

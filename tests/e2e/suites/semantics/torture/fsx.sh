@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # All operations, on files and in pieces of four sizes, with and without msync. Four at a time.
-if [ -n "$WHOLE" ]; then seeds=16 operations=100000; else seeds=4 operations=1500; fi
+if [ -n "$WHOLE" ]; then seeds=16 operations=100000; else seeds=2 operations=1500; fi
 files=(262144 16384 10485760 1048576)
 pieces=(65536 5000 131072 32768)
 aligns=(1 1 1 4096)

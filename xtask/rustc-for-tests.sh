@@ -17,4 +17,4 @@ case " $* " in
 *" --crate-name holdfast_bench "*) ;;
 *" --crate-type bin "* | *" --crate-type cdylib "*) lint=${CARGO_PRIMARY_PACKAGE:+clippy-driver} ;;
 esac
-exec ${HOLDFAST_RUSTC_WRAPPER:+"$HOLDFAST_RUSTC_WRAPPER"} $lint "$@"
+exec ${HOLDFAST_RUSTC_WRAPPER:+"$HOLDFAST_RUSTC_WRAPPER"} ${lint:+"$lint"} "$@"

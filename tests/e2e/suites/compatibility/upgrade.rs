@@ -12,10 +12,11 @@ use holdfast_tests::load::{PROGRESS_LIMIT, under_fio_at};
 use holdfast_tests::posix::{read_uncached, write_synced};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Signal, wait_for_progress};
-use holdfast_tests::{Claim, Room, Run, claims, variables};
+use holdfast_tests::{Claim, Room, Run, claims, suite_folder, variables};
 use mixed::{Mixed, ROLES, admin};
 use serde_json::{Value, json};
 use std::path::Path;
+use std::time::Duration;
 
 const CLAIMS: &[Claim] = &claims![
     2400 => the_previous_release_is_upgraded_host_by_host_under_mounts_of_both_releases,
@@ -58,6 +59,17 @@ fn require(flags: &str) -> Run {
     admin(&holdfast_binary(), &format!("cluster require-level 1 {flags}"))
 }
 
+/// Both builds apply each kind of operation. The volume managers compare the replicas' digests, and fsck fails if they differ.
+fn assert_replicas_agree(mount: &Path, name: &str) {
+    /// A metanode reports its digest with each heartbeat.
+    const REPORTED_WITHIN: Duration = seconds(3);
+    let script = Run::new("bash").arg(suite_folder!().join("operations.sh")).arg(mount).arg(name);
+    script.env("HOLDFAST_BIN", holdfast_binary()).env("HOLDFAST_VOLMGR", mixed::volmgrs()).ok();
+    let differs = || admin(&holdfast_binary(), "status --json").end().stdout.contains("replicas_differ").then_some(());
+    assert_eq!(wait::until(REPORTED_WITHIN, differs), None, "the replicas differ");
+    admin(&holdfast_binary(), "fsck demo").ok();
+}
+
 fn the_previous_release_is_upgraded_host_by_host_under_mounts_of_both_releases(room: &mut Room) {
     let (old, new) = (previous::binary(), holdfast_binary());
     let mut cluster = Mixed::start(room.local_directory(), &old);
@@ -66,7 +78,12 @@ fn the_previous_release_is_upgraded_host_by_host_under_mounts_of_both_releases(r
     let host = |number| (number..ROLES.len()).step_by(3);
     let mut first = under_fio_at(&new_mount, 1, |signal, _| upgrade(&mut cluster, host(0), signal));
     admin(&new, "snapshot create demo mixed").ok();
-    let mut second = under_fio_at(&old_mount, 2, |signal, _| upgrade(&mut cluster, host(1).chain(host(2)), signal));
+    assert_replicas_agree(&new_mount, "one-upgraded");
+    let mut second = under_fio_at(&old_mount, 2, |signal, _| {
+        upgrade(&mut cluster, host(1), signal);
+        assert_replicas_agree(&new_mount, "two-upgraded");
+        upgrade(&mut cluster, host(2), signal);
+    });
     first.verify(&old_mount);
     second.verify(&new_mount);
     admin(&old, "volume create later --code 4+2").ok();

@@ -33,7 +33,7 @@ fn run(script: &str) {
     host.placeholders.extend([
         ("SUITE", suite_folder!().display().to_string()),
         ("SEED", random::fresh(script).bits().to_string()),
-        ("ROUNDS", short_or_long(2, 20).to_string()),
+        ("ROUNDS", short_or_long(3, 20).to_string()),
         ("CHANGES", short_or_long("50", "100").to_owned()),
     ]);
     eprint!("{}", host.ok(&format!(r#"for it in ../../prelude common {script}; do . "$SUITE/$it.sh"; done"#)));

@@ -36,5 +36,5 @@ holdfast clone "$PWD/b" "$PWD/clone"
 rm -r b/moved
 holdfast trash restore "$PWD/b/moved"
 holdfast rm -rf "$PWD/clone"
-holdfast snapshot delete "$PWD" before
+holdfast snapshot delete "$PWD" before --yes
 holdfast sync .

@@ -12,7 +12,7 @@ case " $* " in
     *) set -- "$@" -C opt-level=0 -C debug-assertions=off ;;
     esac
     ;;
-# The tests start it tens of thousands of times, and relocation is a third of a start.
+# The tests start this binary often, and a fixed address saves its relocation at each start.
 *" --crate-name holdfast "*) set -- "$@" -C relocation-model=static ;;
 *" --crate-name holdfast_bench "*) ;;
 *" --crate-type bin "* | *" --crate-type cdylib "*) lint=${CARGO_PRIMARY_PACKAGE:+clippy-driver} ;;

@@ -1,4 +1,4 @@
-//! What every front end needs to work on a volume: opening a session, resolving a path, listing a directory, walking a tree and restoring from the trash.
+//! Volume operations shared by the front ends: sessions, paths, listings, tree walks and restores from the trash.
 //!
 //! This crate is internal: its API may change in any release.
 

@@ -6,7 +6,6 @@ use hyper::Uri;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use s3s::StdError;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
@@ -48,7 +47,7 @@ impl Connection {
     pub(crate) async fn open(url: &Uri) -> Result<Self, StdError> {
         let (host, has_tls) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
         let port = url.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
-        let socket = TcpStream::connect(&*holdfast_control::look_up(format!("{host}:{port}")).await?).await?;
+        let socket = holdfast_control::connect_tcp(format!("{host}:{port}")).await?;
         let host = host.trim_matches(['[', ']']);
         socket.set_nodelay(true)?;
         let stream = if has_tls {

@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use futures::future::join_all;
-use holdfast_control::EVENT_TARGET;
+use holdfast_control::{EVENT_TARGET, connect_tcp};
 use holdfast_node::security::NodeSecurity;
 use holdfast_node::{VolumeManager, is_final};
 use holdfast_process::systemd::Jobs;
 use holdfast_proto::control::{ShutdownProgress, ShutdownRequest};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
@@ -115,8 +114,7 @@ async fn finish(progress: &ShutdownProgress) {
 
 /// If not, no election can succeed.
 async fn is_another_listening(volmgr: &VolumeManager, own: Option<SocketAddr>) -> bool {
-    let connect = |address| async { TcpStream::connect(&*holdfast_control::look_up(address).await?).await };
-    let attempts = volmgr.known().all().into_iter().map(|address| timeout(PROBE_MAX, connect(address)));
+    let attempts = volmgr.known().all().into_iter().map(|address| timeout(PROBE_MAX, connect_tcp(address)));
     join_all(attempts).await.into_iter().flatten().flatten().any(|stream| stream.peer_addr().ok() != own)
 }
 

@@ -102,6 +102,10 @@ impl<K, V> OrderedMap<K, V> {
         if self.is_empty() { None } else { Some(self.remove_at((0, 0))) }
     }
 
+    pub fn pop_first_if(&mut self, is_taken: impl FnOnce(&K) -> bool) -> Option<(K, V)> {
+        if is_taken(self.first_key_value()?.0) { self.pop_first() } else { None }
+    }
+
     pub fn pop_last(&mut self) -> Option<(K, V)> {
         let slot = self.leaves.last()?.len().checked_sub(1)?;
         Some(self.remove_at((self.leaves.len() - 1, slot)))

@@ -79,6 +79,11 @@ pub async fn look_up(name: String) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
+/// Opens a plain TCP connection to `HOST:PORT`.
+pub async fn connect_tcp(name: String) -> io::Result<TcpStream> {
+    TcpStream::connect(&*look_up(name).await?).await
+}
+
 /// Starts the attempts in order, each when the one before has failed or used up its head start. Returns the first success, or a denial, or else the last error.
 pub(crate) async fn first_success<T, F>(attempts: Vec<F>) -> io::Result<T>
 where

@@ -32,7 +32,7 @@ use tonic::{Code, Status};
 use addresses::Addresses;
 pub use addresses::{BadAddress, VOLMGR_PORT};
 use dial::Resolver;
-pub use dial::look_up;
+pub use dial::{connect_tcp, look_up};
 pub use duties::{Duties, host_name};
 pub use patient::{Patient, again, number_of};
 pub use periodic::{Outcome, Periodic, retry_while};

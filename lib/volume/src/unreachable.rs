@@ -8,7 +8,6 @@ use holdfast_control::Volmgrs;
 use holdfast_process::identity::MountIdentity;
 use holdfast_process::listen::is_local;
 use holdfast_proto::control::{Endpoint, ShowVolumeRequest};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// A mount that takes longer is examined; an election is over by then.
@@ -50,7 +49,7 @@ async fn probe(volmgrs: &str, identity: &MountIdentity, volume: &str) -> Vec<(En
     let asked = timeout(PROBE_TIMEOUT, look_up).await;
     let Ok(Ok(volume)) = asked else { return Vec::new() };
     let probe = |node: Endpoint| async move {
-        let connect = async { TcpStream::connect(&*holdfast_control::look_up(node.address.clone()).await?).await };
+        let connect = holdfast_control::connect_tcp(node.address.clone());
         let failure = match timeout(PROBE_TIMEOUT, connect).await {
             Ok(connected) => connected.err().map(|error| error.kind().to_string()),
             Err(_) => Some("timed out".to_owned()),

@@ -219,8 +219,7 @@ impl World {
     /// Lets events happen until a time or until `done` says so; says whether it did.
     pub(crate) fn run_until(&mut self, end: u64, mut done: impl FnMut(&Self) -> bool) -> bool {
         while !done(self) {
-            let is_due = self.events.keys().next().is_some_and(|(at, _)| *at <= end);
-            let Some(((at, _), event)) = is_due.then(|| self.events.pop_first()).flatten() else { return false };
+            let Some(((at, _), event)) = self.events.pop_first_if(|(at, _)| *at <= end) else { return false };
             self.now = at;
             self.truth.lock().now = at;
             self.happen(event);

@@ -51,7 +51,11 @@ fn step(random: &mut Random, map: &mut OrderedMap<u64, Value>, model: &mut BTree
             let expected: Vec<_> = model.extract_if(key..key + 70, is_taken).collect();
             assert_eq!(map.extract_if(key..key + 70, is_taken).as_slice(), expected);
         }
-        3..20 => assert_eq!(map.pop_first(), model.pop_first()),
+        3..12 => assert_eq!(map.pop_first(), model.pop_first()),
+        12..20 => {
+            let expected = model.first_entry().filter(|it| it.key() % 2 == 0).map(|it| it.remove_entry());
+            assert_eq!(map.pop_first_if(|key| key % 2 == 0), expected);
+        }
         20..40 => assert_eq!(map.pop_last(), model.pop_last()),
         40..140 => assert_eq!(map.remove(&key), model.remove(&key)),
         140..160 => {

@@ -87,8 +87,7 @@ impl Merge<'_> {
     /// The next entry, unless `plain` precedes it. Of equal keys, a plain file is first, and a directory last.
     fn next_before(&mut self, plain: Option<&KeyEntry>) -> Result<Option<KeyEntry>, Code> {
         let is_first = |key: &String| plain.is_none_or(|it| *key < it.key || (*key == it.key && key.ends_with('/')));
-        let is_due = self.heads.keys().next().is_some_and(|(key, _)| is_first(key));
-        let Some(((key, Reverse(index)), file)) = is_due.then(|| self.heads.pop_first()).flatten() else {
+        let Some(((key, Reverse(index)), file)) = self.heads.pop_first_if(|(key, _)| is_first(key)) else {
             return Ok(None);
         };
         self.advance(index, &[key.as_bytes(), &[if file.is_some() { 0 } else { u8::MAX }]].concat())?;

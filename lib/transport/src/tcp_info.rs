@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
+/// Consecutive retransmission timeouts of a stalled connection: 1.4 s on a short path, and longer on a long one.
+const STALLED_TIMEOUTS_MIN: u8 = 3;
+
 /// A part of `TCP_INFO`. A value that the kernel does not report is zero.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TcpInfo {
@@ -12,6 +15,8 @@ pub(crate) struct TcpInfo {
     pub(crate) acknowledged_bytes: u64,
     /// Shortest round trip of the last minutes: the path's latency without queues.
     pub(crate) round_trip_min: Duration,
+    /// The peer's kernel has acknowledged nothing, however often it was asked. A peer that only does not read still does.
+    pub(crate) is_stalled: bool,
 }
 
 impl TcpInfo {
@@ -31,6 +36,11 @@ impl TcpInfo {
         }
         // All ones until there is a sample.
         let round_trip_us = if info.tcpi_min_rtt == u32::MAX { 0 } else { info.tcpi_min_rtt };
-        Self { acknowledged_bytes: info.tcpi_bytes_acked, round_trip_min: Duration::from_micros(round_trip_us.into()) }
+        Self {
+            acknowledged_bytes: info.tcpi_bytes_acked,
+            round_trip_min: Duration::from_micros(round_trip_us.into()),
+            // Data that could not be sent at all, for lack of a route, is retried by the probe timer.
+            is_stalled: info.tcpi_retransmits.max(info.tcpi_probes) >= STALLED_TIMEOUTS_MIN,
+        }
     }
 }

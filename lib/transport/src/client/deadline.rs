@@ -8,6 +8,12 @@ use tokio::time::Instant;
 const EXTENSION_MAX: Duration = Duration::from_secs(120);
 /// Times per timeout that the delivery of a request is checked.
 const LOOKS_COUNT: u32 = 4;
+/// Longest time between two such checks, which also notice a stalled connection.
+pub(super) const LOOK_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+fn look_interval(timeout: Duration) -> Duration {
+    (timeout / LOOKS_COUNT).min(LOOK_INTERVAL_MAX)
+}
 
 /// State of a connection at one moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,7 +46,7 @@ pub(super) struct Deadline {
 impl Deadline {
     pub(super) fn new(now: Instant, at: Instant, request_end: u64) -> Self {
         let timeout = at.saturating_duration_since(now);
-        let (limit, look_at) = (at + EXTENSION_MAX, now + timeout / LOOKS_COUNT);
+        let (limit, look_at) = (at + EXTENSION_MAX, now + look_interval(timeout));
         Self { timeout, at, limit, look_at, request_end: Some(request_end), delivered_seen: None, later_stream: None }
     }
 
@@ -66,7 +72,8 @@ impl Deadline {
             self.at = progress.received_part_at.map_or(self.at, |received| received + self.timeout);
         }
         self.at = self.at.min(self.limit);
-        self.look_at = if self.request_end.is_some() { self.at.min(now + self.timeout / LOOKS_COUNT) } else { self.at };
+        self.look_at =
+            if self.request_end.is_some() { self.at.min(now + look_interval(self.timeout)) } else { self.at };
         self.at <= now
     }
 }

@@ -1,6 +1,5 @@
 //! A living connection of a client and the calls that wait on it.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +15,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::Answer;
-use super::deadline::{Deadline, Progress};
+use super::deadline::{Deadline, LOOK_INTERVAL_MAX, Progress};
 use crate::connection::{self, Agreed, Ended, Incoming};
 use crate::error::{DENIED_CODE, Refusal, RpcError, denial_in};
 use crate::frame::{Frame, FrameError, Kind};
@@ -86,6 +85,9 @@ impl Calls {
 
     /// Takes out the calls whose deadline has passed, and sets the next look.
     fn take_late(&mut self, now: Instant, progress: &Progress) -> Vec<(u64, Sender)> {
+        if self.look_at.is_some_and(|at| now < at) {
+            return Vec::new();
+        }
         let due = self.waiting.iter().filter(|(_, call)| call.deadline.look_at() <= now);
         let mut late: Vec<u64> = due.map(|(stream, _)| *stream).collect();
         late.retain(|stream| self.waiting.get_mut(stream).is_some_and(|call| call.deadline.has_passed(now, progress)));
@@ -119,7 +121,7 @@ impl Link {
             // Not beside the reading: it would be polled with every frame.
             Shared::run(&shared, to, async move |shared| {
                 tokio::select! {
-                    never = shared.expire() => match never {},
+                    why = shared.expire() => why,
                     why = connection::watch(&shared.life, &shared.outbox, limits.ping_interval, limits.one_way_queue_max) => why,
                 }
             }),
@@ -184,6 +186,12 @@ impl Link {
         if self.check_role(frame.method()).is_ok() {
             let _ = self.shared.outbox.push(frame, max, true);
         }
+        // No deadline would have the connection checked for a stall.
+        let mut calls = self.shared.calls.lock();
+        if calls.look_at.is_none() {
+            calls.look_at = Some(Instant::now() + LOOK_INTERVAL_MAX);
+            self.shared.sooner.notify_one();
+        }
     }
 }
 
@@ -227,10 +235,16 @@ impl Shared {
     }
 
     /// Fails calls whose deadline has passed. One timer serves them all: each call's own was set and cleared for nothing.
-    async fn expire(&self) -> Infallible {
+    ///
+    /// Returns when the connection stalls. TCP doubles its pauses, so it would stay stuck long after the network has returned.
+    async fn expire(&self) -> Ended {
         loop {
+            let tcp = self.outbox.tcp_info();
+            if tcp.is_stalled {
+                return Ended::Silent;
+            }
             let progress = Progress {
-                delivered_bytes: self.outbox.tcp_info().acknowledged_bytes,
+                delivered_bytes: tcp.acknowledged_bytes,
                 received_part_at: self.life.received_part_at(),
                 answered_stream: self.answered_stream.load(Ordering::Relaxed),
                 next_stream: self.next_stream.load(Ordering::Relaxed),

@@ -307,7 +307,7 @@ impl Manager {
                 .iter()
                 .filter_map(|id| Some(state.volumes().get(id)?.name.clone()))
                 .collect(),
-            stragglers: self.recovery.stragglers.list().filter(|it| is_online_member(NodeId(it.node))).collect(),
+            stragglers: self.recovery.stragglers.list(self.me).filter(|it| is_online_member(NodeId(it.node))).collect(),
             former_volmgrs_count: Some(history.record.volmgrs_count)
                 .filter(|count| *count > state.volmgrs().wanted().len() as u64)
                 .unwrap_or(0),

@@ -17,11 +17,17 @@ pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Problem> {
     stragglers.chain(volumes).chain(of_members(cluster, found)).chain(of_restore(found)).collect()
 }
 
-fn of_straggler(cluster: &Cluster, Straggler { node, reason }: &Straggler) -> Option<Problem> {
-    let text = format!(
-        "{} does not follow the leader: {reason}; if a restart does not help, delete its directory, format it with --join, start it, and run 'holdfast volmgr replace {node} --by NEW'",
-        name_of(cluster.nodes.iter().find(|it| it.node == *node)?)
-    );
+fn of_straggler(cluster: &Cluster, Straggler { node, reason, unheard_leader }: &Straggler) -> Option<Problem> {
+    let name = |node: u64| cluster.nodes.iter().find(|it| it.node == node).map(name_of);
+    let advice = match unheard_leader.and_then(name) {
+        Some(leader) => format!(
+            "check the network between it and {leader}; only if that works and a restart does not help, run 'holdfast volmgr replace {node} --by NEW'"
+        ),
+        None => format!(
+            "if a restart does not help, delete its directory, format it with --join, start it, and run 'holdfast volmgr replace {node} --by NEW'"
+        ),
+    };
+    let text = format!("{} does not follow the leader: {reason}; {advice}", name(*node)?);
     Some(Problem { node: Some(*node), ..Grade::Degraded.of("volmgr_not_following", text) })
 }
 

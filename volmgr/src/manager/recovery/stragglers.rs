@@ -18,6 +18,7 @@ struct Suspicion {
     reason: String,
     since_ms: u64,
     is_certain: bool,
+    is_stuck: bool,
 }
 
 /// The leader's side of the comparison.
@@ -45,16 +46,21 @@ impl Stragglers {
             return drop(self.0.remove(&node));
         };
         let since_ms = self.0.get(&node).filter(|known| known.reason == reason).map_or(now_ms, |known| known.since_ms);
-        self.0.insert(node, Suspicion { reason, since_ms, is_certain: now_ms >= since_ms + wait_ms });
+        let (is_certain, is_stuck) = (now_ms >= since_ms + wait_ms, wait_ms == STUCK_MS);
+        self.0.insert(node, Suspicion { reason, since_ms, is_certain, is_stuck });
     }
 
     pub(super) fn suspects(&self, node: NodeId) -> bool {
         self.0.contains_key(&node)
     }
 
-    pub(super) fn list(&self) -> impl Iterator<Item = Straggler> {
+    pub(super) fn list(&self, leader: NodeId) -> impl Iterator<Item = Straggler> {
         let certain = self.0.iter().filter(|(_, it)| it.is_certain);
-        certain.map(|(node, it)| Straggler { node: node.0, reason: it.reason.clone() })
+        certain.map(move |(node, it)| Straggler {
+            node: node.0,
+            reason: it.reason.clone(),
+            unheard_leader: it.is_stuck.then_some(leader.0),
+        })
     }
 }
 
@@ -67,7 +73,8 @@ mod tests {
         let mut stragglers = Stragglers::default();
         let leader = Reference { applied: 9, position: Position::default(), includes_report: true };
         reports.iter().zip([0, 60_000]).for_each(|(report, now_ms)| stragglers.hear(now_ms, NodeId(3), report, leader));
-        stragglers.list().map(|it| it.reason).collect()
+        let found = stragglers.list(NodeId(1));
+        found.map(|it| it.reason + if it.unheard_leader == Some(1) { ", unheard" } else { "" }).collect()
     }
 
     #[test]
@@ -75,7 +82,7 @@ mod tests {
         let at = |applied| ReplicaReport { applied, has_leader: true, ..ReplicaReport::default() };
         let diverged = ReplicaReport { position: Some(Position { checksum: 1, ..Position::default() }), ..at(9) };
         assert_eq!([finding([&at(9); 2]), finding([&at(5), &at(6)]), finding([&at(9), &diverged])], [""; 3]);
-        assert_eq!(finding([&at(5); 2]), "it is stuck at entry 5");
+        assert_eq!(finding([&at(5); 2]), "it is stuck at entry 5, unheard");
         assert!(finding([&diverged; 2]).contains("differs") && finding([&at(12); 2]).contains("differs"));
         assert!(
             finding([&at(9), &ReplicaReport { stopped: "the log failed".into(), ..at(9) }]).contains("the log failed")

@@ -46,8 +46,13 @@ pub(crate) enum HostCommand {
 }
 
 pub(crate) async fn run(args: Administer<HostCommand>) -> Result<()> {
-    let (admin, json) = (Box::pin(args.admin.connect()), args.admin.json);
-    match args.command {
+    let (admin, json, mut command) = (Box::pin(args.admin.connect()), args.admin.json, args.command);
+    if let HostCommand::Drain { host, .. } | HostCommand::Remove { host } = &mut command
+        && host.contains(':')
+    {
+        *host = hosts::name_in(&Box::pin(args.admin.connect()).await?.cluster().await?, host);
+    }
+    match command {
         HostCommand::List => list(&admin.await?.cluster().await?.nodes, json),
         HostCommand::CanStop(check) => can_stop::run(&check, &args.admin).await,
         HostCommand::Drain { host, cancel: false } => {

@@ -85,6 +85,14 @@ pub async fn grow_quorum(admin: &Admin, wanted: usize) -> Result<bool> {
     Ok(has_enough)
 }
 
+/// A host's name as the cluster spells it. The name that an IPv6 address gives has brackets, which may be left out.
+#[must_use]
+pub fn name_in(cluster: &Cluster, host: &str) -> String {
+    let has = |name: &str| cluster.nodes.iter().any(|node| node.host == name);
+    let bracketed = host.parse::<std::net::Ipv6Addr>().ok().map(|address| format!("[{address}]"));
+    bracketed.filter(|name| !has(host) && has(name)).unwrap_or_else(|| host.to_owned())
+}
+
 /// The cluster, provided that it has this host.
 async fn cluster_with(admin: &Admin, host: &str) -> Result<Cluster> {
     let cluster = admin.cluster().await?;

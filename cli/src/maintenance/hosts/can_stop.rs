@@ -75,7 +75,7 @@ impl CanStopArgs {
         }
         let mut nodes = Vec::new();
         for host in &self.hosts {
-            let found = stopping::nodes_on(cluster, host);
+            let found = stopping::nodes_on(cluster, &holdfast_admin::hosts::name_in(cluster, host));
             ensure!(!found.is_empty(), Error::NoSuchHost(host.clone()));
             nodes.extend(found);
         }

@@ -53,10 +53,15 @@ fn tokens_keys_paths_and_authorities_reach_their_limits(_: &mut Room) {
     });
     site.fails("for _ in {1..5}; do holdfast security token; done", "at most 1024 unexpired join tokens");
     call_admin(&cluster, 4096, |admin, number| async move {
-        admin
-            .create_key(AccessKey { name: format!("key{number}"), buckets: "*".into(), ..Default::default() })
-            .await
-            .unwrap();
+        let key = AccessKey { name: format!("key{number}"), buckets: "*".into(), ..Default::default() };
+        // On a busy host, a volume manager may miss a ping. The key may exist then, and the count below decides.
+        let mut is_repeated = false;
+        while let Err(error) = admin.create_key(key.clone()).await {
+            if !error.is_outage() {
+                return assert!(is_repeated, "{error}");
+            }
+            is_repeated = true;
+        }
     });
     site.fails("holdfast s3 key create surplus --buckets '*'", "S3 keys");
     assert_eq!(site.query("s3 key list", "length"), "4096");

@@ -99,6 +99,11 @@ impl<P: Platform> Context<P> {
         self.loaded(volume).map(|hosted| hosted.attendance.read().shunned.clone()).unwrap_or_default()
     }
 
+    /// Sessions that the leader of a table has suspended.
+    pub fn suspended(&self, volume: VolumeId) -> Vec<SessionId> {
+        self.loaded(volume).map(|hosted| hosted.attendance.read().leases.suspended().collect()).unwrap_or_default()
+    }
+
     /// Whether the leader of a table is putting badly split files in order.
     pub fn is_ordering(&self, volume: VolumeId) -> bool {
         self.loaded(volume).is_some_and(|hosted| hosted.is_ordering.load(Ordering::Relaxed))
@@ -183,6 +188,10 @@ impl<P: Platform> View for Seat<'_, P> {
 
     fn memory_room_bytes(&self) -> Option<u64> {
         self.hosted.group.machine(|machine| machine.memory_room_bytes())
+    }
+
+    fn is_revoked(&self, credential: u64) -> bool {
+        self.context.platform.is_revoked(credential)
     }
 
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {

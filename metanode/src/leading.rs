@@ -105,7 +105,7 @@ impl<P: Platform> Crew<'_, P> {
 
     /// Ends when the replica sleeps or no longer leads, and no worker is in a round.
     async fn keep_up(&self) {
-        let mut upkeep = Upkeep::default();
+        let mut upkeep = Upkeep::new(self.context.patience);
         while self.seat().is_some() || self.busy_count.load(Ordering::Relaxed) > 0 {
             let due_ms = self.context.platform.now_ms() + upkeep::ROUND_INTERVAL_MS;
             // The barrier waits until the state is complete.

@@ -43,8 +43,14 @@ pub fn report<P: Platform>(
         let duties = hosted.duties.lock().of(status.term).map(|log| log.reports(platform.now_ms())).unwrap_or_default();
         let flush = hosted.flush_report(led_term(&status).is_ok());
         let wanting = Arc::clone(&hosted.wanting.lock());
+        let suspended = context.suspended(hosted.volume);
         Some(hosted.group.machine(|state: &TableMachine| {
-            let clients = led_term(&status).ok().map(|_| hosted.levels.lock().report(state.table().session_infos()));
+            let clients = led_term(&status).ok().map(|_| {
+                // An older client cannot resume, and so holds up no upgrade.
+                let mut sessions = state.table().session_infos();
+                sessions.retain(|it| suspended.binary_search(&it.session.into()).is_err());
+                hosted.levels.lock().report(sessions)
+            });
             let report = platform.known(|known| reporting::table_report(group, &status, state, known, &wanting));
             let conversion = reporting::conversion(state.table(), &hosted.conversion.lock()).filter(|_| report.leader);
             TableReport { unreached, rebuilt_bytes, clients, conversion, duties, flush, ..report }

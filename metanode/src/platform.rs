@@ -62,6 +62,10 @@ pub trait Platform: Send + Sync + Sized + 'static {
 
     /// Reads what the volume manager said. Nothing else may be locked meanwhile.
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T;
+    /// Whether the credential with this id is revoked.
+    fn is_revoked(&self, _credential: u64) -> bool {
+        false
+    }
     /// Takes in the answer to a heartbeat, and returns what has changed.
     fn learn(&self, response: Arc<HeartbeatResponse>) -> impl Future<Output = News> + Send;
     /// Forgets what the volume manager said of a table.

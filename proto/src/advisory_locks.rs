@@ -149,7 +149,8 @@ impl LockTable {
         }
     }
 
-    fn conflicts(&self, wanted: Lock) -> impl Iterator<Item = &Lock> {
+    /// The locks that are in the way of this one.
+    pub fn conflicts(&self, wanted: Lock) -> impl Iterator<Item = &Lock> {
         self.on(wanted.inode).iter().filter(move |held| conflict(held, &wanted))
     }
 

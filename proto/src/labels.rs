@@ -47,6 +47,12 @@ impl Reason {
 }
 
 impl SessionInfo {
+    /// Whether its client has been silent for the volume's session timeout. It then does not count as using the volume.
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.suspended_ms.is_some()
+    }
+
     /// Whether an S3 gateway holds the session for a bucket.
     #[must_use]
     pub fn is_s3_gateway(&self) -> bool {

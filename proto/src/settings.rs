@@ -4,12 +4,16 @@
 //! and its way into replicas and backups follow from the declaration.
 
 use crate::volume::{Policy, Replica};
+use holdfast_common::limits::{SESSION_LIMIT_S, SESSION_TIMEOUT_S};
 
 /// The meaning of a setting's number. 0 is always the default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     /// A time; 0 is `off`.
     Seconds,
+    /// A time within these bounds, in seconds.
+    #[allow(missing_docs, reason = "the sentence names the fields")]
+    Timeout { default: u64, min: u64, max: u64 },
     /// A size; 0 is `none`.
     Bytes,
     /// `on` or `off`, and a boolean in JSON.
@@ -86,8 +90,32 @@ const CHANGE_FEED: Setting = Setting {
     set: |policy, value| policy.has_feed = value != 0,
 };
 
+/// The silence after which a session is suspended.
+pub const SESSION_TIMEOUT: Setting = Setting {
+    option: "session-timeout",
+    help: "How long others wait for the locks and files of a silent client, from 11s (the default) to 1h",
+    label: "session wait",
+    key: "session_timeout_s",
+    unit: Unit::Timeout { default: SESSION_TIMEOUT_S, min: SESSION_TIMEOUT_S, max: 3600 },
+    own_bit: 32,
+    get: |policy| policy.sessions.unwrap_or_default().timeout_s,
+    set: |policy, value| policy.sessions.get_or_insert_default().timeout_s = value,
+};
+
+/// The silence after which a session ends.
+pub const SESSION_LIMIT: Setting = Setting {
+    option: "session-limit",
+    help: "How long a silent client keeps what no other client needs, from 11s to 7d [default: 2h]",
+    label: "session limit",
+    key: "session_limit_s",
+    unit: Unit::Timeout { default: SESSION_LIMIT_S, min: SESSION_TIMEOUT_S, max: 7 * 24 * 3600 },
+    own_bit: 64,
+    get: |policy| policy.sessions.unwrap_or_default().limit_s,
+    set: |policy, value| policy.sessions.get_or_insert_default().limit_s = value,
+};
+
 /// All of them, in the order in which they are shown.
-pub const ALL: &[Setting] = &[TRASH, TRASH_SIZE, TRASH_WHEN_FULL, CHANGE_FEED];
+pub const ALL: &[Setting] = &[TRASH, TRASH_SIZE, TRASH_WHEN_FULL, CHANGE_FEED, SESSION_TIMEOUT, SESSION_LIMIT];
 
 const _: () = {
     let (mut used, mut index) = (Replica::OWN_RATES, 0);
@@ -99,13 +127,23 @@ const _: () = {
 };
 
 impl Setting {
+    /// The value that applies under a policy. A timeout has its default in place of 0, and keeps its bounds.
+    #[must_use]
+    pub fn effective(&self, policy: &Policy) -> u64 {
+        match (self.unit, (self.get)(policy)) {
+            (Unit::Timeout { default, .. }, 0) => default,
+            (Unit::Timeout { min, max, .. }, value) => value.clamp(min, max),
+            (_, value) => value,
+        }
+    }
+
     /// Its value in a policy, exactly and with its unit.
     #[must_use]
     pub fn exact_text(&self, policy: &Policy) -> String {
-        let value = (self.get)(policy);
+        let value = self.effective(policy);
         let word = |words: &[&str]| usize::try_from(value).ok().and_then(|it| words.get(it)).map(|it| (*it).to_owned());
         match self.unit {
-            Unit::Seconds => format!("{value} s"),
+            Unit::Seconds | Unit::Timeout { .. } => format!("{value} s"),
             Unit::Bytes => format!("{value} bytes"),
             Unit::Switch => word(&["off", "on"]).unwrap_or_default(),
             Unit::Action(words) => word(words).unwrap_or_else(|| value.to_string()),
@@ -127,6 +165,7 @@ mod tests {
             trash_limit_bytes,
             trash_yields,
             has_feed,
+            sessions,
             has_trash_limits: _,
             rates: _,
             version: _,
@@ -135,6 +174,7 @@ mod tests {
             replications: _,
         } = policy;
         assert_eq!((trash_s, trash_limit_bytes, trash_yields, has_feed), (1, 1, true, true));
+        assert_eq!(sessions, Some(crate::volume::SessionPolicy { timeout_s: 1, limit_s: 1 }));
     }
 
     #[test]

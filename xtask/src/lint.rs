@@ -18,6 +18,7 @@ pub(crate) fn sources() -> Result<Tally> {
     let python = [
         "tests/e2e/suites/gateways/csi",
         "tests/pods",
+        "tests/e2e/suites/failures/outages",
         "tests/e2e/suites/data_protection/protection",
         "tests/e2e/suites/gateways/s3",
         "tests/e2e/suites/gateways/shares",

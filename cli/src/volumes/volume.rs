@@ -201,7 +201,7 @@ async fn check_unused(admin: &Admin, name: &str) -> Result<()> {
         .sessions()
         .await
         .context("cannot check whether the volume is mounted (--force skips the check)")?;
-    let mounts: Vec<&str> = clients.iter().map(|client| client.description.as_str()).collect();
+    let mounts: Vec<&str> = clients.iter().filter(|it| !it.is_suspended()).map(|it| it.description.as_str()).collect();
     if mounts.is_empty() {
         return Ok(());
     }

@@ -35,7 +35,7 @@ pub const MEMORY_BYTES_DEFAULT: usize = 512 << 20;
 const STOP_FLUSH_MAX: Duration = Duration::from_secs(12);
 /// Longest wait for the former mount at a place to exit, once it has flushed. One that was detached may live on.
 const FORMER_EXIT_MAX: Duration = Duration::from_secs(5);
-/// Longest attempt to end the sessions of former mounts, which would soon expire anyway.
+/// Longest attempt to end the sessions of former mounts, which otherwise end when another client needs them.
 const FENCE_MAX: Duration = Duration::from_secs(5);
 /// Result of a mount process that dies during its last flush.
 const KILLED: &str = "the mount process exited during its last flush; recent writes may be lost";
@@ -63,6 +63,10 @@ pub struct MountRequest {
     pub rate_limits: RateLimits,
     /// Bounds of readahead, flush jobs and connections.
     pub streams: StreamSettings,
+    /// Whether all changes are refused after a lock was lost.
+    pub has_strict_locks: bool,
+    /// Longest wait of a call for the cluster, if an option says so.
+    pub timeout: Option<Duration>,
     /// The credential.
     pub identity: MountIdentity,
     /// By default it is derived from the mount point.
@@ -87,6 +91,8 @@ impl MountRequest {
             zone: None,
             rate_limits: RateLimits::default(),
             streams: StreamSettings::default(),
+            has_strict_locks: false,
+            timeout: None,
             identity,
             client_key: None,
             tenure: None,
@@ -111,6 +117,8 @@ impl MountRequest {
             zone: self.zone.clone(),
             rate_limits: self.rate_limits,
             streams: self.streams,
+            has_strict_locks: self.has_strict_locks,
+            timeout: self.timeout,
             async_directories: self.options.async_directories(),
             ..Opener::new(SessionKind::Mount, volmgrs_of(&self.volmgr), &self.volume, self.identity.clone())
         })

@@ -11,10 +11,10 @@ use crate::capability::is_read_write_once;
 use crate::error::{Error, Result};
 use crate::wire::{CapacityRange, VolumeCapability};
 
-const NAMES: &str =
-    "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs, rootMode or enforceReadWriteOnce";
-/// A parameter, and an attribute of the PersistentVolumes to which it applies.
+const NAMES: &str = "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs, hard, rootMode or enforceReadWriteOnce";
+/// Parameters that become attributes of the PersistentVolumes to which they apply.
 const ENFORCE: &str = "enforceReadWriteOnce";
+const HARD: &str = "hard";
 
 /// Without those that the sidecars add, such as the claim's name.
 pub(crate) fn own(parameters: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
@@ -23,9 +23,17 @@ pub(crate) fn own(parameters: &BTreeMap<String, String>) -> impl Iterator<Item =
 
 /// Whether parameters or attributes limit a volume with these access modes to one node.
 pub(crate) fn is_exclusive(settings: &BTreeMap<String, String>, modes: &[VolumeCapability]) -> Result<bool> {
-    let Some(value) = settings.get(ENFORCE) else { return Ok(false) };
-    let is_on = boolean(&value.trim().to_uppercase()).ok_or_else(|| Error::invalid(ENFORCE, value, "true or false"))?;
-    Ok(is_on && modes.iter().all(is_read_write_once))
+    Ok(is_on(settings, ENFORCE)? && modes.iter().all(is_read_write_once))
+}
+
+/// The mount option that attributes ask for.
+pub(crate) fn mount_option(attributes: &BTreeMap<String, String>) -> Result<Option<String>> {
+    Ok(is_on(attributes, HARD)?.then(|| HARD.to_owned()))
+}
+
+fn is_on(settings: &BTreeMap<String, String>, name: &'static str) -> Result<bool> {
+    let Some(value) = settings.get(name) else { return Ok(false) };
+    boolean(&value.trim().to_uppercase()).ok_or_else(|| Error::invalid(name, value, "true or false"))
 }
 
 /// The attributes of a new PersistentVolume. A node learns only its first access mode, so all of them are checked here.
@@ -33,7 +41,8 @@ pub(crate) fn attributes(
     parameters: &BTreeMap<String, String>,
     modes: &[VolumeCapability],
 ) -> Result<BTreeMap<String, String>> {
-    Ok(is_exclusive(parameters, modes)?.then(|| (ENFORCE.to_owned(), "true".to_owned())).into_iter().collect())
+    let switches = [(ENFORCE, is_exclusive(parameters, modes)?), (HARD, is_on(parameters, HARD)?)];
+    Ok(switches.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (name.to_owned(), "true".to_owned())).collect())
 }
 
 pub(crate) struct Parameters {
@@ -47,7 +56,7 @@ impl Parameters {
         let creation = CreateVolumeRequest { data_shards: 4, parity_shards: 2, ..Default::default() };
         let mut parsed = Self { creation, root_mode: None };
         own(parameters)
-            .filter(|(name, _)| *name != ENFORCE)
+            .filter(|(name, _)| *name != ENFORCE && *name != HARD)
             .try_for_each(|(name, value)| parsed.set(name, value.trim()))?;
         Ok(parsed)
     }

@@ -11,6 +11,7 @@ mod disk;
 mod fetch;
 mod hedging;
 mod locality;
+mod outage;
 mod rebuild;
 mod request;
 
@@ -19,6 +20,7 @@ use crate::core::effects::Advice;
 use crate::core::reading::blocks::{BLOCK_BYTES, BlockKey, Looked};
 use crate::core::reading::extent_map::WHOLE_CHUNK;
 use crate::core::reading::readahead::Allowance;
+use crate::core::time::Moment;
 use crate::shell::Shell;
 use crate::{Error, FileHandle};
 use bytes::Bytes;
@@ -29,6 +31,7 @@ use holdfast_metrics::serial::Mutex;
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::meta::ChunkRecord;
 use holdfast_transport::Turn;
+pub(crate) use outage::Outage;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
@@ -112,9 +115,20 @@ pub(crate) struct ChunkReader {
     pub(crate) disk: OnceLock<Disk>,
     pub(crate) hedging: Mutex<Hedging>,
     pub(crate) allowance: Mutex<Allowance>,
+    pub(crate) outage: Mutex<Outage>,
 }
 
 impl ChunkReader {
+    /// Whether a read that began at `begun`, and has failed, waits for the disks of its ranges. `None` if all are available.
+    pub(crate) fn awaits_disks(&self, ranges: &[ChunkRange], begun: Moment) -> Option<bool> {
+        let (disks, now) = self.shell.with(|core, now| {
+            let shards = ranges.iter().flat_map(|it| (0..it.chunk.slots.len()).map(move |shard| (&it.chunk, shard)));
+            let members = shards.filter_map(|(chunk, shard)| core.cluster.members.locate(chunk, shard));
+            (Vec::from_iter(members.map(|member| member.disk)), now)
+        });
+        self.outage.lock().waits(&disks, begun, now)
+    }
+
     /// Whether a read is to fetch whole blocks. Those of a small file are charged to the allowance.
     fn wants_blocks(&self, ranges: &[ChunkRange], advice: Advice) -> bool {
         if !advice.is_small_file {

@@ -92,6 +92,10 @@ pub(crate) struct Settings {
     pub(crate) description: String,
     pub(crate) kind: holdfast_proto::meta::SessionKind,
     pub(crate) tenure: Option<holdfast_proto::meta::Tenure>,
+    /// After the loss of a lock, all changes are refused.
+    pub(crate) has_strict_locks: bool,
+    /// Longest wait of a call for the cluster.
+    pub(crate) timeout: Duration,
     /// Budget of dirty data in bytes.
     pub(crate) dirty_bytes: usize,
     /// Bound on dirty data until the throughput is known, in bytes.
@@ -366,6 +370,11 @@ impl Core {
             }
             Input::Granted(grants) => self.granted(&grants),
             Input::Unanswered { disk } => self.cluster.members.failed(disk, self.now),
+            Input::Unreached(node) => self.cluster.members.suspect(node, self.now),
+            Input::Probed { node, is_answered } => {
+                let changed = self.cluster.members.probed(node, is_answered, self.now);
+                self.out.notes.extend(changed.map(|address| Note::Path { address, is_working: is_answered }));
+            }
             Input::AnswersAgain { disk } => self.cluster.members.works(disk),
             Input::Outrun { disk } => self.cluster.members.outrun(disk, self.now),
             Input::DoubtGroups => self.ask_groups(),
@@ -400,6 +409,7 @@ impl Core {
         self.end_overdue();
         self.reopen();
         self.keep_alive();
+        self.out.probes.extend(self.cluster.members.due_probes(self.now));
         self.return_quota();
         self.writeback.freeze_old(&mut self.files, self.now);
         self.resume_writes();
@@ -419,6 +429,7 @@ impl Core {
             self.requests.wake(),
             self.operations.next_deadline(),
             self.session.wake(),
+            self.cluster.members.next_probe(),
             self.admission.wake(&self.operations, self.now),
             self.writeback.wake(),
             self.asyncdirs.journal.wake(),

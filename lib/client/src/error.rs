@@ -21,6 +21,11 @@ pub enum CallFailed {
 }
 
 impl CallFailed {
+    /// Whether the server has received the request, and refused it.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Rpc(RpcError::Refused(_))) || self.denial().is_some()
+    }
+
     /// The message, if the credential was refused.
     pub(crate) fn denial(&self) -> Option<&str> {
         if let Self::Rpc(error) = self { error.denial() } else { None }

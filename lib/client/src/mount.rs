@@ -1,7 +1,7 @@
 //! Mounting: finds the volume, opens a session, starts the background work.
 
 use crate::block_cache::BlockCache;
-use crate::chunk_reader::ChunkReader;
+use crate::chunk_reader::{ChunkReader, Outage};
 use crate::connections::{Connections, Lanes};
 use crate::core::budget::Budget;
 use crate::core::cluster::depth::DepthSettings;
@@ -18,7 +18,7 @@ use crate::shell::Shell;
 use crate::{DiskCache, Error, ledger};
 use futures::future::BoxFuture;
 use holdfast_chunk::VolumeKey;
-use holdfast_common::limits::INLINE_BYTES_MAX;
+use holdfast_common::limits::{INLINE_BYTES_MAX, REQUEST_DEADLINE_MS};
 use holdfast_common::proof::NonceKey;
 use holdfast_common::{ClusterId, Incarnation, NodeId, Random, VolumeId, random_bytes};
 use holdfast_control::{BadAddress, Volmgrs};
@@ -29,6 +29,7 @@ use holdfast_proto::meta::{Reason, SessionKind};
 use holdfast_proto::security::ClientGrant;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Volume to mount, and how.
@@ -59,6 +60,8 @@ pub(crate) struct Options {
     pub(crate) inline_writes: Option<bool>,
     pub(crate) kind: Option<SessionKind>,
     pub(crate) tenure: Option<holdfast_proto::meta::Tenure>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) has_strict_locks: bool,
     pub(crate) is_standby: bool,
     pub(crate) volume_id: Option<VolumeId>,
     pub(crate) credential: Option<Source>,
@@ -203,6 +206,7 @@ impl Mounted {
             let may_defer = !grant.read_only && !grant.limits.unwrap_or_default().root_squash;
             let async_directories = may_defer && options.async_directories.unwrap_or(volume.async_dirs);
             let Budget { dirty_bytes, map_bytes, cache_bytes, readahead_bytes } = Budget::of(config.memory_bytes);
+            let timeout = options.timeout.unwrap_or(Duration::from_millis(REQUEST_DEADLINE_MS.into()));
             let settings = Settings {
                 volume: id,
                 incarnation,
@@ -214,6 +218,8 @@ impl Mounted {
                 description: config.description,
                 kind: options.kind.unwrap_or(SessionKind::Library),
                 tenure: options.tenure,
+                timeout,
+                has_strict_locks: options.has_strict_locks,
                 dirty_bytes,
                 dirty_first_bytes: throttle::FIRST_BYTES,
                 readahead_bytes,
@@ -248,6 +254,7 @@ impl Mounted {
                 disk: std::sync::OnceLock::new(),
                 hedging: Mutex::default(),
                 allowance: Mutex::default(),
+                outage: Mutex::new(Outage::new(timeout)),
             });
             reader.hedging.lock().is_enabled = !options.never_hedges;
             Ok(Arc::new(Self {

@@ -25,6 +25,8 @@ use std::time::{Duration, Instant};
 pub(crate) const VOLMGR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Payload from which a call takes the connection for bulk data.
 const BULK_BYTES_MIN: u64 = 64 << 10;
+/// The body of a probe: more than a jumbo frame, because a path with a wrong MTU loses only full packets.
+static PROBE_BODY: [u8; 16 << 10] = [0; _];
 
 /// A call under way.
 pub type Call<T> = Pin<Box<dyn Future<Output = Result<T, CallFailed>> + Send>>;
@@ -77,6 +79,12 @@ pub trait Network: Send + Sync + 'static {
     ) -> Call<Timed<(ReadShardsResponse, Bytes)>> {
         let call = self.fetch(to, request, timeout);
         Box::pin(async move { Ok((call.await?, None)) })
+    }
+
+    /// Tests the path to a datanode, with a read whose result does not matter.
+    fn probe(&self, to: SocketAddr, request: ReadShardsRequest, timeout: Duration) -> Call<()> {
+        let call = self.fetch(to, request, timeout);
+        Box::pin(async move { call.await.map(drop) })
     }
 
     /// Whether bulk data of this peer is arriving at the moment. A late answer then waits for the link, and hedging would not help.
@@ -191,6 +199,14 @@ impl Network for RealNetwork {
         timeout: Duration,
     ) -> Call<(ReadShardsResponse, Bytes)> {
         untimed(self.fetch_timed(to, request, timeout))
+    }
+
+    fn probe(&self, to: SocketAddr, request: ReadShardsRequest, timeout: Duration) -> Call<()> {
+        let (transport, _) = self.client_for(to, BULK_BYTES_MIN);
+        Box::pin(async move {
+            transport.call(to, method::DATA_READ, &request, vec![Bytes::from_static(&PROBE_BODY)], timeout).await?;
+            Ok(())
+        })
     }
 
     fn is_receiving(&self, from: SocketAddr) -> bool {

@@ -9,6 +9,7 @@ mod limiting;
 
 use crate::Error;
 use crate::core::Core;
+use crate::core::cluster::members::PROBE_TIMEOUT;
 use crate::core::effects::{
     Answer, Call, Effects, Input, Note, OpId, PackChunk, PutChunk, Reserve, Response, Send, Wire,
 };
@@ -21,14 +22,15 @@ use crate::packing::{self, Encryption};
 use crate::runtime::{Runtime, Work, within};
 use crate::vital::{self, Locked};
 use futures::future::join_all;
-use holdfast_common::{ChunkId, OrderedMap, VolumeId};
+use holdfast_common::{ChunkId, NodeId, OrderedMap, VolumeId};
 use holdfast_proto::control::VolumeState;
-use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest};
+use holdfast_proto::data::{PutShardRequest, ReadShardsRequest, ReserveSpaceRequest, ShardRange};
 use holdfast_proto::meta::Code;
 use holdfast_transport::{Gate, Turn};
 use invalidating::StalePages;
 use smallvec::SmallVec;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
@@ -224,6 +226,7 @@ impl Shell {
         if let Some(reserve) = effects.reserve {
             self.spawn(Box::pin(Arc::clone(self).reserve(reserve)));
         }
+        effects.probes.into_iter().for_each(|(node, to)| self.spawn(Box::pin(Arc::clone(self).probe(node, to))));
         effects.woken_locks.iter().for_each(|wait| self.lock_waits.wake(*wait));
         effects.invalidations.into_iter().for_each(|(key, what)| self.spawn_invalidation(key, what));
         if effects.ask_volmgr {
@@ -297,6 +300,14 @@ impl Shell {
         std::future::poll_fn(|context| carried.poll(context)).await;
     }
 
+    async fn probe(self: Arc<Self>, node: NodeId, to: SocketAddr) {
+        // It names no disk. A credential may only read from its own volume.
+        let ranges = vec![ShardRange { volume: self.volume.0, ..ShardRange::default() }];
+        let request = ReadShardsRequest { ranges, ..ReadShardsRequest::default() };
+        let answer = self.network.probe(to, request, PROBE_TIMEOUT).await;
+        self.put_in(Input::Probed { node, is_answered: answer.err().is_none_or(|failed| failed.is_refusal()) });
+    }
+
     /// Asks every datanode for reservations.
     async fn reserve(self: Arc<Self>, reserve: Reserve) {
         let lease_ms = u32::try_from(reserve.lease.as_millis()).unwrap_or(u32::MAX);
@@ -362,6 +373,12 @@ fn say(note: &Note) {
         Note::SessionUnsure(session) => {
             tracing::warn!(%session, "the session lease expired without a response; still retrying");
         }
+        Note::ChangesRefused => {
+            tracing::error!("a lock was lost; changes are refused until the volume is mounted again")
+        }
+        Note::SessionResumed(session) => tracing::info!(%session, "the session has resumed; nothing was lost"),
+        Note::Path { address, is_working: false } => tracing::warn!(%address, "cannot reach a datanode; avoiding it"),
+        Note::Path { address, is_working: true } => tracing::info!(%address, "a datanode can be reached again"),
         Note::Again(reason) => tracing::debug!(reason, "a request is tried again"),
     }
 }

@@ -49,6 +49,8 @@ bitflags::bitflags! {
 impl Rights {
     /// Those that a recall of the cache takes away.
     pub const RECALLABLE: Self = Self::CACHE.union(Self::HOLD_BACK);
+    /// Those under which changes may exist only in the client's memory.
+    pub const BUFFERING: Self = Self::HOLD_BACK.union(Self::HOLD_RANGE).union(Self::DEFER);
     /// Those of a writer that has a file to itself.
     pub const EXCLUSIVE: Self = Self::RECALLABLE.union(Self::READ).union(Self::WRITE);
 

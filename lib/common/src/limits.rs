@@ -37,13 +37,17 @@ pub const LINKS_MAX: u32 = 1 << 20;
 /// Largest file: the largest offset that fits Linux's signed 64-bit loff_t, rounded down to a page.
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
 /// The highest feature level of tables that this build knows; `metanode/table/src/level.rs` says what each brings.
-pub const FEATURE_LEVEL: u32 = 20;
+pub const FEATURE_LEVEL: u32 = 21;
 /// Protocol level of this build, in every role; `docs/internals/protocol.md` lists the levels. A build that reports none has level 0.
 pub const PROTOCOL_LEVEL: u32 = 5;
 /// Requests of one session in flight (R8).
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
-/// A session that was not renewed for this long is expired by the leader. Others wait so long for its files and locks (R20).
+/// Time for which a renewal guarantees a session its files and locks (R20).
 pub const SESSION_LEASE_MS: u32 = 10_000;
+/// Default and least silence after which others may take them: the lease and a tenth, because the client counts from when it sent.
+pub const SESSION_TIMEOUT_S: u64 = SESSION_LEASE_MS as u64 * 11 / 10_000;
+/// Default silence after which a session ends although nobody needs what it holds.
+pub const SESSION_LIMIT_S: u64 = 2 * 3600;
 /// Time for which a renewal lets a session believe its cache. A change waits this long for a session that does not answer (R19).
 pub const CACHE_VALIDITY_MS: u32 = 1_000;
 /// Most inodes that a session caches.

@@ -146,7 +146,9 @@ fn merge_policy(own: &mut Policy, given: &Policy, precedence: Precedence) {
     for setting in holdfast_proto::settings::ALL {
         let mut value = (setting.get)(own);
         merge(&mut value, (setting.get)(given), is_open(setting.own_bit), precedence);
-        (setting.set)(own, value);
+        if value != (setting.get)(own) {
+            (setting.set)(own, value);
+        }
     }
     // The limits of single clients stay with the volume that those use.
     let mut total = own.total_rates();

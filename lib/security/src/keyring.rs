@@ -112,6 +112,12 @@ impl Keyring {
         self.trust().credential.as_ref().map(|credential| Arc::clone(credential.claims()))
     }
 
+    /// Whether the credential with this id is revoked.
+    #[must_use]
+    pub fn is_revoked(&self, credential: u64) -> bool {
+        self.0.trust.borrow().revoked.contains(&credential)
+    }
+
     /// The mode that it enforces.
     #[must_use]
     pub fn mode(&self) -> Mode {

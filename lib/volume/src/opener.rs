@@ -52,6 +52,10 @@ pub struct Opener {
     pub rate_limits: RateLimits,
     /// Bounds of readahead, flush jobs and connections.
     pub streams: StreamSettings,
+    /// Whether all changes are refused after a lock was lost.
+    pub has_strict_locks: bool,
+    /// Longest wait of a call for the cluster, if not the default.
+    pub timeout: Option<Duration>,
     /// `None` follows the volume's setting. Off by default, so that a change is durable when it returns.
     pub async_directories: Option<bool>,
 }
@@ -90,6 +94,8 @@ impl Opener {
             zone: None,
             rate_limits: RateLimits::default(),
             streams: StreamSettings::default(),
+            has_strict_locks: false,
+            timeout: None,
             async_directories: Some(false),
         }
     }
@@ -114,7 +120,10 @@ impl Opener {
         };
         let mut builder = FileSystem::builder(config).kind(self.kind).hedged_reads(needs_low_latency(self.kind));
         builder = builder.connections(self.connections.clone()).rate_limits(self.rate_limits).streams(self.streams);
-        builder = builder.tenure(self.tenure);
+        builder = builder.tenure(self.tenure).strict_locks(self.has_strict_locks);
+        if let Some(timeout) = self.timeout {
+            builder = builder.timeout(timeout);
+        }
         if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
         }

@@ -5,13 +5,13 @@
 //! with its whole list; until then it reaps no orphan (docs/internals/decisions/0014-deletion.md).
 
 use super::leases::{Leases, Lessor, SharedLessor};
-use holdfast_common::limits::SESSION_LEASE_MS;
+use holdfast_common::limits::SESSION_TIMEOUT_S;
 use holdfast_common::{DiskId, InodeId, OrderedMap, OrderedSet, SessionId, Term};
 use holdfast_table::{Sabotage, Table};
 use std::ops::RangeInclusive;
 
-/// A session silent for this long is expired: its lease and a tenth, for the client counts from when it sent (R20).
-const SILENCE_MS_MAX: u64 = SESSION_LEASE_MS as u64 + SESSION_LEASE_MS as u64 / 10;
+/// A session that was silent for longer may be ended (R20).
+const SILENCE_MS_MAX: u64 = SESSION_TIMEOUT_S * 1000;
 /// Longest time between two looks at the silent that does not mean that this process could not hear: it stood still, or
 /// waited for a majority without which keep-alives are not answered either.
 const LOOK_GAP_MS_MAX: u64 = 5_000;
@@ -28,6 +28,8 @@ struct Attendee {
     attached: bool,
     /// Its expiry is proposed: no sign of life counts any more, and no keep-alive is answered (R20).
     ending: bool,
+    /// Its last keep-alive was refused, because it is shunned.
+    is_refused: bool,
     open: OrderedSet<InodeId>,
     /// Disks that did not answer it of late.
     unreached: OrderedSet<DiskId>,
@@ -35,8 +37,23 @@ struct Attendee {
 
 impl Attendee {
     fn new(renewed_ms: u64, attached: bool) -> Self {
-        Self { renewed_ms, attached, ending: false, open: OrderedSet::new(), unreached: OrderedSet::new() }
+        let (open, unreached) = (OrderedSet::new(), OrderedSet::new());
+        Self { renewed_ms, attached, ending: false, is_refused: false, open, unreached }
     }
+}
+
+/// The silence after which a session is suspended, and after which it ends. It is never suspended if they are equal.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tolerance {
+    pub(crate) timeout_ms: u64,
+    pub(crate) limit_ms: u64,
+}
+
+/// What has become of a silent session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Suspended,
+    Ends,
 }
 
 /// Inodes that a session says it has open, all of them.
@@ -122,9 +139,18 @@ impl Attendance {
     }
 
     pub(crate) fn renew(&mut self, session: SessionId, now_ms: u64) {
-        if let Some(attendee) = self.sessions.get_mut(&session).filter(|_| !self.shunned.contains(&session)) {
-            attendee.renewed_ms = now_ms;
+        let counts = !self.shunned.contains(&session) && !self.leases.is_suspended(session);
+        if let Some(attendee) = self.sessions.get_mut(&session).filter(|_| counts) {
+            (attendee.renewed_ms, attendee.is_refused) = (now_ms, false);
         }
+    }
+
+    /// Precedes a keep-alive. A suspended session resumes if its client can, and otherwise ends. Returns whether it has resumed.
+    pub(crate) fn resume(&mut self, session: SessionId, can_resume: bool, now_ms: u64) -> bool {
+        let Some(attendee) = self.sessions.get_mut(&session) else { return false };
+        attendee.ending |= !can_resume && self.leases.is_suspended(session);
+        let may_resume = !attendee.ending || self.sabotage == Sabotage::EndingSessionsRenewed;
+        may_resume && self.leases.resume(session, now_ms)
     }
 
     /// A keep-alive; answers whether the session must send its whole list. Nothing while its expiry is proposed: the client
@@ -140,6 +166,7 @@ impl Attendance {
         let kept = self.sabotage == Sabotage::EndingSessionsRenewed;
         let is_ending = self.sessions.get(&session).is_some_and(|attendee| attendee.ending) && !kept;
         if is_ending || self.shunned.contains(&session) {
+            self.sessions.get_mut(&session)?.is_refused = true;
             return None;
         }
         self.renew(session, now_ms);
@@ -204,23 +231,40 @@ impl Attendance {
         self.creates.remove(&ticket.0);
     }
 
-    /// Sessions that were silent for too long: they are ending from here on, and named again until the
-    /// entry is applied, for one that was given up may still get into the log. A gap between two looks is nobody's silence.
-    pub(crate) fn silent(&mut self, now_ms: u64) -> Vec<u64> {
+    /// The sessions whose lease has run out, or that are ending. A gap between two looks is nobody's silence.
+    pub(crate) fn silent(&mut self, now_ms: u64) -> Vec<SessionId> {
         let gap = now_ms.saturating_sub(self.looked_ms.replace(now_ms).unwrap_or(now_ms));
         if gap > LOOK_GAP_MS_MAX {
             self.sessions.values_mut().for_each(|attendee| attendee.renewed_ms += gap);
         }
-        let early = self.sabotage == Sabotage::SessionsExpiredEarly;
-        let silence_ms_max = if early { SILENCE_MS_MAX / 4 } else { SILENCE_MS_MAX };
-        let silent =
-            |attendee: &Attendee| attendee.ending || now_ms.saturating_sub(attendee.renewed_ms) > silence_ms_max;
-        let mut ending = Vec::new();
-        for (session, attendee) in self.sessions.iter_mut().filter(|(_, attendee)| silent(attendee)) {
-            attendee.ending = true;
-            ending.push(session.0);
+        let is_silent = |it: &Attendee| it.ending || self.silence_ms(it, now_ms) > SILENCE_MS_MAX;
+        self.sessions.iter().filter(|(_, it)| is_silent(it)).map(|(session, _)| *session).collect()
+    }
+
+    fn silence_ms(&self, attendee: &Attendee, now_ms: u64) -> u64 {
+        let factor = if self.sabotage == Sabotage::SessionsExpiredEarly { 4 } else { 1 };
+        now_ms.saturating_sub(attendee.renewed_ms) * factor
+    }
+
+    /// Suspends or ends a silent session, unless it has been heard meanwhile. It is ending from then on, and is named again until the
+    /// entry is applied, because one that was given up may still get into the log.
+    pub(crate) fn judge(&mut self, session: SessionId, tolerance: Tolerance, now_ms: u64) -> Option<Fate> {
+        let attendee = self.sessions.get(&session)?;
+        let silence_ms = self.silence_ms(attendee, now_ms);
+        if !attendee.ending && silence_ms <= tolerance.timeout_ms.max(SILENCE_MS_MAX) {
+            return None;
         }
-        ending
+        // A client that runs, and ignores recalls, may still show the pages that they were for.
+        let is_defiant = attendee.is_refused && self.shunned.contains(&session);
+        if attendee.ending || is_defiant || silence_ms > tolerance.limit_ms || self.leases.is_needed(session, now_ms) {
+            self.sessions.get_mut(&session)?.ending = true;
+            return Some(Fate::Ends);
+        }
+        self.shunned.remove(&session);
+        (!self.leases.is_suspended(session)).then(|| {
+            self.leases.suspend(session, now_ms);
+            Fate::Suspended
+        })
     }
 
     /// Chooses the orphans that may be reaped now; they count as going from here on, until [`Self::reaped`].
@@ -288,192 +332,4 @@ impl Attendance {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const A: SessionId = SessionId(1);
-    const B: SessionId = SessionId(2);
-    const FILE: InodeId = InodeId(9);
-
-    fn led() -> Attendance {
-        let mut attendance = Attendance::default();
-        attendance.follow(Term(3), &[], 0);
-        attendance.enter(A, 0);
-        attendance.enter(B, 0);
-        attendance
-    }
-
-    /// The whole list, as former clients send it.
-    fn listed(open: &[u64]) -> Option<OpenList<'_>> {
-        Some(OpenList { of_term: None, open })
-    }
-
-    #[test]
-    fn an_orphan_that_somebody_has_open_is_not_reaped() {
-        let mut attendance = led();
-        assert!(attendance.open(A, FILE, 0) && attendance.open(B, FILE, 0));
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-        attendance.keep_alive(A, &[FILE.0], None, 0);
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-        attendance.leave(B);
-        assert_eq!(attendance.choose_orphans(&[FILE]), [FILE.0]);
-    }
-
-    #[test]
-    fn nothing_is_opened_while_it_is_being_reaped() {
-        let mut attendance = led();
-        assert_eq!(attendance.choose_orphans(&[FILE]), [FILE.0]);
-        assert!(!attendance.open(A, FILE, 0));
-        attendance.reaped(&[FILE.0]);
-        assert!(attendance.open(A, FILE, 0));
-    }
-
-    #[test]
-    fn after_a_change_of_leader_nothing_is_reaped_until_every_session_attached() {
-        let mut attendance = led();
-        attendance.follow(Term(4), &[A, B], 0);
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-        assert_eq!(attendance.keep_alive(A, &[], None, 0), Some(true), "the new leader asks for the list");
-        assert_eq!(attendance.keep_alive(A, &[], listed(&[FILE.0]), 0), Some(false));
-        assert!(attendance.choose_orphans(&[FILE, InodeId(10)]).is_empty());
-        assert_eq!(attendance.keep_alive(B, &[], listed(&[]), 0), Some(false));
-        assert_eq!(attendance.choose_orphans(&[FILE, InodeId(10)]), [10]);
-    }
-
-    /// Interleaving: a leader asks for the list, the list is long under way, the next leader answers an open, the first one leads
-    /// again, and the list arrives.
-    #[test]
-    fn a_list_for_the_leader_of_another_term_is_not_taken() {
-        let of_term = |term| Some(OpenList { of_term: Some(Term(term)), open: &[FILE.0] });
-        let mut attendance = led();
-        attendance.follow(Term(6), &[A], 0);
-        assert_eq!(attendance.keep_alive(A, &[], of_term(4), 0), Some(true));
-        assert_eq!(attendance.keep_alive(A, &[], of_term(0), 0), Some(true), "this leader did not open the session");
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-        assert_eq!(attendance.keep_alive(A, &[], of_term(6), 0), Some(false));
-        assert_eq!(attendance.choose_orphans(&[FILE, InodeId(10)]), [10]);
-        // A mount that lost its session tells the next one's leader what is open, unasked.
-        let mut attendance = led();
-        assert_eq!(attendance.keep_alive(A, &[], of_term(0), 0), Some(false));
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-    }
-
-    /// Interleaving: a leader is elected, looks at sessions, applies the last entry of its predecessor, which opened one,
-    /// and that one opens a file.
-    #[test]
-    fn an_open_of_a_session_that_was_not_on_the_list_counts() {
-        let mut attendance = led();
-        attendance.follow(Term(4), &[], 0);
-        assert!(attendance.open(A, FILE, 0));
-        attendance.follow(Term(4), &[A], 0);
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-        assert_eq!(attendance.keep_alive(A, &[], listed(&[FILE.0]), 0), Some(false));
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-        attendance.keep_alive(A, &[FILE.0], None, 0);
-        assert_eq!(attendance.choose_orphans(&[FILE]), [FILE.0]);
-    }
-
-    #[test]
-    fn a_session_that_is_gone_is_not_waited_for() {
-        let mut attendance = led();
-        attendance.follow(Term(4), &[A, B], 0);
-        attendance.keep_alive(A, &[], listed(&[]), 0);
-        attendance.follow(Term(4), &[A], 0);
-        assert_eq!(attendance.choose_orphans(&[FILE]), [FILE.0]);
-    }
-
-    /// Interleaving: A's create is applied, B unlinks the file, the leader looks for orphans, A's open is registered.
-    #[test]
-    fn an_orphan_is_not_reaped_while_the_create_that_opens_it_is_under_way() {
-        let mut attendance = led();
-        let ticket = attendance.begin_create();
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-        let later = attendance.begin_create();
-        assert!(attendance.open(A, FILE, 0));
-        attendance.end_create(&ticket);
-        assert!(attendance.choose_orphans(&[FILE]).is_empty());
-        attendance.keep_alive(A, &[FILE.0], None, 0);
-        assert_eq!(attendance.choose_orphans(&[FILE]), [FILE.0], "a later create cannot be of this inode");
-        attendance.end_create(&later);
-    }
-
-    #[test]
-    fn a_silent_session_expires_after_its_lease_and_a_tenth() {
-        let mut attendance = led();
-        attendance.renew(B, 1000);
-        for now_ms in (0..=11_000).step_by(500) {
-            assert!(attendance.silent(now_ms).is_empty());
-        }
-        assert_eq!(attendance.silent(11_001), [A.0]);
-        assert_eq!(attendance.silent(12_001), [A.0, B.0]);
-    }
-
-    /// Interleaving: the leader proposes the expiry, a keep-alive passes the read barrier, the expiry is applied.
-    #[test]
-    fn a_session_whose_expiry_is_under_way_is_not_renewed() {
-        let mut attendance = led();
-        for now_ms in (0..=11_500).step_by(500) {
-            attendance.renew(B, now_ms);
-            attendance.silent(now_ms);
-        }
-        assert_eq!(attendance.keep_alive(A, &[], None, 11_501), None);
-        assert_eq!(attendance.keep_alive(B, &[], None, 11_501), Some(false), "this one was heard");
-        // Nothing that it sends changes that.
-        attendance.renew(A, 11_501);
-        assert_eq!(attendance.keep_alive(A, &[], listed(&[]), 11_502), None);
-        assert_eq!(attendance.silent(11_503), [A.0], "the entry may have been lost");
-        attendance.follow(Term(3), &[B], 11_504);
-        attendance.follow(Term(3), &[A, B], 11_505);
-        assert_eq!(attendance.keep_alive(A, &[], None, 11_506), Some(true), "another life");
-    }
-
-    #[test]
-    fn time_in_which_the_leader_itself_stood_still_is_nobodys_silence() {
-        let mut attendance = led();
-        assert!(attendance.silent(500).is_empty());
-        assert!(attendance.silent(100_000).is_empty());
-        for now_ms in (100_500..=110_500).step_by(500) {
-            assert!(attendance.silent(now_ms).is_empty(), "{now_ms}");
-        }
-        assert_eq!(attendance.silent(110_501), [A.0, B.0]);
-    }
-
-    /// Each rule that a simulation may break is broken by it.
-    #[test]
-    fn a_sabotaged_leader_reaps_and_expires_what_others_keep() {
-        let led = |sabotage| {
-            let mut attendance = Attendance::sabotaged(sabotage);
-            attendance.follow(Term(3), &[], 0);
-            attendance.enter(A, 0);
-            attendance
-        };
-        let open = |sabotage| {
-            let mut attendance = led(sabotage);
-            attendance.open(A, FILE, 0);
-            attendance.choose_orphans(&[FILE])
-        };
-        assert_eq!((open(Sabotage::None), open(Sabotage::OpenFilesReaped)), (vec![], vec![FILE.0]));
-        let unattached = |sabotage| {
-            let mut attendance = led(sabotage);
-            attendance.follow(Term(4), &[A], 0);
-            attendance.choose_orphans(&[FILE])
-        };
-        assert_eq!((unattached(Sabotage::None), unattached(Sabotage::ReapedBeforeAttached)), (vec![], vec![FILE.0]));
-        let created = |sabotage| {
-            let mut attendance = led(sabotage);
-            attendance.begin_create();
-            attendance.choose_orphans(&[FILE])
-        };
-        assert_eq!((created(Sabotage::None), created(Sabotage::ReapedUnderCreates)), (vec![], vec![FILE.0]));
-        let renewed = |sabotage| {
-            let mut attendance = led(sabotage);
-            let late_ms = SILENCE_MS_MAX + 1;
-            (0..late_ms).step_by(500).for_each(|now_ms| drop(attendance.silent(now_ms)));
-            attendance.silent(late_ms);
-            attendance.keep_alive(A, &[], None, late_ms)
-        };
-        assert_eq!((renewed(Sabotage::None), renewed(Sabotage::EndingSessionsRenewed)), (None, Some(false)));
-        let silent = |sabotage| led(sabotage).silent(u64::from(SESSION_LEASE_MS) / 2);
-        assert_eq!((silent(Sabotage::None), silent(Sabotage::SessionsExpiredEarly)), (vec![], vec![A.0]));
-    }
-}
+mod tests;

@@ -16,6 +16,7 @@ mod ranges;
 mod rates;
 mod scarcity;
 mod shared;
+mod suspension;
 mod switching;
 #[cfg(test)]
 mod tests;
@@ -103,6 +104,15 @@ struct Pending {
     lapses_ms: u64,
     /// For a recall of pages: the bytes that may be cached until it is acknowledged.
     cached: ByteRange,
+    /// A request has waited for it.
+    is_awaited: bool,
+}
+
+impl Pending {
+    /// Whether its session must answer in time. One that needs datanodes, to flush or to end a read, may take long if nobody waits.
+    fn is_due(&self) -> bool {
+        self.is_awaited || matches!(self.recall.kind(), RecallKind::Name | RecallKind::Unused | RecallKind::Wake)
+    }
 }
 
 /// A directory of which a session has no lease, while its kernel may still show names.
@@ -150,6 +160,7 @@ pub(crate) struct Leases {
     announced_barrier: u64,
     outage: barrier::Outage,
     scarcity: scarcity::Scarcity,
+    suspensions: suspension::Suspensions,
     /// A bit for each lane.
     stirred: u128,
     /// The first inode in the way of the current request.
@@ -213,8 +224,19 @@ impl Leases {
     }
 
     /// Other sessions that have any of these rights.
-    fn others(&self, than: SessionId, inode: InodeId, with: Rights) -> impl Iterator<Item = SessionId> {
+    fn holders_of(&self, than: SessionId, inode: InodeId, with: Rights) -> impl Iterator<Item = SessionId> {
         self.leases.between(inode, inode, with).into_iter().map(|key| key.1).filter(move |it| *it != than)
+    }
+
+    /// The same, without the suspended sessions that only cache it.
+    fn others(&self, than: SessionId, inode: InodeId, with: Rights) -> impl Iterator<Item = SessionId> {
+        self.holders_of(than, inode, with).filter(move |it| !self.is_void(*it, inode))
+    }
+
+    /// Notes that a request waits for the recalls of an inode from other sessions.
+    fn await_recalls(&mut self, asker: SessionId, inode: InodeId) {
+        let recalls = self.recalls.range_mut((inode, 0)..=(inode, u64::MAX));
+        recalls.for_each(|(_, pending)| pending.is_awaited |= pending.session != asker);
     }
 
     fn pending(&self, inode: InodeId, kind: RecallKind) -> impl Iterator<Item = &Pending> {
@@ -285,21 +307,24 @@ impl Lessor<'_> {
         self.all.former.retain(|_, until_ms| now_ms < *until_ms);
         self.all.contests.tidy(now_ms);
         self.tidy_scarcity();
+        self.tidy_suspensions();
         self.all.directories.tidy(now_ms);
         if self.all.leases.count() > self.all.limit.0 / 8 * 7
             && let Some(&session) = self.all.holders.keys().max_by_key(|session| self.all.leases.count_of(**session))
         {
             let oldest = self.all.leases.inodes_of(session, ASKED_BACK_MAX);
             oldest.into_iter().for_each(|inode| self.send_once(session, inode, RecallKind::Unused));
+            self.need_suspended(vec![session]);
         }
-        let overdue = self.all.recalls.values().filter(|pending| now_ms > pending.issued_ms + PATIENCE_MS);
-        let absent = self.all.absent.iter().filter(|_| self.all.absent_for_ms > PATIENCE_MS);
+        let is_late = |session, asked_ms| self.all.time_to_answer_ms(session, asked_ms, now_ms) > PATIENCE_MS;
+        let overdue = self.all.recalls.values().filter(|it| it.is_due() && is_late(it.session, it.issued_ms));
+        let absent = self.all.absent.iter().filter(|it| is_late(**it, now_ms.saturating_sub(self.all.absent_for_ms)));
         overdue.map(|pending| pending.session).chain(absent.copied()).collect()
     }
 
     /// Whether no session can have opened an orphan under a lease. Holders are asked to give it up.
     pub(crate) fn may_reap(&mut self, orphan: InodeId) -> bool {
-        let holders: Vec<_> = self.all.others(SessionId(0), orphan, Rights::READ | Rights::DEFER).collect();
+        let holders: Vec<_> = self.all.holders_of(SessionId(0), orphan, Rights::READ | Rights::DEFER).collect();
         holders.iter().for_each(|session| self.send_once(*session, orphan, RecallKind::Unused));
         let breaks = |rule| self.all.breaks(rule);
         let is_known = !self.is_in_doubt(SessionId(0), orphan) || breaks(Sabotage::ReapedBeforeAttached);
@@ -316,7 +341,7 @@ impl Lessor<'_> {
     }
 
     fn add_rights(&mut self, session: SessionId, inode: InodeId, rights: Rights) {
-        self.all.set(
+        self.set_lease(
             session,
             inode,
             Lease { rights: self.all.rights(session, inode) | rights, stamp: self.all.last_stamp() },
@@ -362,16 +387,19 @@ impl Lessor<'_> {
         let cached = self.all.ranges_of(session, inode).cached;
         self.all.recalls.insert(
             (inode, stamp),
-            Pending { session, recall: Recall { stamp, ..recall }, issued_ms, lapses_ms, cached },
+            Pending { session, recall: Recall { stamp, ..recall }, issued_ms, lapses_ms, cached, is_awaited: false },
         );
         self.all.stirred |= 1 << lane_of(session);
     }
 
     /// Recalls the leases of others that have one of these rights.
     fn recall(&mut self, asker: SessionId, inode: InodeId, with: Rights) {
-        let recalled: OrderedSet<_> =
+        let mut recalled: OrderedSet<_> =
             self.all.pending(inode, RecallKind::Cache).map(|pending| pending.session).collect();
-        let holders: Vec<_> = self.all.others(asker, inode, with).filter(|it| !recalled.contains(it)).collect();
+        if self.all.breaks(Sabotage::SuspendedCachesKept) {
+            recalled.extend(self.all.suspended());
+        }
+        let holders: Vec<_> = self.all.holders_of(asker, inode, with).filter(|it| !recalled.contains(it)).collect();
         holders.into_iter().for_each(|session| self.recall_cache(session, inode));
     }
 
@@ -391,6 +419,15 @@ impl Lessor<'_> {
 impl<L: LeaseAccess> Lessor<'_, L> {
     pub(crate) fn is_attached(&self, session: SessionId) -> bool {
         self.all.holders.get(&session).is_some_and(|holder| holder.is_attached)
+    }
+
+    pub(crate) fn is_suspended(&self, session: SessionId) -> bool {
+        self.all.is_suspended(session)
+    }
+
+    /// As [`Self::is_in_doubt`], for a request that then waits.
+    fn awaits_absent(&self, asker: SessionId, inode: InodeId) -> bool {
+        self.is_in_doubt(asker, inode).then(|| self.all.need_absent()).is_some()
     }
 
     /// Whether another session that has not attached may have the file open (R19), or may have deferred changes of the inode (R21).

@@ -75,8 +75,9 @@ pub(crate) fn admit(
     let op = op.filter(|op| !is_leader_only(op)).ok_or_else(|| refuse(Code::Invalid))?;
     let (session, term) = (SessionId(request.session), view.term());
     let is_served = view.leases(|leases| {
-        let must_attach = request.caches && leases.table.has_session(session) && !matches!(op, Op::CloseSession(_));
-        leases.lead(term) && (!must_attach || leases.is_attached(session))
+        let is_exempt = !leases.table.has_session(session) || matches!(op, Op::CloseSession(_));
+        leases.lead(term)
+            && (is_exempt || (!leases.is_suspended(session) && (!request.caches || leases.is_attached(session))))
     });
     let (claim, refusal) = match is_served.then(|| view.leases(|leases| leases.claim(session, op))).flatten() {
         Some(claim) => (claim, None),

@@ -1,6 +1,6 @@
 //! Waits of the leader's collecting (R4), in milliseconds. Simulations wait less, in the same order.
 
-use holdfast_common::limits::{COMMIT_EXTENTS_MAX, REQUEST_DEADLINE_MS};
+use holdfast_common::limits::{COMMIT_EXTENTS_MAX, REQUEST_DEADLINE_MS, SESSION_LIMIT_S};
 
 /// First pause after a disk failed.
 pub(crate) const PAUSE_MS_MIN: u64 = 1_000;
@@ -24,6 +24,8 @@ pub struct Patience {
     pub split_extents_min: u64,
     /// Time without a change after which a file is cold.
     pub cooling_ms: u64,
+    /// Silence after which a suspended session ends, unless the volume has a setting.
+    pub session_limit_ms: u64,
 }
 
 impl Patience {
@@ -36,6 +38,7 @@ impl Patience {
         entry_moves_max: COMMIT_EXTENTS_MAX / 2,
         split_extents_min: 64,
         cooling_ms: 600_000,
+        session_limit_ms: SESSION_LIMIT_S * 1000,
     };
 
     /// For end-to-end tests that wait for repacking or collection. Safe on any cluster: a write that is slower than these timers is

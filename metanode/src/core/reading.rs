@@ -165,7 +165,7 @@ impl<V: View> Reader<'_, V> {
             }
             op @ Op::ListSessions(_) => {
                 self.view.table(|table| self.answer_from(table, op, response))?;
-                self.view.leases(|leases| leases.describe_rates(&mut response.sessions));
+                self.view.leases(|leases| leases.describe_sessions(&mut response.sessions));
                 Ok(())
             }
             op if reads_all(request) => {
@@ -315,10 +315,14 @@ impl<V: View> Reader<'_, V> {
         let (session, now_ms) = (self.session, self.view.now_ms());
         let term = self.view.term().0;
         let list = op.attach.then_some(OpenList { of_term: op.attach_term.map(Term), open: &op.open });
-        let attach_needed = self.view.attendance(|attendance| {
+        let (has_resumed, attach_needed) = self.view.attendance(|attendance| {
             attendance.note_unreached(session, &op.unreached_disks);
-            attendance.keep_alive(session, &op.released, list, now_ms)
+            let has_resumed = attendance.resume(session, op.can_resume, now_ms);
+            (has_resumed, attendance.keep_alive(session, &op.released, list, now_ms))
         });
+        if has_resumed {
+            tracing::info!(volume = %self.view.volume(), %session, "a suspended session has resumed");
+        }
         response.attach_needed = attach_needed.ok_or(Code::Unavailable)?;
         response.term = term;
         if !caches && op.attach && op.attach_term.is_none_or(|asked| asked == term) {
@@ -380,7 +384,8 @@ fn admit<'r>(
     if (request.caches || watches) && !leases.table.has_session(session) {
         return Err(Code::SessionExpired.into());
     }
-    wait_for(leases.serves(term) && (watches || !request.caches || leases.is_attached(session)))?;
+    wait_for(leases.serves(term) && !leases.is_suspended(session))?;
+    wait_for(watches || !request.caches || leases.is_attached(session))?;
     let op = request.op.as_ref().ok_or(Code::Invalid)?;
     leases.table.access(limits).check_read(op)?;
     Ok(op)

@@ -50,9 +50,13 @@ fn credit_deletions(
 ) -> bool {
     let (before, (inodes, is_complete)) = (shortages.to_vec(), shrinking_files(view, table, in_use));
     // A truncated file frees at most all that it has. The request is judged again afterward.
+    let mut needed = Vec::new();
     for inode in inodes {
+        let missing = shortages.to_vec();
         table.credit(inode, shortages);
+        needed.extend((missing != *shortages && table.is_orphan(inode)).then_some(inode));
     }
+    view.leases(|leases| needed.iter().for_each(|orphan| leases.need_orphan(*orphan)));
     is_complete || before == *shortages
 }
 
@@ -66,10 +70,11 @@ fn shrinking_files(view: &mut impl View, table: &Table, in_use: &OrderedSet<Inod
     (inodes.collect(), orphans.len() < EXAMINED_MAX)
 }
 
-/// An estimate of the deleted data that is about to leave the disks.
+/// An estimate of the deleted data that is about to leave the disks, for a write that has found them full.
 pub(super) fn freeing_bytes(view: &mut impl View) -> u64 {
     let table = view.table(Table::clone);
     let (files, _) = shrinking_files(view, &table, &OrderedSet::new());
+    view.leases(|leases| files.iter().filter(|it| table.is_orphan(**it)).for_each(|it| leases.need_orphan(*it)));
     let of_files = files.into_iter().filter_map(|inode| table.get_attr(inode).ok()).map(|attr| attr.mapped_bytes);
     let chunks = table.freed_chunks((view.stamp_ns().saturating_sub(FREEING_NS), ChunkId(0)), EXAMINED_MAX);
     of_files.chain(chunks.iter().map(|it| u64::from(it.record.length_bytes))).fold(0, u64::saturating_add)

@@ -2,10 +2,12 @@
 //! done by the caller, its outcome told, the next step asked for, until the round rests.
 
 mod groups;
+mod sessions;
 
 use super::clock;
 use super::duties::{self, DeletionPass, EntryDuties};
 use super::known::Known;
+use super::patience::Patience;
 use super::schedules::Scheduler;
 use super::view::View;
 use groups::groups_wanted;
@@ -113,9 +115,14 @@ pub(crate) struct Upkeep {
     followed: (u64, u64),
     /// Configuration that the table refused: it is proposed and complained of once.
     refused: Option<Configure>,
+    patience: Patience,
 }
 
 impl Upkeep {
+    pub(crate) fn new(patience: Patience) -> Self {
+        Self { patience, ..Self::default() }
+    }
+
     /// The next step of this round, or of a new one.
     pub(crate) fn next(&mut self, view: &mut impl View) -> Step {
         if std::mem::take(&mut self.report) {
@@ -332,18 +339,8 @@ impl Upkeep {
 
     fn expire(&mut self, view: &mut impl View) -> Option<Step> {
         self.stage = Stage::ExpireHolds;
-        let now_ms = view.now_ms();
-        let term = view.term();
-        let shunned = view.leases(|leases| leases.lead(term).then(|| leases.tidy())).unwrap_or_default();
-        let silent = view.fresh_attendance(|attendance| {
-            attendance.shunned = shunned;
-            attendance.silent(now_ms)
-        });
-        if silent.is_empty() {
-            return None;
-        }
-        tracing::warn!(volume = %view.volume(), sessions = ?silent, "sessions of unresponsive clients expired");
-        Some(Step::Propose(Op::ExpireSessions(ExpireSessions { sessions: silent })))
+        let sessions = sessions::review(view, self.patience.session_limit_ms);
+        (!sessions.is_empty()).then_some(Step::Propose(Op::ExpireSessions(ExpireSessions { sessions })))
     }
 
     /// Removes expired export holds, and frees the chunks that no hold needs any more.

@@ -48,6 +48,11 @@ pub(crate) trait View {
         None
     }
 
+    /// Whether the credential with this id is revoked.
+    fn is_revoked(&self, _credential: u64) -> bool {
+        false
+    }
+
     /// Bytes that the disks have left for data of this table, by the last heartbeat; while the volume manager was never
     /// heard, as many as its block groups could take.
     fn on_disks_bytes(&self, table: &Table) -> u64 {

@@ -114,6 +114,10 @@ impl Platform for RealPlatform {
         self.neighbours.stamp_ns(holdfast_security::now_ns())
     }
 
+    fn is_revoked(&self, credential: u64) -> bool {
+        self.volmgr.keyring().is_revoked(credential)
+    }
+
     async fn sleep(&self, duration: Duration) {
         tokio::time::sleep(duration).await;
     }

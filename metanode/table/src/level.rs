@@ -7,8 +7,8 @@ use crate::{Outcome, Table, broken};
 use holdfast_proto::leader_only;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
-use holdfast_proto::volume::Policy;
 use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Policy, SessionPolicy};
 
 pub use holdfast_common::limits::FEATURE_LEVEL;
 
@@ -82,6 +82,8 @@ pub(crate) const TRASH_LEVEL: u32 = 19;
 /// Allocations end at 2^63 bytes, and reservations and whiteouts at the last inode number. S3 records and ACLs are exempt from
 /// attribute limits. The feed reports recreated directories and overlong paths. An import splits a replica's settings into records.
 pub(crate) const LIMITS_LEVEL: u32 = 20;
+/// The settings for silent sessions.
+pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {
@@ -138,6 +140,9 @@ impl Table {
             }
             Op::Transact(op) if !op.locked().is_empty() => LOCK_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
+            Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if session_policy(it).is_some()) => {
+                SESSION_POLICY_LEVEL
+            }
             Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if it.rates.is_some()) => RATES_LEVEL,
             Op::Manage(op) if op.change.as_ref().is_some_and(needs_trash_level) => TRASH_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::Dedupe(_))) => STORAGE_LEVEL,
@@ -206,4 +211,9 @@ impl Table {
 
 pub(crate) fn names_trash_limits(policy: &Policy) -> bool {
     policy.has_trash_limits || policy.trash_limit_bytes > 0 || policy.trash_yields
+}
+
+/// `None` for the defaults, which are not stored.
+pub(crate) fn session_policy(policy: &Policy) -> Option<SessionPolicy> {
+    policy.sessions.filter(|it| *it != SessionPolicy::default())
 }

@@ -15,6 +15,10 @@ holdfast_common::injected_bugs! {
         SessionsExpiredEarly,
         /// A keep-alive is answered while the expiry of its session waits in the log (R20).
         EndingSessionsRenewed,
+        /// Others get what a suspended session buffers, and it resumes all the same.
+        SuspendedWritersIgnored,
+        /// Others may buffer a file that a suspended session caches, and it is not told when it resumes.
+        SuspendedCachesKept,
         /// Orphans are reaped that somebody has open.
         OpenFilesReaped,
         /// A new leader reaps orphans before every session has attached.

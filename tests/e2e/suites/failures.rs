@@ -7,6 +7,7 @@ mod disk_outages;
 mod file_corruption;
 mod hosts;
 mod node_failures;
+mod outages;
 mod returning_disks;
 mod shard_corruption;
 mod zones;
@@ -21,6 +22,7 @@ pub(crate) const SUITES: &[Suite] = &[
     ("file_corruption", file_corruption::claims),
     ("hosts", hosts::claims),
     ("node_failures", node_failures::claims),
+    ("outages", outages::claims),
     ("returning_disks", returning_disks::claims),
     ("shard_corruption", shard_corruption::claims),
     ("zones", zones::claims),

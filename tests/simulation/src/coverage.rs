@@ -104,6 +104,8 @@ coverage! {
     backlog_jobs,
     /// Sessions expired.
     session_expiries,
+    /// Sessions that a leader has suspended.
+    suspended_sessions,
     /// Lost writes that a program was told of.
     told_losses,
     /// Files that a client wrote anew after the session of their writer was lost.

@@ -46,7 +46,7 @@ pub(crate) struct Stat {
 pub(crate) enum Cached {
     Name(Place, Option<InodeId>),
     Attribute(Cell, u64),
-    Page { cell: Cell, value: u64, opened_under: u64 },
+    Page { cell: Cell, value: u64, opened_under: Opening },
 }
 
 struct State {
@@ -63,7 +63,7 @@ struct State {
     pages: OrderedMap<(InodeId, u64), u64>,
     /// Files that are open for reading through pages, each with the session of its open and the time from which on they are
     /// [excused](Model::change). One process uses a file at a time.
-    readable: OrderedMap<InodeId, (u64, Duration)>,
+    readable: OrderedMap<InodeId, (Opening, Duration)>,
     /// Of pages; a directory has that of page 0.
     locks: OrderedMap<(InodeId, u64), Arc<tokio::sync::Mutex<()>>>,
 }
@@ -73,8 +73,16 @@ pub(crate) struct OpenFile {
     inode: InodeId,
     handle: FileHandle,
     is_direct: bool,
+    pub(crate) opened_under: Opening,
+}
+
+/// The start of an open.
+#[derive(Clone, Copy)]
+pub(crate) struct Opening {
     /// Its mount's session; 0 if that was unsure.
-    pub(crate) opened_under: u64,
+    pub(crate) session: u64,
+    /// True time.
+    pub(crate) at: u64,
 }
 
 /// Result of a call, and whether the mount was asked for it.
@@ -214,8 +222,8 @@ impl Model {
         }
     }
 
-    pub(crate) async fn open(&self, inode: InodeId, write: bool) -> Result<OpenFile, Error> {
-        let opened_under = session_of(&self.fs);
+    pub(crate) async fn open(&self, inode: InodeId, write: bool, now: u64) -> Result<OpenFile, Error> {
+        let opened_under = Opening { session: session_of(&self.fs), at: now };
         let handle = self.fs.open(inode, OpenMode { read: true, write, ..OpenMode::default() }).await?;
         let paging = self.fs.current().paging(handle);
         if paging != Paging::Keep {

@@ -327,6 +327,9 @@ impl Role for MetanodeRole {
         self.check_refused(&outputs, &mut truth);
         let shunned = self.node.shunned(self.identity.volume).into_iter().filter(|_| self.leads());
         shunned.for_each(|session| truth.leases.shun(session.0, true_now));
+        if self.leads() {
+            truth.follow_suspensions(&self.node.suspended(self.identity.volume), true_now);
+        }
         outputs.into_iter().for_each(|output| self.put_out(output, &mut truth));
         if self.node.is_failed() {
             return vec![Wish::Die("its log failed".to_owned())];

@@ -14,6 +14,8 @@ pub enum Feature {
     Sharing,
     /// Both also write several files that they seldom read, mostly in a region each; needs `sharing`.
     Regions,
+    /// Instead, both only change the owners of many inodes, and look at them, so neither needs the other's session; needs `sharing`.
+    OnlyCaches,
     /// Both clients remove one tree through old or new kernels. It replaces the other programs, and needs `no-faults`.
     Removals,
     /// Mounts defer changes of names, and each looks at the other's. It replaces the other programs.
@@ -161,6 +163,7 @@ impl Feature {
             Self::Churn | Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
             Self::ShortSegments => 8,
             Self::Bulk
+            | Self::OnlyCaches
             | Self::Removals
             | Self::FrequentSnapshots
             | Self::Jitter

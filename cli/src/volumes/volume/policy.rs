@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use holdfast_admin::text::counted;
 use holdfast_proto::security::claims::Grant;
-use holdfast_proto::settings::{self, TRASH, TRASH_SIZE, TRASH_WHEN_FULL};
+use holdfast_proto::settings::{self, SESSION_LIMIT, SESSION_TIMEOUT, TRASH, TRASH_SIZE, TRASH_WHEN_FULL};
 use holdfast_proto::volume::{Mode, Policy, Replica, Summary};
 use serde_json::Value;
 
@@ -27,7 +27,7 @@ pub(super) fn check_creator(args: &PolicyArgs) -> Result<()> {
     let is_service = identity::of_command()?.claims().is_some_and(|it| matches!(it.grant, Some(Grant::Service(_))));
     ensure!(
         !is_service || is_empty(args),
-        "access denied: only an admin credential may set the mode, trash, change feed or rate limits; no volume was created"
+        "access denied: only an admin credential may set the mode, trash, change feed, session timeouts or rate limits; no volume was created"
     );
     Ok(())
 }
@@ -71,6 +71,11 @@ pub(super) async fn set(volmgr: &str, name: &str, args: &PolicyArgs, yes: bool) 
         ensure!(
             !is_limited || summary.policy.as_ref().is_some_and(|it| it.has_trash_limits),
             "the limits of the trash were not set; upgrade all metanodes first"
+        );
+        let is_timed = [SESSION_TIMEOUT, SESSION_LIMIT].iter().any(|it| args.settings.get(it).is_some());
+        ensure!(
+            !is_timed || summary.policy.as_ref().is_some_and(|it| it.sessions.is_some()),
+            "the session timeouts were not set; upgrade all metanodes first"
         );
         ensure!(
             !args.rates.sets_a_limit() || summary.policy.as_ref().is_some_and(|it| it.rates.is_some()),

@@ -27,6 +27,11 @@ fn option(setting: &Setting) -> Arg {
         Unit::Seconds => {
             arg.value_name("DURATION").value_parser(|text: &str| parse_period(text).map(|it| it.as_secs()))
         }
+        Unit::Timeout { min, max, .. } => arg.value_name("DURATION").value_parser(move |text: &str| {
+            let seconds = parse_period(text).map_err(|error| error.to_string())?.as_secs();
+            let [least, most] = [min, max].map(|bound| show_duration(Duration::from_secs(bound)));
+            (min..=max).contains(&seconds).then_some(seconds).ok_or(format!("expected {least} to {most}"))
+        }),
         Unit::Bytes => arg.value_name("SIZE").value_parser(parse_quota),
         Unit::Switch => arg.value_name("STATE").value_parser(on_or_off().map(u64::from)),
         Unit::Action(words) => {
@@ -58,9 +63,11 @@ impl FromArgMatches for SettingArgs {
 
 /// The value of a setting, for people and for JSON.
 pub(super) fn shown(setting: &Setting, policy: &Policy) -> (String, Value) {
-    match (setting.unit, (setting.get)(policy)) {
+    match (setting.unit, setting.effective(policy)) {
         (Unit::Seconds, 0) => ("off".to_owned(), 0.into()),
-        (Unit::Seconds, seconds) => (show_duration(Duration::from_secs(seconds)), seconds.into()),
+        (Unit::Seconds | Unit::Timeout { .. }, seconds) => {
+            (show_duration(Duration::from_secs(seconds)), seconds.into())
+        }
         (Unit::Bytes, 0) => ("none".to_owned(), 0.into()),
         (Unit::Bytes, bytes) => (show_size(bytes), bytes.into()),
         (Unit::Switch, value) => (setting.exact_text(policy), (value != 0).into()),

@@ -103,6 +103,11 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
             Some(("prefetch", size)) => mount.streams.prefetch_bytes = Some(parse_size(size).with_context(invalid)?),
             Some(("flush_jobs", count)) => mount.streams.flush_jobs = Some(count_of(count).with_context(invalid)?),
             Some(("connections", count)) => mount.streams.connections = Some(count_of(count).with_context(invalid)?),
+            Some(("timeout", time)) => mount.timeout = Some(timeout_of(time).with_context(invalid)?),
+            None if option == "hard" || option == "soft" => mount.timeout = (option == "hard").then_some(Duration::MAX),
+            None if option == "strictlocks" || option == "nostrictlocks" => {
+                mount.has_strict_locks = option == "strictlocks"
+            }
             Some(("retry", time)) => retry = Some(time.to_owned()),
             None if option == "inline" || option == "noinline" => mount.inlines = Some(option == "inline"),
             _ if args.sloppy && MountOptions::parse(option).is_err() => {}
@@ -122,6 +127,10 @@ pub(super) fn request_of(args: &Invocation) -> Result<Request> {
         open_metrics,
         retry: retry.as_deref().map_or(Ok(Duration::ZERO), parse_duration).context("invalid mount option 'retry'")?,
     })
+}
+
+fn timeout_of(text: &str) -> Result<Duration> {
+    Some(parse_duration(text)?).filter(|it| it.as_secs() >= 1).context("the minimum is 1s; use 'hard' for no timeout")
 }
 
 fn count_of(text: &str) -> Result<usize> {
@@ -184,6 +193,14 @@ mod tests {
         for options in ["size=1G", "dir=", "dir=~/c", "dir=/mnt/c", "dir=/c,cache_size=63M", "dir=/c,cache_size=x"] {
             assert!(request("h/v", &format!("cache_{options}")).is_err(), "{options}");
         }
+    }
+
+    #[test]
+    fn the_last_option_for_the_timeout_wins() {
+        let timeout = |options| request("h/v", options).ok().map(|it| it.mount.timeout);
+        assert_eq!(timeout("timeout=5s,hard"), Some(Some(Duration::MAX)));
+        assert_eq!(timeout("hard,timeout=2min"), Some(Some(Duration::from_secs(120))));
+        assert_eq!(["hard,soft", "timeout=0s", "timeout=5", "hard=1"].map(timeout), [Some(None), None, None, None]);
     }
 
     #[test]

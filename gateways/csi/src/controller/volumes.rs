@@ -39,7 +39,7 @@ pub(super) async fn delete(cluster: &Cluster, handle: VolumeHandle) -> Result<Em
     let fs = cluster.open(&volume).await?;
     let own = fs.session_lease().map(|(session, _)| session.0);
     // Sessions first: one that has ended cannot add a snapshot after the second check.
-    if let Some(other) = fs.sessions().await?.into_iter().find(|it| Some(it.session) != own) {
+    if let Some(other) = fs.sessions().await?.into_iter().find(|it| Some(it.session) != own && !it.is_suspended()) {
         return Err(Error::InUse(other.description));
     }
     if let Some(snapshot) = holdfast_mirror::snapshots(&fs).await?.into_iter().find(outlives_claim) {

@@ -16,7 +16,7 @@ use crate::cluster::{Access, Cluster, Secrets};
 use crate::error::{Error, Result};
 use crate::mounter;
 use crate::names::{VolumeHandle, digest};
-use crate::parameters::is_exclusive;
+use crate::parameters::{is_exclusive, mount_option};
 use crate::wire::{MountRequest, StageRequest, Staged, VolumePath};
 
 /// In the mounter's directory.
@@ -41,7 +41,8 @@ impl Stager {
 
     pub(super) async fn stage(self: Arc<Self>, request: StageRequest) -> Result<()> {
         let path = mounts::resolve("staging path", &request.staging_target_path)?;
-        let options = Capability::check(request.volume_capability.as_ref())?.options;
+        let mut options = Vec::from_iter(mount_option(&request.volume_context)?);
+        options.extend(Capability::check(request.volume_capability.as_ref())?.options);
         let (present, is_mounted) = (self.records.get(&path)?, mounts::at(&path)?.is_some());
         let tenure = is_exclusive(&request.volume_context, request.volume_capability.as_slice())?.then_some(0);
         let staged = Staged { volume_id: request.volume_id, path: path.clone(), options, tenure, ..Staged::default() };

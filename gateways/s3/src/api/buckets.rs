@@ -105,7 +105,7 @@ pub(super) async fn create(context: &Context<'_>, input: dto::CreateBucketInput)
 
 pub(super) async fn delete(context: &Context<'_>, input: dto::DeleteBucketInput) -> Result<dto::DeleteBucketOutput> {
     let bucket = context.bucket();
-    let is_unused = bucket.fs.sessions().await?.iter().all(holdfast_proto::meta::SessionInfo::is_s3_gateway);
+    let is_unused = bucket.fs.sessions().await?.iter().all(|it| it.is_s3_gateway() || it.is_suspended());
     require!(is_unused, InvalidBucketState, "The volume is mounted; see 'holdfast client list'.");
     bucket.check_unprotected().await?;
     bucket.seal().await?;

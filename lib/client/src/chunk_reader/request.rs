@@ -99,6 +99,8 @@ impl ChunkReader {
                 tracing::debug!(address = %request.address, %error, "a datanode did not answer a read");
                 let disks = request.disks().collect();
                 self.hedging.lock().unanswered(took, &disks);
+                request.disks().for_each(|disk| self.outage.lock().note(disk, false));
+                self.shell.put_in(Input::Unreached(request.wanted[0].2.node));
                 disks.into_iter().for_each(|disk| self.shell.put_in(Input::Unanswered { disk }));
                 Vec::new()
             }
@@ -106,6 +108,11 @@ impl ChunkReader {
     }
 
     fn unpack(&self, request: &Request<'_>, response: &ReadShardsResponse, body: &Bytes) -> Came {
+        let mut outage = self.outage.lock();
+        for (disk, result) in request.disks().zip(&response.results) {
+            outage.note(disk, !matches!(result.status(), Status::Busy | Status::DiskFailed));
+        }
+        drop(outage);
         let results = holdfast_chunk::verify(self.ranges(request), response, body).enumerate();
         let warn = |index: usize, fault: Fault| {
             let ((_, part, member), detail) = (request.wanted[index], &response.results[index].detail);

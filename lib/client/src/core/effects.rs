@@ -13,7 +13,7 @@ use crate::kernel::Invalidation;
 use crate::{CallFailed, Error, FileHandle, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
 use holdfast_chunk::Packed;
-use holdfast_common::{ChunkId, DiskId, FileOffset, InodeId, SessionId};
+use holdfast_common::{ChunkId, DiskId, FileOffset, InodeId, NodeId, SessionId};
 use holdfast_erasure::Geometry;
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::data::{DiskGrant, DiskReservation, PutShardResponse};
@@ -196,6 +196,10 @@ pub(crate) enum Input {
     Granted(Vec<(IpAddr, DiskGrant)>),
     /// A member did not answer a reader.
     Unanswered { disk: DiskId },
+    /// A datanode did not answer a reader.
+    Unreached(NodeId),
+    /// A probe has ended.
+    Probed { node: NodeId, is_answered: bool },
     /// A disk answers reads again that had not answered the one before.
     AnswersAgain { disk: DiskId },
     /// Others were quicker than this disk, again and again.
@@ -270,6 +274,8 @@ pub(crate) struct Effects {
     pub(crate) packs: Vec<PackChunk>,
     pub(crate) puts: Vec<PutChunk>,
     pub(crate) reserve: Option<Reserve>,
+    /// Each is answered by [`Input::Probed`].
+    pub(crate) probes: Vec<(NodeId, SocketAddr)>,
     /// The volume manager is to be asked for addresses.
     pub(crate) ask_volmgr: bool,
     pub(crate) outcomes: SmallVec<[(OpId, Result<Answer, Error>); 1]>,
@@ -315,6 +321,15 @@ pub(crate) enum Note {
     SessionLost(SessionId),
     /// The session's lease ran out without an answer.
     SessionUnsure(SessionId),
+    /// The leader has confirmed such a session.
+    SessionResumed(SessionId),
+    /// A mount with strict locks has lost one.
+    ChangesRefused,
+    /// A datanode has stopped answering probes, or answers them again.
+    Path {
+        address: SocketAddr,
+        is_working: bool,
+    },
     /// A request is tried again.
     Again(String),
 }

@@ -370,6 +370,11 @@ impl Cache {
         }
     }
 
+    /// The next open of any file drops its pages.
+    pub(super) fn distrust_pages(&mut self) {
+        self.leases.values_mut().for_each(|lease| lease.has_right_pages = false);
+    }
+
     /// A handle is used: so its open has ended, and has dropped what pages had to go.
     pub(super) fn note_use(&mut self, inode: InodeId) {
         self.lease(inode).into_iter().for_each(|lease| lease.has_right_pages = true);

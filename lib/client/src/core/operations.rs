@@ -9,17 +9,16 @@ use super::{Answer, Core, Moment, OpId, State};
 use crate::Error;
 use holdfast_common::OrderedMap;
 use holdfast_common::limits::{FLUSH_DEADLINE_MS, REQUEST_DEADLINE_MS};
-use std::time::Duration;
 
-/// The same for all calls, so that the oldest has the first deadline. It is extended for flushes and writes that make progress.
-const DEADLINE: Duration = Duration::from_millis(REQUEST_DEADLINE_MS as u64);
-const FLUSH_DEADLINE: Duration = Duration::from_millis(FLUSH_DEADLINE_MS as u64);
+/// Flushes and writes that make progress may take this many timeouts.
+const FLUSH_TIMEOUTS: u32 = FLUSH_DEADLINE_MS / REQUEST_DEADLINE_MS;
 
 #[derive(Debug)]
 struct Operation {
     begun: Moment,
+    /// The timeout is the same for all calls, so that the oldest has the first deadline, unless it was extended.
     deadline: Moment,
-
+    is_extended: bool,
     position: u64,
     state: State,
 }
@@ -61,7 +60,7 @@ impl Operations {
 
     /// The operation with the earliest deadline: one that was extended, which are the oldest, or the first of the others.
     fn first_due(&self) -> Option<(OpId, &Operation)> {
-        let extended_count = self.0.iter().take_while(|(_, it)| it.deadline > it.begun + DEADLINE).count();
+        let extended_count = self.0.iter().take_while(|(_, it)| it.is_extended).count();
         self.0.iter().take(extended_count + 1).map(|(op, it)| (*op, &**it)).min_by_key(|(_, it)| it.deadline)
     }
 
@@ -114,7 +113,9 @@ impl Core {
 
     /// The new deadline of an overdue flush or write, if data has become durable recently.
     fn extension(&self, operation: &Operation) -> Option<Moment> {
-        let until = (self.writeback.flushed_at() + DEADLINE).min(operation.begun + FLUSH_DEADLINE);
+        let timeout = self.settings.timeout;
+        let until =
+            (self.writeback.flushed_at() + timeout).min(operation.begun + timeout.saturating_mul(FLUSH_TIMEOUTS));
         let waits_for_data = match &operation.state {
             State::Writing(write) => self.admission.waits_for_flush(write, &self.files, &self.cluster),
             state => matches!(state, State::Flushing { .. }),
@@ -137,7 +138,7 @@ impl Core {
                 _ => "the metadata leader did not respond",
             };
             match (self.extension(operation), self.operations.0.get_mut(&op)) {
-                (Some(until), Some(operation)) => operation.deadline = until,
+                (Some(until), Some(operation)) => (operation.deadline, operation.is_extended) = (until, true),
                 _ => self.abort(op, Error::TimedOut(why.to_owned())),
             }
         }
@@ -152,6 +153,14 @@ impl Core {
         for op in Vec::from_iter(self.operations.0.keys().copied()) {
             self.abort(op, error.clone());
         }
+    }
+
+    pub(super) fn abort_all_but_reads(&mut self, error: &Error) {
+        let is_read = |state: &State| {
+            matches!(state, State::Planning { .. } | State::Flushing { then: super::Then::Plan(..), .. })
+        };
+        let others = self.operations.0.iter().filter(|(_, it)| !is_read(&it.state)).map(|(op, _)| *op);
+        Vec::from_iter(others).into_iter().for_each(|op| self.abort(op, error.clone()));
     }
 
     /// Ends an operation with an error. It may be a write that waits for admission.

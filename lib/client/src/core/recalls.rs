@@ -23,6 +23,8 @@ const RELEASES_URGENT: usize = SESSION_LEASES_MAX / 32;
 /// An invalidation of pages that takes this long, while an own change of the file waits for other mounts, is assumed to be blocked
 /// by that change. The kernel completes it right after the change's reply (R17).
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+/// A read that has blocked a recall of pages for this long fails. The leader would end the session after 41 s (R20).
+const READ_YIELDS_AFTER: Duration = Duration::from_secs(15);
 
 /// The keys of all recalls.
 pub(crate) const ALL_RECALLS: RangeInclusive<(InodeId, u64)> = (InodeId(0), 0)..=(InodeId(u64::MAX), u64::MAX);
@@ -39,6 +41,8 @@ struct PendingRecall {
     name_loan: Option<(Loan, Moment)>,
     /// Another client has changed the file, and no conflict with a mapping has been reported for that.
     may_conflict: bool,
+    /// Since when another client has waited for its pages. Nobody waits for a new leader's precaution.
+    awaited_since: Option<Moment>,
 }
 
 #[derive(Debug, Default)]
@@ -289,10 +293,20 @@ impl Core {
         };
         let (invalidation, kernel_until) = invalidation.unzip();
         self.out.invalidations.extend(invalidation.map(|what| ((inode, number), what)));
+        let is_awaited = recall.kind() == RecallKind::Pages && !self.recalls.conflicts.is_precaution(inode);
+        let awaited_since = is_awaited.then_some(self.now);
         let may_conflict = self.recalls.check_recall(&recall, &self.files, self.now, &mut self.out);
-        self.recalls
-            .pending
-            .insert((inode, number), PendingRecall { recall, kernel_until, flushed_through, name_loan, may_conflict });
+        self.recalls.pending.insert(
+            (inode, number),
+            PendingRecall { recall, kernel_until, flushed_through, name_loan, may_conflict, awaited_since },
+        );
+    }
+
+    /// Whether a read that waits for disks must fail, so that the kernel can drop the pages of its file.
+    pub(crate) fn is_holding_up_writer(&self, handle: crate::FileHandle, now: Moment) -> bool {
+        let Some(inode) = self.files.of_handle(handle).map(|it| it.id) else { return false };
+        let recalls = self.recalls.pending.range((inode, 0)..=(inode, u64::MAX));
+        recalls.filter_map(|(_, it)| it.awaited_since).any(|since| now >= since + READ_YIELDS_AFTER)
     }
 
     pub(super) fn invalidated(&mut self, key: (InodeId, u64)) {

@@ -7,6 +7,7 @@
 //! | `Unsure` | Caches are not trusted, unflushed data is kept, and keep-alives continue. | `Live`, with the next reply |
 //! | `Closed` | The mount has closed the session, and opens no other. | |
 //!
+//! The leader suspends a silent session, and resumes it with its next keep-alive (decision 37).
 //! A timeout never ends a session here. It is lost, and `Opening` again, when the table says that it has expired, denies access, or
 //! refuses a deferred change. [`lifecycle`] lists what is lost with it. Its id and sequence numbers are kept with the requests.
 
@@ -21,7 +22,7 @@ use holdfast_common::limits::SESSION_LEASE_MS;
 use open_inodes::OpenInodes;
 use std::time::Duration;
 
-/// Silence after which the table ends a session.
+/// Time for which a renewal guarantees the session.
 const LEASE: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub(crate) struct Session {
     /// Calls fail with this until a session is opened: access is denied, the mount is fenced, or a loss has stopped it.
     failure: Option<Error>,
     stops_on_loss: bool,
+    /// A lock was lost, and the mount has strict locks.
+    pub(super) refuses_changes: bool,
     has_expired_cleanly: bool,
     pub(super) inodes: OpenInodes,
 }
@@ -96,6 +99,11 @@ impl Session {
         match call {
             _ if self.phase == Phase::Closed => Err(Error::SessionLost),
             Call::Release { .. } | Call::Sync | Call::Close => Ok(()),
+            Call::Write { .. } | Call::Mutate(_) | Call::Barrier { .. } | Call::Create { .. }
+                if self.refuses_changes =>
+            {
+                Err(Error::ReadOnly)
+            }
             _ => self.failure().map_or(Ok(()), Err),
         }
     }

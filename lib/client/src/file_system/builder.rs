@@ -14,6 +14,7 @@ use holdfast_proto::meta::{SessionKind, Tenure};
 use holdfast_proto::storage::Secret;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A mount that is being configured; see [`FileSystem::builder`].
 #[derive(Clone, Debug)]
@@ -41,6 +42,18 @@ impl MountBuilder {
     /// file's first sync on a volume with one metadata replica.
     pub fn inline_writes(self, is_on: bool) -> Self {
         Self { options: Options { inline_writes: Some(is_on), ..self.options }, ..self }
+    }
+
+    /// How long a call waits for a cluster that cannot be reached; 60 s by default. With [`Duration::MAX`], it waits until the cluster
+    /// returns, as on a hard NFS mount.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { options: Options { timeout: Some(timeout), ..self.options }, ..self }
+    }
+
+    /// Whether every change fails with [`Error::ReadOnly`] once a lock was lost, so that its holder cannot go on writing other files. Off
+    /// by default.
+    pub fn strict_locks(self, is_on: bool) -> Self {
+        Self { options: Options { has_strict_locks: is_on, ..self.options }, ..self }
     }
 
     /// Whether a slow read also fetches other shards, which trades traffic for latency. On by default.

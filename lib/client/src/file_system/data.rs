@@ -6,9 +6,10 @@ use crate::chunk_reader::{ChunkRange, Effort};
 use crate::core::effects::{Advice, Answer, Call, Input, PlanPiece, Reading};
 use crate::frame_reader::{self, stored};
 use crate::kernel::Invalidation;
+use crate::mount::Mounted;
 use crate::{Attributes, Error, FallocateMode, NewMode, NewNode, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
-use holdfast_common::limits::{FILE_BYTES_MAX, SESSION_LEASE_MS};
+use holdfast_common::limits::FILE_BYTES_MAX;
 use holdfast_common::{FileOffset, InodeId, Owner};
 use holdfast_proto::lease::LockAction;
 use holdfast_proto::meta::{Code, CopyRange, CreateNode, Extent, Fallocate, FallocateMode as ProtoMode, mutation};
@@ -18,12 +19,12 @@ use std::time::Duration;
 
 /// Times an overwrite at a full quota is tried while its file keeps being truncated.
 const WRITE_ATTEMPTS_MAX: u32 = 8;
-/// Times a read starts over because the map changed under it, or too few members answered.
+/// Times a read starts over because the map changed under it, or shards are damaged.
 const READ_ATTEMPTS_MAX: u32 = 5;
 /// From this one on, it reads page by page, which costs more and bypasses the disk cache.
 const SALVAGE_ATTEMPT: u32 = 3;
-/// A read starts over a second time no later than this. It holds a page's lock, for which a recall may wait (R20).
-const READ_AGAIN_WITHIN: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
+/// Pause of a read that waits for disks.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(500);
 /// Pause before the third time, when a fresh map alone did not help; each next one is four times as long.
 const READ_PAUSE: Duration = Duration::from_millis(100);
 
@@ -117,9 +118,9 @@ impl FileSystem {
         self.pace_read(handle, offset, length_bytes).await;
         self.mounted.count_transfer(length_bytes.into());
         let mut first_advice = Advice::default();
-        let runtime = &self.mounted.shell.runtime;
-        let last_start = runtime.now() + READ_AGAIN_WITHIN;
-        for attempt in 1.. {
+        let Mounted { shell, reader, .. } = &*self.mounted;
+        let (begun, mut attempt) = (shell.now(), 1);
+        loop {
             let (pieces, advice) = self.plan(handle, FileOffset(offset), u64::from(length_bytes), reading).await?;
             let ranges = chunk_ranges(&pieces);
             if reading == Reading::Wanted {
@@ -130,25 +131,26 @@ impl FileSystem {
                 }
             }
             let effort = Effort { is_retry: attempt > 1, is_salvage: attempt >= SALVAGE_ATTEMPT, ..Effort::of(handle) };
-            let read = frame_reader::read(&self.mounted.reader, &ranges, first_advice, effort).await;
-            // The first attempt may have waited long for a slow link.
-            let may_repeat = attempt == 1 || attempt < READ_ATTEMPTS_MAX && runtime.now() < last_start;
-            match read {
-                // The chunk may have been freed since its place was learnt (R5).
-                Err(Error::Unreadable(reason)) if may_repeat => {
-                    tracing::debug!(?handle, reason, "a read starts over with a fresh map");
-                    self.mounted.shell.put_in(Input::DoubtGroups);
-                    reading = Reading::Again;
-                    if attempt > 1 {
-                        // Groups are being asked for, or a member comes back.
-                        let pause = READ_PAUSE * 4u32.pow(attempt - 2);
-                        runtime.sleep(pause).await;
-                    }
-                }
+            let reason = match frame_reader::read(reader, &ranges, first_advice, effort).await {
+                Err(Error::Unreadable(reason)) => reason,
                 other => return Ok(put_together(pieces, other?)),
+            };
+            // It holds a page's lock, for which a recall may wait (R20).
+            let must_yield = attempt > 1 && shell.with(|core, now| core.is_holding_up_writer(handle, now));
+            // A page that the available disks can supply does not wait for the others.
+            let waits = (attempt >= SALVAGE_ATTEMPT).then(|| reader.awaits_disks(&ranges, begun)).flatten();
+            if must_yield || !waits.unwrap_or(attempt < READ_ATTEMPTS_MAX) {
+                return Err(Error::Unreadable(reason));
             }
+            // The chunk may have been freed since its place was learnt (R5).
+            tracing::debug!(?handle, reason, "a read starts over with a fresh map");
+            shell.put_in(Input::DoubtGroups);
+            if attempt > 1 {
+                // Groups are being asked for, or a member comes back.
+                shell.runtime.sleep(waits.map_or(READ_PAUSE * 4u32.pow(attempt - 2), |_| OUTAGE_PAUSE)).await;
+            }
+            (reading, attempt) = (Reading::Again, attempt + u32::from(waits.is_none()));
         }
-        Err(missing())
     }
 
     pub(super) async fn plan(

@@ -1,7 +1,7 @@
 //! Waits until all sessions have committed what they accepted before a barrier (decision 26).
 
 use super::{BLOCKED_LANE, Leases, Lessor};
-use holdfast_common::{Rights, SessionId};
+use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::control::FlushReport;
 use holdfast_proto::lease::{Barriers, RecallKind};
 use holdfast_table::{Sabotage, Table};
@@ -28,7 +28,8 @@ pub(super) struct Outage {
 impl Leases {
     /// `None` for a table without sessions, or without barriers.
     pub(crate) fn flush_report(&self, table: &Table, leads: bool) -> Option<FlushReport> {
-        let (sessions, count) = (table.sessions(), |count: usize| u32::try_from(count).unwrap_or(u32::MAX));
+        let (mut sessions, count) = (table.sessions(), |count: usize| u32::try_from(count).unwrap_or(u32::MAX));
+        sessions.retain(|session| !self.is_suspended(*session));
         let leaving = sessions.iter().filter(|id| leads && self.holders.get(id).is_some_and(|it| it.is_leaving));
         (table.has_rules() && !sessions.is_empty()).then(|| FlushReport {
             sessions_count: count(sessions.len()),
@@ -71,8 +72,20 @@ impl Lessor<'_> {
             .copied()
             .filter(|it| self.table.precedes_barrier(*it))
             .collect();
-        sessions.into_iter().filter(|session| !self.has_flushed(*session, barrier)).count() == 0
+        let is_passed = |session: &SessionId| self.has_flushed(*session, barrier) || self.is_passed_over(*session);
+        sessions.iter().map(is_passed).filter(|is_passed| !is_passed).count() == 0
             || self.all.breaks(Sabotage::BarrierNotAwaited)
+    }
+
+    /// A snapshot does without what a suspended session has buffered. New rules cannot, because they may refuse it later.
+    fn is_passed_over(&mut self, session: SessionId) -> bool {
+        let buffering = || self.all.leases.between(InodeId(0), InodeId(u64::MAX), Rights::BUFFERING);
+        let may_buffer = || self.all.absent.contains(&session) || buffering().iter().any(|key| key.1 == session);
+        if !self.all.is_suspended(session) {
+            return false;
+        }
+        let is_needed = self.table.volume().unsettled_barrier().is_some() && may_buffer();
+        !(is_needed && self.need_suspended(vec![session]))
     }
 
     fn has_flushed(&mut self, session: SessionId, barrier: u64) -> bool {

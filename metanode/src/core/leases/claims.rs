@@ -53,6 +53,9 @@ impl Lessor<'_> {
             self.announce(op);
             return Some(Claim::new(session, op, Vec::new()));
         }
+        if self.need_suspended(self.table.sessions_against(op)) {
+            return None;
+        }
         if let Op::Batch(batch) = op {
             self.lease_created(session, batch);
         }
@@ -158,9 +161,20 @@ impl Lessor<'_> {
         if self.recall_deferred(session, inode) | self.recall_ranges(session, inode, bytes) || is_held {
             self.recall(session, inode, Rights::HOLD_BACK);
             self.all.contests.want(session, inode, self.now_ms);
+            self.await_buffers(session, inode, bytes);
             return self.all.note_way(inode, false);
         }
-        !self.is_in_doubt(session, inode)
+        !self.awaits_absent(session, inode)
+    }
+
+    fn await_buffers(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) {
+        let is_in_the_way = |holder: &SessionId| {
+            self.all.rights(*holder, inode).intersects(Rights::HOLD_BACK | Rights::DEFER)
+                || self.all.ranges_of(*holder, inode).held.overlaps(bytes)
+        };
+        let holders = Vec::from_iter(self.all.others(session, inode, Rights::BUFFERING).filter(is_in_the_way));
+        holders.into_iter().for_each(|holder| self.need(holder));
+        self.all.await_recalls(session, inode);
     }
 
     /// Whether no other session believes anything of an inode but its pages and names. If one does, it is being recalled.
@@ -177,11 +191,13 @@ impl Lessor<'_> {
     }
 
     /// Whether all other sessions have dropped the pages of a file that were recalled until `since_ms`.
-    pub(crate) fn is_settled(&self, session: SessionId, inode: InodeId, since_ms: u64) -> bool {
-        let mut pending = self.all.pending(inode, RecallKind::Pages);
+    pub(crate) fn is_settled(&mut self, session: SessionId, inode: InodeId, since_ms: u64) -> bool {
         // Those of an attach stand for changes of former terms, whenever it came.
-        !pending.any(|it| it.session != session && (it.issued_ms <= since_ms || it.lapses_ms == 0))
-            && !self.is_in_doubt(session, inode)
+        let is_shown = self.all.dropping(session, inode).any(|it| it.issued_ms <= since_ms || it.lapses_ms == 0);
+        if is_shown {
+            self.all.await_recalls(session, inode);
+        }
+        !is_shown && !self.awaits_absent(session, inode)
     }
 
     fn clear(&mut self, session: SessionId, inode: InodeId, need: &Need) -> bool {

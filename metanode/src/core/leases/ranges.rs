@@ -3,7 +3,7 @@
 //! A session without the right CACHE asks the leader before every read, and commits every write. So once its pages are dropped, the
 //! leader knows every byte that its kernel can cache. A writer may buffer the bytes that no other session can show.
 
-use super::{Leases, Lessor, recall_of};
+use super::{Leases, Lessor, Pending, recall_of};
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{ByteRange, RecallKind};
 use holdfast_table::Sabotage;
@@ -42,9 +42,14 @@ impl Leases {
             || self.ranges_of(session, inode).held == ByteRange::ALL
     }
 
+    /// The recalls of pages that a writer waits for. A suspended session dropped its pages when its lease ran out.
+    pub(super) fn dropping(&self, asker: SessionId, inode: InodeId) -> impl Iterator<Item = &Pending> {
+        self.pending(inode, RecallKind::Pages).filter(move |it| it.session != asker && !self.is_suspended(it.session))
+    }
+
     /// Pages that other sessions were told to drop, and may still have.
     fn being_dropped(&self, asker: SessionId, inode: InodeId) -> impl Iterator<Item = ByteRange> {
-        self.pending(inode, RecallKind::Pages).filter(move |it| it.session != asker).map(|it| it.cached)
+        self.dropping(asker, inode).map(|it| it.cached)
     }
 
     /// Bytes that other sessions may have cached, may buffer, or are changing.
@@ -70,7 +75,11 @@ impl Lessor<'_> {
     /// Recalls the pages of every other session that may have cached these bytes. False if the writer need not wait.
     pub(super) fn recall_pages(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
         let overlaps = |reader: &SessionId| self.all.ranges_of(*reader, inode).cached.overlaps(bytes);
-        for reader in self.all.others(session, inode, Rights::READ).filter(overlaps).collect::<Vec<_>>() {
+        for reader in self.all.holders_of(session, inode, Rights::READ).filter(overlaps).collect::<Vec<_>>() {
+            if self.all.is_suspended(reader) {
+                self.send_once(reader, inode, RecallKind::Pages);
+                continue;
+            }
             self.send(reader, recall_of(RecallKind::Pages, inode));
             if !self.all.reads_unasked(reader, inode) {
                 self.all.ranges.entry((inode, reader)).or_default().cached = ByteRange::EMPTY;

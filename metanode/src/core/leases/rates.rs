@@ -55,8 +55,9 @@ impl Lessor<'_> {
         Some(self.all.rate_share.each)
     }
 
-    /// Adds the limits that clients were configured with.
-    pub(crate) fn describe_rates(&self, sessions: &mut [SessionInfo]) {
+    /// Adds the limits that clients were configured with, and which sessions are suspended.
+    pub(crate) fn describe_sessions(&self, sessions: &mut [SessionInfo]) {
+        self.all.describe_suspensions(sessions, self.now_ms);
         for info in sessions {
             let own = self.all.holders.get(&SessionId(info.session)).and_then(|it| it.rates.report.own);
             info.rates = info.rates.unwrap_or_default().or(own.unwrap_or_default()).if_any();

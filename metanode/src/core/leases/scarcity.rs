@@ -44,6 +44,9 @@ pub(super) struct Scarcity {
 impl Lessor<'_> {
     /// Recalls all reservations in these accounts, and has the next round of the upkeep purge these entries of the trash.
     pub(crate) fn demand_quota(&mut self, accounts: impl Iterator<Item = u64>, purge: Option<Purge>) {
+        let accounts = Vec::from_iter(accounts);
+        let has_reserved = |it: &SessionId| self.table.payers_in(*it, |it| accounts.contains(&it)).next().is_some();
+        self.need_suspended(self.all.suspended().filter(|it| purge.is_none() && has_reserved(it)).collect());
         let (scarcity, now_ms) = (&mut self.all.scarcity, self.now_ms);
         for account in accounts {
             // A volume whose trash keeps making way is not short of quota all the time.
@@ -59,7 +62,12 @@ impl Lessor<'_> {
     }
 
     /// Whether an orphan can be expected to be reaped soon. One that seems open may just have been closed.
+    /// A suspended session makes way if the space is [needed](Self::need_orphan).
     pub(crate) fn is_leaving(&mut self, orphan: InodeId, is_open: bool) -> bool {
+        let keepers = self.keepers_of(orphan);
+        if !keepers.is_empty() && keepers.iter().all(|it| self.all.is_suspended(*it)) {
+            return true;
+        }
         let is_held = is_open || self.all.others(SessionId(0), orphan, Rights::READ | Rights::DEFER).next().is_some();
         !is_held || self.now_ms < *self.all.scarcity.open_orphans.entry(orphan).or_insert(self.now_ms) + CLOSING_MS
     }

@@ -43,9 +43,8 @@ impl<L: LeaseAccess> Lessor<'_, L> {
 
     /// Whether the table has all that others have written to an inode. If not, it is being fetched.
     pub(crate) fn may_look(&mut self, session: SessionId, inode: InodeId) -> bool {
-        let buffering = Rights::HOLD_BACK | Rights::HOLD_RANGE | Rights::DEFER;
-        if self.all.others(session, inode, buffering).next().is_none() {
-            return !self.is_in_doubt(session, inode);
+        if self.all.others(session, inode, Rights::BUFFERING).next().is_none() {
+            return !self.awaits_absent(session, inode);
         }
         self.exclusively(|it| it.is_committed(session, inode, ByteRange::ALL)).unwrap_or(false)
     }
@@ -54,7 +53,7 @@ impl<L: LeaseAccess> Lessor<'_, L> {
     pub(super) fn record(&mut self, session: SessionId, inode: InodeId, held: Rights, rights: Rights) {
         let lease = Lease { rights, stamp: self.stamp };
         if !rights.contains(held) || !(held | READING).contains(rights) {
-            self.exclusively(|it| it.all.set(session, inode, lease));
+            self.exclusively(|it| it.set_lease(session, inode, lease));
         } else if !rights.is_empty() && !self.needs_exclusive {
             self.all.leases.widen(session, inode, lease);
         }

@@ -4,6 +4,7 @@ mod concurrent;
 mod replicas;
 mod scarcity;
 mod sharing;
+mod suspension;
 
 use super::grants::FIRST_LISTED_MAX;
 use super::*;

@@ -84,7 +84,12 @@ impl Lessor<'_> {
         let asks = matches!(request.action(), LockAction::Test | LockAction::Try | LockAction::Wait);
         let (inode, downgrading) = (InodeId(request.lock.unwrap_or_default().inode), &self.all.downgrading);
         let is_behind = !downgrading.contains_key(&session) && downgrading.values().any(|file| *file == inode);
-        if asks && (is_behind || self.is_in_doubt(session, inode)) {
+        if asks && is_behind {
+            let ahead = downgrading.iter().filter(|(_, file)| **file == inode).map(|(session, _)| *session);
+            self.need_suspended(ahead.collect());
+            return None;
+        }
+        if asks && (self.awaits_absent(session, inode) || self.awaits_lockers(session, request)) {
             return None;
         }
         self.all.downgrading.remove(&session);
@@ -96,6 +101,21 @@ impl Lessor<'_> {
         let answer = LockAnswer { conflict, ..last.1 };
         self.wake_waiters();
         Some(answer)
+    }
+
+    /// Needs the locks in a request's way. True if it would be refused for one that is about to end, with its suspended session.
+    fn awaits_lockers(&mut self, session: SessionId, request: &LockRequest) -> bool {
+        if self.all.holders.get(&session).is_none_or(|holder| request.number <= holder.last_lock.0) {
+            return false;
+        }
+        let wanted = Lock { session: session.0, ..request.lock.unwrap_or_default() };
+        let mut lockers = Vec::from_iter(self.all.locks.conflicts(wanted).map(|held| SessionId(held.session)));
+        lockers.retain(|locker| *locker != session);
+        if request.action() != LockAction::Wait {
+            return self.need_suspended(lockers);
+        }
+        lockers.into_iter().for_each(|locker| self.need(locker));
+        false
     }
 
     /// A page of locks, of whole files.

@@ -179,6 +179,29 @@ impl Table {
         self.sessions.iter().map(|(id, _)| *id).collect()
     }
 
+    /// The kind of an open session.
+    #[must_use]
+    pub fn session_kind(&self, session: SessionId) -> Option<holdfast_proto::meta::SessionKind> {
+        self.sessions.get(&session)?.kind.try_into().ok()
+    }
+
+    /// The sessions for whose tenure or snapshot hold this operation would be refused.
+    #[must_use]
+    pub fn sessions_against(&self, op: &holdfast_proto::meta::mutation::Op) -> Vec<SessionId> {
+        use holdfast_proto::meta::{OpenSession, mutation::Op};
+        use holdfast_proto::volume::{Manage, manage::Change};
+        match op {
+            Op::OpenSession(OpenSession { tenure: Some(new), .. }) if new.begins && new.token != self.volume.tenure => {
+                self.volume.tenure_sessions(&self.sessions).collect()
+            }
+            Op::Manage(Manage { change: Some(Change::DeleteSnapshot(id)) }) => {
+                let holds = self.volume.snapshot_holds.iter().filter(|it| it.snapshot == *id);
+                holds.map(crate::state::hold_owner).collect::<Option<_>>().unwrap_or_default()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// The open sessions, as people are shown them.
     #[must_use]
     pub fn session_infos(&self) -> Vec<SessionInfo> {
@@ -189,6 +212,7 @@ impl Table {
             kind: session.kind,
             opened_ns: session.opened_ns,
             protocol_level: None,
+            suspended_ms: None,
             rates: self.assigned_rates(*id),
             credential: session.owner.as_ref().map(|owner| owner.name.clone()),
         };

@@ -14,7 +14,7 @@ pub(crate) use tenure::is_tenure_refusal;
 
 use super::sessions::Sessions;
 use super::snapshots::Catalog;
-use crate::level::{LIMITS_LEVEL, PAGES_LEVEL, RECLAIMING_LEVEL, names_trash_limits};
+use crate::level::{LIMITS_LEVEL, PAGES_LEVEL, RECLAIMING_LEVEL, names_trash_limits, session_policy};
 use crate::records::narrow_u8;
 use crate::{Broken, Denial, Outcome, RestoreError, broken};
 use holdfast_common::limits::FEATURE_LEVEL;
@@ -57,6 +57,7 @@ const FIRST_POLICY: &Policy = &Policy {
     replica: None,
     replications: Vec::new(),
     rates: None,
+    sessions: None,
 };
 
 /// The stored [`Governance`] is read through [`Deref`].
@@ -233,6 +234,8 @@ impl Volume {
         self.stored().policy = Some(Policy {
             version: new.version.wrapping_add(1),
             rates: self.rates_to_store(new),
+            // An earlier release drops the field.
+            sessions: session_policy(if new.sessions.is_some() { new } else { self.policy() }),
             ..self.with_trash_limits(new)
         });
         Ok(())

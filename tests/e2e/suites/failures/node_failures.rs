@@ -153,12 +153,10 @@ fn a_metanode_that_lost_its_log_comes_back_by_itself_and_votes(room: &mut Room) 
     });
 }
 
-/// A mount is silent for longer than its session lives, with data that it could not flush. That is lost with the session, and the
+/// A silent mount has data that it could not flush, and another needs the file. The data is lost with the session, and the
 /// writer's fsync says so once, whoever closed the file meanwhile.
 fn a_lost_write_is_reported_to_its_writer_although_a_reader_closed_first(room: &mut Room) {
     use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
-    /// The table ends a session that was silent for 33 s.
-    const SILENCE: Duration = seconds(45);
     let cluster = room.cluster();
     let second = cluster.mount_again("demo");
     let path = second.point().join("reported");
@@ -172,8 +170,7 @@ fn a_lost_write_is_reported_to_its_writer_although_a_reader_closed_first(room: &
     // The keeper would replace a worker that is frozen alone.
     let mount = [second.pid(), second.worker()];
     assert!(mount.iter().all(|pid| processes::signal(*pid, SIGSTOP)));
-    // The time itself is the case.
-    std::thread::sleep(SILENCE);
+    assert_eq!(std::fs::metadata(cluster.mount().join("reported")).expect("the file exists").len(), 0);
     assert!(mount.iter().all(|pid| processes::signal(*pid, SIGCONT)));
     drop(reader);
     let lost = writer.sync_all().expect_err("what was written is lost, and fsync says that all is well");

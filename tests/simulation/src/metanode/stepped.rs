@@ -219,6 +219,10 @@ impl SteppedMetanode {
         self.platform.node().state(group).map(|machine| look(machine.table()))
     }
 
+    pub(crate) fn suspended(&self, volume: VolumeId) -> Vec<SessionId> {
+        self.context.suspended(volume)
+    }
+
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
     pub(crate) fn shunned(&self, volume: VolumeId) -> OrderedSet<SessionId> {
         self.context.shunned(volume)

@@ -8,11 +8,14 @@ use holdfast_client::{Error, FileHandle, Lock, NewNode, OpenMode, WriteAt};
 use super::{Desk, RETRY_PAUSE, for_all};
 use crate::kernel::{Cell, Model, OpenFile, PAGES, Place, session_of};
 use crate::machines::CLIENTS;
+use crate::scenario::Feature;
 
 const _: () = assert!(CLIENTS as u64 == PAGES, "each client writes a page of its own");
 /// Changes are seldom enough for leases to be granted between them.
 const CHANGE_PAUSE_MS: u64 = 4_000;
 const LOOK_PAUSE_MS: u64 = 300;
+/// So many that some are first changed while the other client is suspended.
+const CACHED_INODES: usize = 32;
 
 /// Runs until the programs are to stop.
 pub(crate) async fn share(mut desk: Desk) {
@@ -20,6 +23,9 @@ pub(crate) async fn share(mut desk: Desk) {
     desk.truth().sharing.kernels.insert(desk.client, Arc::downgrade(kernel));
     // Other programs change the directories in the root all the time.
     let top = make(&desk, InodeId::ROOT, "shared", NewNode::Directory).await;
+    if desk.truth().demands.features.has(Feature::OnlyCaches) {
+        return use_caches(desk, kernel, top).await;
+    }
     let name = &(make(&desk, top, "names", NewNode::Directory).await, b"name".to_vec());
     let stage = make(&desk, top, &format!("stage{}", desk.client), NewNode::Directory).await;
     let owned = [make(&desk, top, "owned0", NewNode::Fifo).await, make(&desk, top, "owned1", NewNode::Fifo).await];
@@ -95,6 +101,25 @@ async fn look(mut desk: Desk, kernel: &Model, name: &Place, owned: [InodeId; CLI
     }
 }
 
+async fn use_caches(mut desk: Desk, kernel: &Model, top: InodeId) {
+    let mut inodes = Vec::new();
+    for number in 0..CACHED_INODES {
+        inodes.push(make(&desk, top, &format!("cached{number}"), NewNode::Fifo).await);
+    }
+    while desk.goes_on() {
+        for inode in &inodes {
+            stat(&desk, kernel, *inode).await;
+        }
+        desk.pause(CHANGE_PAUSE_MS / 2).await;
+        let own = inodes[desk.random.index(CACHED_INODES / CLIENTS) * CLIENTS + desk.client];
+        let number = desk.truth().sharing.number();
+        if kernel.set_owner(own, number).await.is_ok() {
+            let writer = writer(&desk);
+            desk.truth().sharing.raised(Cell::Owner(own), number.into(), writer);
+        }
+    }
+}
+
 async fn stat(desk: &Desk, kernel: &Model, inode: InodeId) {
     let cells = [Cell::Owner(inode), Cell::Size(inode)].map(|cell| (cell, desk.truth().sharing.register(cell)));
     let Ok(seen) = kernel.stat(inode).await else { return };
@@ -127,7 +152,8 @@ async fn use_sizes(mut desk: Desk, kernel: &Model, top: InodeId) {
 async fn extend(desk: &mut Desk, kernel: &Model, inode: InodeId) {
     while desk.goes_on() {
         desk.pause(CHANGE_PAUSE_MS).await;
-        let Ok(file) = kernel.open(inode, true).await else { continue };
+        let now = desk.truth().now;
+        let Ok(file) = kernel.open(inode, true, now).await else { continue };
         for _ in 0..=desk.random.below(4) {
             let (size_bytes, writer) = (desk.truth().sharing.number().into(), writer(desk));
             if kernel.extend(file, size_bytes).await.is_ok() {
@@ -145,7 +171,8 @@ async fn use_pages(mut desk: Desk, kernel: &Model, inode: InodeId) {
     while desk.goes_on() {
         desk.pause(CHANGE_PAUSE_MS / 3).await;
         let (writes, own) = (desk.random.chance(50), desk.client as u64);
-        let Ok(file) = kernel.open(inode, writes).await else { continue };
+        let now = desk.truth().now;
+        let Ok(file) = kernel.open(inode, writes, now).await else { continue };
         // Such a file is still open when the next leader has been elected.
         let is_pressed = desk.truth().sharing.is_pressed;
         for _ in 0..=desk.random.below(if is_pressed { 96 } else { 16 }) {
@@ -177,7 +204,8 @@ async fn write_regions(mut desk: Desk, kernel: &Model, top: InodeId, name: &str)
     let inode = make(&desk, top, name, NewNode::File).await;
     while desk.goes_on() {
         desk.pause(LOOK_PAUSE_MS).await;
-        let Ok(file) = kernel.open(inode, true).await else { continue };
+        let now = desk.truth().now;
+        let Ok(file) = kernel.open(inode, true, now).await else { continue };
         while desk.goes_on() && !desk.random.chance(2) {
             let (own, any) = (desk.client as u64, desk.random.below(PAGES));
             match desk.random.below(100) {
@@ -210,7 +238,7 @@ async fn read_page(desk: &Desk, kernel: &Model, (inode, page): (InodeId, u64), f
     let before = desk.truth().sharing.register(Cell::Page(inode, page));
     let Ok(seen) = kernel.read(file, page).await else { return };
     let mut truth = desk.truth();
-    if !seen.is_cached || truth.is_unbroken(file.opened_under) {
+    if !seen.is_cached || truth.protects_pages(file.opened_under) {
         truth.saw_number(desk.client, Cell::Page(inode, page), seen.value, before);
         truth.sharing.cached_count += u64::from(seen.is_cached);
     }

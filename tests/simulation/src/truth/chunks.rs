@@ -24,6 +24,8 @@ pub(crate) const PATIENCE: Patience = Patience {
     // Files are small.
     split_extents_min: 2,
     cooling_ms: 500,
+    // Longer than most faults.
+    session_limit_ms: 30_000,
 };
 /// Chunks freed by one entry, at most.
 const FREED_MAX: usize = 1 << 20;

@@ -36,6 +36,8 @@ pub(crate) struct Sharing {
     pub(crate) has_news: bool,
     /// For the session of a crashed worker, the one that took over before it could expire.
     pub(crate) heirs: OrderedMap<u64, u64>,
+    /// The last time at which a leader had each session suspended.
+    pub(crate) suspended_at: OrderedMap<u64, u64>,
     /// Session that holds the lock.
     pub(crate) locker: u64,
     /// Records that were appended and synced.
@@ -122,6 +124,24 @@ impl Truth {
         {
             self.sharing.registers.entry(cell).and_modify(|register| register.shown = register.shown.max(value));
         }
+    }
+
+    /// A leader has these sessions suspended.
+    pub(crate) fn follow_suspensions(&mut self, sessions: &[holdfast_common::SessionId], now: u64) {
+        for session in sessions {
+            self.counts.suspended_sessions += u64::from(self.sharing.suspended_at.insert(session.0, now).is_none());
+        }
+    }
+
+    /// Whether a session, or its heir, has been suspended since a time.
+    pub(crate) fn was_suspended(&self, session: u64, since: u64) -> bool {
+        self.sharing.suspended_at.get(&session).is_some_and(|at| *at >= since)
+            || self.sharing.heirs.get(&session).is_some_and(|heir| self.was_suspended(*heir, since))
+    }
+
+    /// Whether writers have waited for a file's pages ever since it was opened.
+    pub(crate) fn protects_pages(&self, opening: crate::kernel::Opening) -> bool {
+        self.is_unbroken(opening.session) && !self.was_suspended(opening.session, opening.at)
     }
 
     /// Whether a session, or its heir, still protects open files and cached pages. A mount that stood still until its session had ended

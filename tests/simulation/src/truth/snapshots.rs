@@ -36,6 +36,7 @@ pub(crate) type Image = OrderedMap<InodeId, Node>;
 
 /// The changes that had returned when a snapshot was requested.
 struct Request {
+    at: u64,
     files: Vec<Promise>,
     /// Sessions that each client had lost when it mounted. With a further one it may lose writes.
     losses: [u64; CLIENTS],
@@ -54,6 +55,7 @@ impl Truth {
     /// Returns the name for a snapshot that is about to be requested.
     pub(crate) fn request_snapshot(&mut self) -> String {
         let request = Request {
+            at: self.now,
             files: self.files.promises(),
             losses: std::array::from_fn(|client| self.clients[client].losses),
             trees: self.trees.live.iter().map(|(number, tree)| (*number, tree.returned)).collect(),
@@ -90,13 +92,19 @@ impl Truth {
     fn check_request(&mut self, request: &Request, image: &Image) -> Result<(), String> {
         for promise in &request.files {
             let Some(node) = image.get(&promise.inode) else { continue };
-            let is_intact = |client| self.losses_of(&key_of(client)) == request.losses[client];
+            let is_intact = |client| {
+                self.losses_of(&key_of(client)) == request.losses[client]
+                    && !self.session_of(client).is_some_and(|session| self.was_suspended(session, request.at))
+            };
             let with_unsynced = promise.writer.is_some_and(is_intact) && !self.room.may_run_out;
             self.counts.unsynced_files_in_snapshots += u64::from(with_unsynced);
             self.files.file(promise.inode).keeps(promise, &node.content, with_unsynced)?;
         }
         for (number, returned) in &request.trees {
-            let Some(tree) = self.trees.live.get(number) else { continue };
+            let Some(tree) = self.trees.live.get(number).filter(|it| !self.was_suspended(it.session, request.at))
+            else {
+                continue;
+            };
             let owners = super::trees::owners_in(self.log.table(), &tree.places);
             if !tree.states[*returned..].contains(&owners) {
                 return Err(format!("tree {number} has {owners:?}"));

@@ -24,7 +24,7 @@ impl World {
                         truth.sharing.last_rename(&place).inspect(|low| truth.saw_name(client, &place, inode, *low));
                         continue;
                     }
-                    Cached::Page { opened_under, .. } if !truth.is_unbroken(opened_under) => continue,
+                    Cached::Page { opened_under, .. } if !truth.protects_pages(opened_under) => continue,
                     Cached::Page { cell, value, .. } | Cached::Attribute(cell, value) => (cell, value),
                 };
                 let now = truth.sharing.register(cell);

@@ -1,7 +1,7 @@
 //! The seeds that every run of the tests goes through.
 
 use holdfast_common::test_size::short_or_long;
-use holdfast_simulation::{Coverage, Options, Report, in_parallel, run};
+use holdfast_simulation::{Coverage, Feature, Options, Report, Scenario, in_parallel, run};
 
 const JOBS: usize = 2;
 
@@ -29,4 +29,15 @@ fn one_seed_gives_one_trace() {
     again.reverse();
     assert_eq!(first, again);
     assert_ne!(first[0].trace, first[1].trace);
+}
+
+#[test]
+fn a_silent_client_whose_session_nobody_needs_resumes() {
+    let scenario = Scenario::of(&[Feature::Sharing, Feature::OnlyCaches, Feature::Silence, Feature::Brief]);
+    let (options, mut coverage) = (Options { scenario, ..Options::default() }, Coverage::default());
+    for seed in 0..short_or_long(8, 200) {
+        coverage.add(&run(seed, options).unwrap_or_else(|why| panic!("{why}\n    {}", options.command(seed))).coverage);
+        assert_eq!(coverage.session_expiries, 0, "{}", options.command(seed));
+    }
+    assert!(coverage.suspended_sessions > 0);
 }

@@ -4,12 +4,14 @@
 //! manager thinks of a node is a preference: a member that it calls dead is used when there are too few others, because this
 //! client may reach it all the same.
 
+mod paths;
 mod zones;
 
 use crate::core::Moment;
 use holdfast_common::{DiskId, GroupId, NodeId, OrderedMap, OrderedSet};
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot, GroupState, NodeAddress};
+pub(crate) use paths::PROBE_TIMEOUT;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,6 +77,8 @@ pub(crate) struct Members {
     /// Of addresses and liveness, as the table told them last: equal for equal ones, not ordered.
     nodes_version: u64,
     health: OrderedMap<DiskId, Health>,
+    /// Datanodes that are avoided until they answer a probe.
+    suspects: OrderedMap<NodeId, paths::Suspect>,
     /// Disks that had no room for some write, and how long they are taken for full.
     full_until: OrderedMap<DiskId, Moment>,
     home: Home,
@@ -154,7 +158,7 @@ impl Members {
     /// of those thought alive and not full if there are so many; otherwise the others, too. A single slow one is worth a narrower stripe.
     pub(crate) fn usable(&self, group: &BlockGroup, wanted: usize, now: Moment) -> Vec<Member> {
         let mut members = self.all(group);
-        members.retain(|member| !self.is_avoided(member.disk, now));
+        members.retain(|member| !self.is_suspect(member, now));
         let is_good = |member: &Member| member.alive && !member.full;
         if members.iter().filter(|member| is_good(member)).count() >= wanted {
             members.retain(is_good);
@@ -192,7 +196,7 @@ impl Members {
 
     /// Whether a read should turn to other members first.
     pub(crate) fn is_doubtful(&self, member: &Member, now: Moment) -> bool {
-        !member.alive || member.slow || self.is_avoided(member.disk, now)
+        !member.alive || member.slow || self.is_suspect(member, now)
     }
 
     /// Disks that have failed again and again, up to a moment ago.
@@ -200,6 +204,10 @@ impl Members {
         let is_unreached =
             |health: &Health| health.failures >= UNREACHED_FAILURES_MIN && now < health.avoid_until + UNREACHED_TIME;
         self.health.iter().filter(|(_, health)| is_unreached(health)).map(|(disk, _)| disk.0).collect()
+    }
+
+    fn is_suspect(&self, member: &Member, now: Moment) -> bool {
+        self.suspects.contains_key(&member.node) || self.is_avoided(member.disk, now)
     }
 
     fn is_avoided(&self, disk: DiskId, now: Moment) -> bool {

@@ -26,6 +26,7 @@ bitflags::bitflags! {
         const SYNC = 1 << 3;
         /// The handle holds a lock.
         const LOCKED = 1 << 4;
+        /// The handle has lost a lock, or the mount refuses changes for that reason.
         const LOCK_LOST = 1 << 5;
         /// The handle's file was never created, or has been reaped.
         const FILE_LOST = 1 << 6;

@@ -37,7 +37,8 @@ impl Core {
     pub(super) fn record(&self, key: Key) -> Option<Record> {
         match key {
             Key::Mount => {
-                Some(Record { flags: self.asyncdirs.lost.mount_flags(), number: self.files.last_handle(), label: 0 })
+                let flags = self.asyncdirs.lost.mount_flags() | Flags::LOCK_LOST.when(self.session.refuses_changes);
+                Some(Record { flags, number: self.files.last_handle(), label: 0 })
             }
             Key::Session(id) => {
                 (self.requests.session() == Some(id) || self.handover.unfenced.contains(&id)).then(Record::default)
@@ -63,6 +64,7 @@ impl Core {
                 Key::Mount => {
                     self.files.restore_last_handle(record.number);
                     self.asyncdirs.lost.restore_mount(record.flags);
+                    self.session.refuses_changes |= record.flags.contains(Flags::LOCK_LOST);
                 }
                 Key::Session(id) if self.requests.session() == Some(id) => {}
                 Key::Session(id) => _ = self.handover.unfenced.insert(id),
@@ -71,6 +73,7 @@ impl Core {
                     self.session.inodes.count_open(InodeId(record.number));
                     if record.flags.contains(Flags::LOCKED) && self.locks.handles_on(record.number).next().is_none() {
                         self.files.revoke(handle, Error::LockLost);
+                        self.lock_lost();
                     }
                 }
                 Key::Inode(id) => {

@@ -163,9 +163,10 @@ impl Core {
     }
 
     pub(crate) fn paging(&mut self, handle: FileHandle) -> Paging {
+        let is_live = self.session.lease_left(self.now).is_some();
         match self.files.file(handle).ok().and_then(|file| self.cache.lease(file.inode)) {
             Some(lease) if lease.is_shared => Paging::Bypass,
-            Some(lease) if lease.has_right_pages => Paging::Keep,
+            Some(lease) if lease.has_right_pages && is_live => Paging::Keep,
             _ => Paging::Drop,
         }
     }

@@ -1,15 +1,17 @@
 //! Starts each kind of call, and continues it after a wait.
 
-use super::{DEADLINE, Operation};
+use super::Operation;
 use crate::core::{Answer, Asker, Call, Core, OpId, Sabotage, Seek, State, Then};
 use crate::{Error, FileHandle};
 use holdfast_proto::meta::{CloseSession, mutation};
 
 impl Core {
     pub(in crate::core) fn begin(&mut self, op: OpId, call: Call) {
-        let (begun, deadline) = (self.now, self.now + DEADLINE);
+        let (begun, deadline) = (self.now, self.now + self.settings.timeout);
         let position = self.asyncdirs.journal.end();
-        self.operations.0.insert(op, Box::new(Operation { begun, deadline, position, state: State::Starting }));
+        self.operations
+            .0
+            .insert(op, Box::new(Operation { begun, deadline, is_extended: false, position, state: State::Starting }));
         self.dispatch(op, call).unwrap_or_else(|error| self.finish(op, Err(error)));
     }
 

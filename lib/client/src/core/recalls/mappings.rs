@@ -29,6 +29,10 @@ impl Conflicts {
         self.attached.extend(files.iter().filter(is_recalled).map(|file| InodeId(file.inode)));
     }
 
+    pub(super) fn is_precaution(&self, inode: InodeId) -> bool {
+        self.attached.contains(&inode)
+    }
+
     fn admit_warning(&mut self, inode: InodeId, now: Moment) -> bool {
         self.warned.retain(|(_, at)| now < *at + WARNING_PERIOD);
         let is_due = self.warned.len() < FILES_MAX && self.warned.iter().all(|(named, _)| *named != inode);

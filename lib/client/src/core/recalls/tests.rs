@@ -139,3 +139,41 @@ fn mapped_pages_conflict_with_a_write_of_another_client_until_they_are_committed
         assert_eq!(conflicts.count(), count, "{steps}");
     }
 }
+
+#[test]
+fn pages_from_before_a_lapse_of_the_lease_are_not_kept_even_if_they_were_used_meanwhile() {
+    let (mut bench, handle) = attached(Sabotage::None);
+    bench.core.cache.note_use(FILE);
+    assert_eq!(bench.core.paging(handle), crate::kernel::Paging::Keep);
+    bench.core.session.make_unsure();
+    assert_eq!(bench.core.paging(handle), crate::kernel::Paging::Drop);
+    bench.later(Duration::from_secs(1));
+    assert!(bench.notes.contains(&Note::SessionResumed(bench.session.into())));
+    assert_eq!((bench.core.paging(handle), bench.invalidations.len()), (crate::kernel::Paging::Drop, 1));
+}
+
+#[test]
+fn a_waiting_read_yields_to_a_writer_but_not_to_the_precaution_of_a_new_leader() {
+    let (mut bench, handle) = attached(Sabotage::None);
+    for (stamp, yields) in [(1, false), (2, true)] {
+        renew(&mut bench, vec![Recall { stamp, kind: RecallKind::Pages.into(), inode: FILE.0, ..Recall::default() }]);
+        let yields_after = |wait| bench.core.is_holding_up_writer(handle, bench.now + wait);
+        assert_eq!([super::READ_YIELDS_AFTER / 2, super::READ_YIELDS_AFTER].map(yields_after), [false, yields]);
+    }
+}
+
+#[test]
+fn strict_locks_refuse_all_changes_after_a_lock_was_lost_and_not_after_any_other_loss() {
+    for (has_strict_locks, is_locked) in [(true, true), (true, false), (false, true)] {
+        let (mut bench, handle) = attached(Sabotage::None);
+        let lock = holdfast_proto::lease::Lock { inode: FILE.0, handle: handle.0, ..Default::default() };
+        bench.core.settings.has_strict_locks = has_strict_locks;
+        bench.core.locks.restore(&Vec::from_iter(is_locked.then_some(lock)), 0);
+        bench.core.session_lost(bench.session.into());
+        bench.step(Input::Tick);
+        let refuses = has_strict_locks && is_locked;
+        let change = bench.begin(Call::Mutate(holdfast_proto::meta::mutation::Op::Unlink(Default::default())));
+        assert_eq!(bench.done(change) == Some(Err(crate::Error::ReadOnly)), refuses);
+        assert_eq!(crate::core::handover::tests::recovered(&bench.ledger).core.session.refuses_changes, refuses);
+    }
+}

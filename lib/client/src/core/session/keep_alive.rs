@@ -1,5 +1,6 @@
 //! Keep-alives. They renew the lease and report closed inodes, and their replies describe the table.
 
+use super::Phase;
 use crate::core::{Asker, Core, Moment, Note, ReadResult, Sabotage};
 use holdfast_common::Term;
 use holdfast_common::limits::SESSION_KEEPALIVE_MS;
@@ -31,6 +32,7 @@ impl Core {
             attach: attach.is_some(),
             attach_term: attach.map(|term| term.0),
             unreached_disks: self.cluster.members.unreached(self.now),
+            can_resume: true,
         };
         // A table with one replica may get more. Once that one has failed, the volume manager may be gone too.
         self.out.ask_volmgr |= self.requests.replicas_count() == 1 || self.cluster.is_volmgr_due(self.now);
@@ -48,7 +50,14 @@ impl Core {
         self.session.keep_alive = None;
         self.session.inodes.end_releases(answer.is_ok());
         let Ok(response) = answer else { return };
+        let was_unsure = self.session.phase == Phase::Unsure;
         self.renew_lease(sent);
+        if was_unsure && self.session.phase == Phase::Live {
+            self.out.notes.push(Note::SessionResumed(self.session_id()));
+            // Others may have changed files without waiting for their recalls.
+            self.cache.distrust_pages();
+            self.drop_all_pages();
+        }
         self.learn_features(&response);
         self.writeback.chunk_ids.skip_below(response.floor);
         if self.cluster.members.is_behind(response.groups_changes, response.nodes_version) {
@@ -68,7 +77,7 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::session::{LEASE, Phase, Session};
+    use crate::core::session::{LEASE, Session};
 
     #[test]
     fn a_session_is_unsure_a_lease_after_its_last_answered_keep_alive_was_sent() {

@@ -82,6 +82,9 @@ impl Core {
             self.session.has_expired_cleanly = is_clean && self.session.lease_left(self.now).is_none();
         }
         self.stop_for_loss(&Error::SessionLost);
+        if self.recalls.has_leases() && !self.locks.all().is_empty() {
+            self.lock_lost();
+        }
         self.cancel_keep_alive();
         self.session.losses_count += 1;
         self.files.touched.push(Key::Session(id));
@@ -114,6 +117,15 @@ impl Core {
         }
         self.stop(error);
         self.session_lost(self.session_id());
+    }
+
+    /// With strict locks, no change is made from here on, not even one that is already waiting.
+    pub(in crate::core) fn lock_lost(&mut self) {
+        if self.settings.has_strict_locks && !std::mem::replace(&mut self.session.refuses_changes, true) {
+            self.files.touched.push(Key::Mount);
+            self.out.notes.push(Note::ChangesRefused);
+            self.abort_all_but_reads(&Error::SessionLost);
+        }
     }
 
     /// Must precede the release of the operations that wait for the lost data, which would otherwise continue.

@@ -38,6 +38,7 @@ pub(crate) struct Bench {
     pub(crate) packs: Vec<PackChunk>,
     pub(crate) puts: Vec<PutChunk>,
     pub(crate) reserves: Vec<Reserve>,
+    probes: Vec<NodeId>,
     pub(crate) told: OrderedMap<OpId, Told>,
     pub(crate) notes: Vec<Note>,
     pub(crate) invalidations: Vec<((InodeId, u64), Invalidation)>,
@@ -82,6 +83,8 @@ pub(crate) fn settings() -> Settings {
         async_directories: false,
         is_standby: false,
         tenure: None,
+        has_strict_locks: false,
+        timeout: DEADLINE,
         seed: 1,
         sabotage: Sabotage::None,
     }
@@ -178,6 +181,7 @@ impl Bench {
             packs: Vec::new(),
             puts: Vec::new(),
             reserves: Vec::new(),
+            probes: Vec::new(),
             told: OrderedMap::new(),
             notes: Vec::new(),
             invalidations: Vec::new(),
@@ -206,6 +210,7 @@ impl Bench {
         self.packs.extend(effects.packs);
         self.puts.extend(effects.puts);
         self.reserves.extend(effects.reserve);
+        self.probes.extend(effects.probes.iter().map(|(node, _)| *node));
         self.notes.extend(effects.notes);
         self.volmgr_asked += u32::from(effects.ask_volmgr);
         for (op, outcome) in effects.outcomes {
@@ -233,6 +238,8 @@ impl Bench {
                 Input::Answered { attempt: send.attempt, answer }
             } else if let Some(free_bytes) = self.free_bytes.filter(|_| !self.reserves.is_empty()) {
                 Input::Granted(grants(&self.reserves.remove(0), free_bytes))
+            } else if let Some(node) = self.probes.pop() {
+                Input::Probed { node, is_answered: true }
             } else {
                 return;
             };

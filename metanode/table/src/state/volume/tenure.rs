@@ -10,7 +10,7 @@ use holdfast_common::SessionId;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, Tenure};
 
-/// A holder needs one session, and those of its crashed processes expire within seconds.
+/// A holder needs one session, and ends those of its crashed processes.
 const SESSIONS_MAX: usize = 256;
 
 /// These refusals are responses, because they have a detail. Like all others, they must not advance the table's time.
@@ -19,7 +19,7 @@ pub(crate) fn is_tenure_refusal(op: &Op, response: &MutateResponse) -> bool {
 }
 
 impl Volume {
-    fn tenure_sessions(&self, sessions: &Sessions) -> impl Iterator<Item = SessionId> {
+    pub(crate) fn tenure_sessions(&self, sessions: &Sessions) -> impl Iterator<Item = SessionId> {
         self.governance.tenure_sessions.iter().map(|id| SessionId(*id)).filter(|id| sessions.contains(id))
     }
 

@@ -140,7 +140,7 @@ def test_a_mount_that_is_evicted_before_its_recovery_is_reported_as_fenced(clust
 
 
 def test_a_silent_node_returns_only_if_no_other_has_taken_over(cluster, controller, node, other):
-    # All three share one wait for the expiry.
+    # All three share one wait for the suspension.
     volumes = kept, taken, suspended = [controller.create() for _ in range(3)]
     with Node(cluster) as third:
         targets = {kept: claim(node, kept), taken: claim(node, taken), suspended: claim(third.start(), suspended)}
@@ -148,14 +148,14 @@ def test_a_silent_node_returns_only_if_no_other_has_taken_over(cluster, controll
             append(target, b"old")
         third.mounter.stop(signal.SIGTERM)
         with frozen(node.workers()):
-            wait_for(lambda: not any(clients(cluster, it) for it in volumes))
+            wait_for(lambda: all(client["suspended_ms"] for it in volumes for client in clients(cluster, it)))
             for volume in (taken, suspended):
                 target = claim(other, volume)
                 append(target, b" new")
                 other.unmount(volume, target)
         third.mounter.start()
         wait_for(lambda: is_fenced(targets[taken]) and is_fenced(targets[suspended]))
-        wait_for(lambda: clients(cluster, kept))
+        wait_for(lambda: any(it["suspended_ms"] is None for it in clients(cluster, kept)))
         append(targets[kept], b" again")
         # A new pod may take a free volume back.
         for owner, volume in ((node, taken), (third, suspended)):

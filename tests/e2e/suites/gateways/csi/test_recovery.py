@@ -104,7 +104,7 @@ def test_a_mounter_that_returns_after_the_lease_loses_only_locks(cluster, contro
     pod = Pod(node, target)
     assert pod("lock = open('lock', 'wb', 0); fcntl.flock(lock, fcntl.LOCK_EX); file.write(b', unsynced')") == "ok"
     node.mounter.stop(signal.SIGTERM)
-    wait_for(lambda: not cluster.admin("client", "list", volume.split(":")[0]))
+    wait_for(lambda: all(it["suspended_ms"] for it in cluster.admin("client", "list", volume.split(":")[0])))
     node.mounter.start()
     assert [pod("file.write(b', later'); os.fsync(file)"), pod("lock.write(b'x')")] == ["ok", "EIO"]
     assert (target / "file").read_text() == "synced, unsynced, later"

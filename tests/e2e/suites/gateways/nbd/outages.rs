@@ -23,7 +23,7 @@ fn signal_all(pids: &[u32], signal: Signal) {
 
 fn an_export_resumes_after_an_outage_unless_writes_were_lost_or_its_image_was_used(room: &mut Room) {
     let site = Site::of(room.cluster());
-    site.ok("holdfast volume create paused");
+    site.ok("holdfast volume create paused --session-limit 11s");
     let exports = ["idle", "left", "lost", "taken", "modified", "resized", "deleted"].map(|name| {
         site.ok(&format!("holdfast image create paused/{name} --size 4M"));
         let server = site.serve(&format!("paused/{name} --socket {name}"));

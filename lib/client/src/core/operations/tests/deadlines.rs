@@ -90,3 +90,14 @@ fn an_operation_that_has_ended_is_not_ended_again_by_its_deadline() {
     bench.later(DEADLINE * 2);
     assert!(bench.told.is_empty());
 }
+
+#[test]
+fn a_call_waits_for_the_timeout_of_its_mount_or_for_ever() {
+    for (timeout, ends) in [(DEADLINE / 12, true), (Duration::MAX, false)] {
+        let mut bench = Bench::mounted();
+        bench.core.settings.timeout = timeout;
+        let op = ask(&mut bench);
+        bench.later(timeout.min(DEADLINE * 20));
+        assert_eq!(bench.done(op).is_some(), ends);
+    }
+}

@@ -149,6 +149,7 @@ impl Core {
             Put::Failed => {
                 if answer.is_err() {
                     self.writeback.put_latency.add(elapsed);
+                    self.cluster.members.suspect(member.node, self.now);
                 }
                 self.cluster.members.failed(member.disk, self.now);
             }

@@ -1,0 +1,64 @@
+//! Whether a read that has failed waits for disks to return, or reports the failure. Pure.
+
+use crate::core::time::Moment;
+use holdfast_common::{DiskId, OrderedSet};
+use std::time::Duration;
+
+/// A read that begins within this time after another has timed out does not wait again. It may be the kernel's retry of that one.
+const RETRY_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Outage {
+    timeout: Duration,
+    /// Disks that did not serve their last request, for a reason that may pass.
+    unavailable: OrderedSet<DiskId>,
+    timed_out_at: Option<Moment>,
+}
+
+impl Outage {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self { timeout, unavailable: OrderedSet::new(), timed_out_at: None }
+    }
+
+    pub(super) fn note(&mut self, disk: DiskId, is_available: bool) {
+        _ = if is_available { self.unavailable.remove(&disk) } else { self.unavailable.insert(disk) };
+    }
+
+    /// Whether a read that began at `begun`, and has failed on these disks, is tried again. `None` if all are available.
+    pub(super) fn waits(&mut self, disks: &[DiskId], begun: Moment, now: Moment) -> Option<bool> {
+        disks.iter().find(|disk| self.unavailable.contains(*disk))?;
+        let is_retry = self.timed_out_at.is_some_and(|at| at <= begun && begun < at + RETRY_WITHIN);
+        let waits = !is_retry && now < begun + self.timeout;
+        self.timed_out_at = if waits { self.timed_out_at } else { Some(now) };
+        Some(waits)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DISKS: [DiskId; 2] = [DiskId(1), DiskId(2)];
+
+    fn at(seconds: u64) -> Moment {
+        Moment(0) + Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_read_waits_for_unavailable_disks_until_its_timeout_and_its_retry_does_not() {
+        let mut outage = Outage::new(Duration::from_secs(60));
+        outage.note(DISKS[1], false);
+        for (begun, now, waits) in [(0, 59, true), (0, 60, false), (30, 61, true), (60, 64, false), (66, 70, true)] {
+            assert_eq!(outage.waits(&DISKS, at(begun), at(now)), Some(waits), "{begun} to {now}");
+        }
+        outage.note(DISKS[1], true);
+        assert_eq!(outage.waits(&DISKS, at(66), at(71)), None);
+    }
+
+    #[test]
+    fn a_read_without_a_timeout_waits_for_ever() {
+        let mut outage = Outage::new(Duration::MAX);
+        outage.note(DISKS[0], false);
+        assert_eq!(outage.waits(&DISKS, at(1), at(1 << 32)), Some(true));
+    }
+}

@@ -1,0 +1,236 @@
+//! Silent sessions of mounts: what they keep, and what ends them.
+
+use super::*;
+use holdfast_common::limits::SESSION_LIMIT_S;
+use holdfast_proto::meta::{KeepAlive, SessionKind, Tenure};
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Manage, Mode, Policy, SessionPolicy};
+
+/// A silent mount, and one that is renewed.
+struct Pair {
+    rig: Rig,
+    silent: u64,
+    other: u64,
+}
+
+fn opening(key: &'static str, kind: SessionKind, tenure: Option<Tenure>) -> mutation::Op {
+    mutation::Op::OpenSession(OpenSession { client_key: key.into(), kind: kind.into(), tenure, ..Default::default() })
+}
+
+fn manage(change: Change) -> mutation::Op {
+    mutation::Op::Manage(Manage { change: Some(change) })
+}
+
+impl Pair {
+    fn new() -> Self {
+        Self::of(SessionKind::Mount, None)
+    }
+
+    fn of(kind: SessionKind, tenure: Option<Tenure>) -> Self {
+        let (mut rig, []) = with_sessions();
+        let [silent, other] = [opening("silent", kind, tenure), opening("other", SessionKind::Mount, None)]
+            .map(|open| rig.mutate(0, open).session);
+        [silent, other].into_iter().for_each(|session| drop(attach(&mut rig, session, Vec::new())));
+        Self { rig, silent, other }
+    }
+
+    fn pass(&mut self, seconds: u64) {
+        for _ in 0..2 * seconds {
+            self.rig.now_ms += 500;
+            self.rig.attendance.renew(SessionId(self.other), self.rig.now_ms);
+            round(&mut Upkeep::default(), &mut self.rig);
+        }
+    }
+
+    fn seconds_until(&mut self, has_ended: impl Fn(&mut Rig) -> bool) -> u64 {
+        seconds_until(&mut self.rig, [self.other, self.silent], false, has_ended)
+    }
+
+    fn is_kept(&self) -> bool {
+        self.rig.table.has_session(SessionId(self.silent))
+    }
+
+    fn keep_alive(&mut self, session: u64, can_resume: bool) -> Code {
+        let op = read_request::Op::KeepAlive(KeepAlive { can_resume, ..KeepAlive::default() });
+        let request = ReadRequest { caches: true, ..crate::core::testing::question(session, op) };
+        reading::attempt(&mut self.rig.view(), &request, Default::default(), Ok(()), Waited::default()).unwrap().code()
+    }
+
+    fn resumes(&mut self) -> bool {
+        self.keep_alive(self.silent, true) == Code::Ok
+    }
+
+    /// A file that the silent mount has created, and may buffer if it is `open`.
+    fn file(&mut self, open: bool) -> u64 {
+        self.rig.mutate(self.silent, create(b"f", open)).attr.unwrap().inode
+    }
+
+    fn set_policy(&mut self, policy: Policy) -> u64 {
+        let version = self.rig.table.policy().version;
+        let response = self.rig.mutate(self.other, manage(Change::SetPolicy(Policy { version, ..policy })));
+        assert_eq!(response.code(), Code::Ok);
+        response.number
+    }
+
+    fn has_passed(&mut self, barrier: u64) -> impl Fn(&mut Rig) -> bool + use<> {
+        let barriers = Some(holdfast_proto::lease::Barriers { heard: barrier, flushed: barrier });
+        watch(&mut self.rig, self.other, Watch { barriers, ..Watch::default() });
+        move |rig| rig.view().leases(|leases| leases.has_passed(barrier))
+    }
+}
+
+#[test]
+fn a_session_that_nobody_needs_keeps_its_lock_its_data_and_its_removed_file_until_the_limit() {
+    let mut pair = Pair::new();
+    let (inode, silent) = (pair.file(true), pair.silent);
+    assert_eq!(try_lock(&mut pair.rig, silent, 1, Lock { inode, ..Lock::default() }), Some(LockVerdict::Done));
+    pair.rig.mutate(silent, unlink(b"f"));
+    pair.pass(300);
+    assert_eq!(look(&mut pair.rig, silent, inode), None, "only a keep-alive resumes it");
+    assert!(pair.rig.try_mutate(silent, create(b"g", false)).is_none());
+    assert!(pair.resumes() && pair.rig.table.is_orphan(InodeId(inode)));
+    assert!(pair.rig.attendance.leases.rights(SessionId(silent), InodeId(inode)).contains(Rights::HOLD_BACK));
+    assert_eq!(pair.rig.attendance.leases.locks.on(inode).len(), 1);
+    pair.pass(SESSION_LIMIT_S);
+    assert!(pair.is_kept());
+    pair.pass(2);
+    assert!(!pair.is_kept() && pair.rig.table.get_attr(InodeId(inode)).is_err());
+}
+
+#[test]
+fn buffered_data_and_locks_go_to_whoever_needs_them_after_11_s_or_at_once_if_that_has_passed() {
+    for (silent_s, waited_s) in [(0, 11), (300, 0)] {
+        let mut pair = Pair::new();
+        let (inode, other) = (pair.file(true), pair.other);
+        pair.pass(silent_s);
+        assert_eq!(pair.seconds_until(|rig| look(rig, other, inode).is_some()), waited_s);
+        assert!(!pair.resumes());
+
+        let mut pair = Pair::new();
+        let lock = Lock { inode: pair.file(false), is_exclusive: true, ..Lock::default() };
+        try_lock(&mut pair.rig, pair.silent, 1, lock);
+        pair.pass(silent_s);
+        let refusals_count = std::cell::Cell::new(0);
+        let is_taken = |rig: &mut Rig| {
+            let verdict = try_lock(rig, other, rig.now_ms + 1, lock);
+            refusals_count.set(refusals_count.get() + u64::from(verdict == Some(LockVerdict::Taken)));
+            verdict == Some(LockVerdict::Done)
+        };
+        assert_eq!(pair.seconds_until(is_taken), waited_s);
+        assert!(!pair.resumes() && (refusals_count.get() > 0) == (silent_s == 0));
+    }
+}
+
+#[test]
+fn a_writer_does_not_end_a_reader_which_hears_of_it_when_it_resumes() {
+    let mut pair = Pair::new();
+    let (inode, Pair { silent, other, .. }) = (pair.file(false), &pair);
+    let (silent, other) = (*silent, *other);
+    ask(&mut pair.rig, silent, read_request::Op::Open(Open { inode, writes: false }));
+    let truncate = mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(1), ..SetAttr::default() });
+    let is_settled = |rig: &mut Rig| rig.view().leases(|it| it.is_settled(SessionId(other), InodeId(inode), u64::MAX));
+    let changed_s = pair.seconds_until(|rig| rig.try_mutate(other, truncate.clone()).is_some());
+    assert_eq!(changed_s + pair.seconds_until(is_settled), 11);
+    (0..3).for_each(|_| drop(pair.rig.mutate(other, truncate.clone())));
+    let opened = ask(&mut pair.rig, other, read_request::Op::Open(Open { inode, writes: true })).unwrap();
+    assert!(!opened.grants[0].is_shared && Rights::from_bits_truncate(opened.grants[0].rights) == Rights::EXCLUSIVE);
+    pair.pass(300);
+    assert!(pair.resumes());
+    pair.pass(5);
+    assert!(pair.resumes(), "its time for the recalls began when it resumed");
+    assert_eq!(obey(&mut pair.rig, silent), [RecallKind::Cache, RecallKind::Pages]);
+}
+
+#[test]
+fn a_new_leader_keeps_a_session_that_has_not_attached_until_any_older_file_is_used() {
+    for is_used in [false, true] {
+        let mut pair = Pair::new();
+        let (inode, other) = (pair.file(false), pair.other);
+        pair.rig.term = Term(2);
+        attach(&mut pair.rig, other, Vec::new());
+        pair.pass(100);
+        pair.rig.mutate(other, create(b"new", true));
+        assert!(!is_used || pair.seconds_until(|rig| look(rig, other, inode).is_some()) == 0);
+        pair.pass(1);
+        assert_eq!(pair.resumes(), !is_used);
+        pair.pass(5);
+        assert_eq!(pair.resumes(), !is_used, "it has time to attach");
+    }
+}
+
+#[test]
+fn of_two_mounts_that_were_cut_off_together_the_first_to_return_does_not_end_the_other() {
+    let mut pair = Pair::new();
+    let (inode, other) = (pair.file(true), std::mem::take(&mut pair.other));
+    pair.pass(30);
+    assert_eq!(pair.keep_alive(other, true), Code::Ok);
+    assert_eq!(look(&mut pair.rig, other, inode), None);
+    pair.pass(2);
+    assert!(pair.resumes());
+}
+
+#[test]
+fn a_snapshot_passes_a_suspended_writer_and_new_rules_end_it() {
+    let mut pair = Pair::new();
+    pair.file(true);
+    watch(&mut pair.rig, pair.silent, Watch { barriers: Some(Default::default()), ..Watch::default() });
+    let barrier = pair.rig.mutate(pair.other, manage(Change::RaiseBarrier(true))).number;
+    let has_passed = pair.has_passed(barrier);
+    assert_eq!((pair.seconds_until(has_passed), pair.is_kept()), (11, true));
+    let barrier = pair.set_policy(Policy { mode: Mode::ReadOnly.into(), ..Policy::default() });
+    let has_passed = pair.has_passed(barrier);
+    assert_eq!((pair.seconds_until(has_passed), pair.is_kept()), (0, false));
+}
+
+#[test]
+fn a_new_holder_of_a_volume_ends_the_suspended_one() {
+    let mut pair = Pair::of(SessionKind::Mount, Some(Tenure { token: 1, begins: true }));
+    let takeover = opening("next", SessionKind::Csi, Some(Tenure { token: 2, begins: true }));
+    assert_eq!(pair.rig.mutate(0, takeover.clone()).code(), Code::Exists);
+    pair.pass(20);
+    assert!(pair.is_kept() && pair.rig.try_mutate(0, takeover.clone()).is_none());
+    pair.pass(1);
+    assert_eq!((pair.rig.mutate(0, takeover).code(), pair.is_kept()), (Code::Ok, false));
+}
+
+#[test]
+fn a_command_is_not_suspended_and_an_older_client_does_not_resume() {
+    let mut pair = Pair::of(SessionKind::Command, None);
+    pair.pass(12);
+    assert!(!pair.is_kept());
+    let mut pair = Pair::new();
+    pair.pass(12);
+    assert_eq!(pair.keep_alive(pair.silent, false), Code::Unavailable);
+    pair.pass(1);
+    assert!(!pair.is_kept());
+}
+
+#[test]
+fn the_settings_apply_and_outlast_a_change_by_an_earlier_release() {
+    for (is_needed, ends_s) in [(true, 50), (false, 80)] {
+        let mut pair = Pair::new();
+        pair.set_policy(Policy { sessions: Some(SessionPolicy { timeout_s: 50, limit_s: 80 }), ..Policy::default() });
+        pair.set_policy(Policy::default());
+        let (inode, silent, other) = (pair.file(true), SessionId(pair.silent), pair.other);
+        let has_ended =
+            |rig: &mut Rig| (is_needed && look(rig, other, inode).is_some()) || !rig.table.has_session(silent);
+        assert_eq!(pair.seconds_until(has_ended), ends_s);
+    }
+}
+
+#[test]
+fn a_running_mount_that_cannot_drop_pages_loses_its_session_only_to_a_waiting_writer() {
+    for is_awaited in [false, true] {
+        let mut pair = Pair::new();
+        let (inode, silent, other) = (pair.file(false), pair.silent, SessionId(pair.other));
+        pair.rig.term = Term(2);
+        attach(&mut pair.rig, other.0, Vec::new());
+        attach(&mut pair.rig, silent, vec![Kept { inode, rights: Rights::READ.bits(), stamp: 0, range: None }]);
+        assert!(!(is_awaited && pair.rig.view().leases(|it| it.is_settled(other, InodeId(inode), u64::MAX))));
+        for _ in 0..42 {
+            pair.resumes();
+            pair.pass(1);
+        }
+        assert_eq!(pair.is_kept(), !is_awaited);
+    }
+}

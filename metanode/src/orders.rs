@@ -46,9 +46,10 @@ pub fn report<P: Platform>(
         let suspended = context.suspended(hosted.volume);
         Some(hosted.group.machine(|state: &TableMachine| {
             let clients = led_term(&status).ok().map(|_| {
-                // An older client cannot resume, and so holds up no upgrade.
                 let mut sessions = state.table().session_infos();
-                sessions.retain(|it| suspended.binary_search(&it.session.into()).is_err());
+                for info in &mut sessions {
+                    info.suspended_ms = suspended.binary_search(&info.session.into()).is_ok().then_some(0);
+                }
                 hosted.levels.lock().report(sessions)
             });
             let report = platform.known(|known| reporting::table_report(group, &status, state, known, &wanting));

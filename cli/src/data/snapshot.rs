@@ -274,7 +274,13 @@ async fn list(place: &Place) -> Result<List> {
 
 /// Checks all names before any snapshot is deleted.
 async fn deletable(place: &Place, names: &[String], force: bool) -> Result<Vec<Snapshot>> {
-    let (all_holds, mut found) = (holdfast_mirror::holds(&place.fs).await?, Vec::new());
+    let (mut all_holds, mut found) = (holdfast_mirror::holds(&place.fs).await?, Vec::new());
+    if all_holds.iter().any(|hold| !hold.is_lasting) {
+        // The deletion ends a suspended session. Not every credential may list them.
+        let sessions = place.fs.sessions().await.unwrap_or_default();
+        let is_suspended = |session| sessions.iter().any(|it| it.session == session && it.is_suspended());
+        all_holds.retain(|hold| hold.is_lasting || !is_suspended(hold.session));
+    }
     for name in BTreeSet::from_iter(names) {
         let snapshot = place.snapshot(name).await?;
         ensure!(

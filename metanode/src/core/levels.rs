@@ -38,12 +38,15 @@ impl SessionLevels {
             let description = info.description.chars().take(DESCRIPTION_CHARS_MAX).collect();
             OlderClient { session: info.session, level: info.protocol_level.unwrap_or(0), description }
         };
+        let unbound = sessions.iter().filter(|info| info.credential.is_none()).map(named).take(NAMED_MAX).collect();
+        // An older client cannot resume, and so holds up no upgrade.
+        sessions.retain(|info| !info.is_suspended());
         let is_older = |info: &&SessionInfo| info.protocol_level.is_some_and(|level| level < PROTOCOL_LEVEL);
         ClientLevels {
             lowest: sessions.iter().find_map(|info| info.protocol_level),
             incomplete: sessions.iter().any(|info| info.protocol_level.is_none()),
             older: sessions.iter().filter(is_older).map(named).take(NAMED_MAX).collect(),
-            unbound: sessions.iter().filter(|info| info.credential.is_none()).map(named).take(NAMED_MAX).collect(),
+            unbound,
         }
     }
 }

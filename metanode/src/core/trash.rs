@@ -95,6 +95,11 @@ impl TrashWatch {
 /// If the trash must yield: the size that would leave enough free space, and when that was reported.
 fn shortage(view: &impl View, table: &Table) -> Option<(u64, u64)> {
     let size_bytes = Some(table.trash().size_bytes()).filter(|bytes| *bytes > 0 && table.policy().trash_yields)?;
+    missing_space(view, table).map(|(short_bytes, heard_at_ns)| (size_bytes.saturating_sub(short_bytes), heard_at_ns))
+}
+
+/// If the disks are nearly full: the free space that is missing, and when that was reported.
+pub(super) fn missing_space(view: &impl View, table: &Table) -> Option<(u64, u64)> {
     let free_bytes = view.on_disks_bytes(table);
     let wanted_bytes = FREE_BYTES_MIN.max(table.stat_fs().used_bytes.saturating_add(free_bytes) / FREE_PART);
     let short_bytes = wanted_bytes.checked_sub(free_bytes).filter(|bytes| *bytes > 0)?;
@@ -102,7 +107,7 @@ fn shortage(view: &impl View, table: &Table) -> Option<(u64, u64)> {
     view.known(|known| {
         // Offline disks have no free space either, and purging would not help.
         let is_full = disks.iter().all(|it| known.is_well(it.0, it.1)) || disks.iter().any(|it| known.is_full(*it));
-        Some((size_bytes.saturating_sub(short_bytes), known.heard_at_ns().filter(|_| is_full)?))
+        Some((short_bytes, known.heard_at_ns().filter(|_| is_full)?))
     })
 }
 

@@ -1,14 +1,17 @@
 //! Suspends and ends the sessions of silent clients (decision 37).
 
 use crate::core::attendance::{Fate, Tolerance};
+use crate::core::trash::missing_space;
 use crate::core::view::View;
-use holdfast_common::SessionId;
+use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::SessionKind;
 use holdfast_proto::settings::{SESSION_LIMIT, SESSION_TIMEOUT};
 use holdfast_table::Table;
 
 /// With more silent sessions, none is kept, so that they cannot fill the table.
 const SUSPENDED_MAX: usize = 1 << 15;
+/// Orphans whose holders one round looks for.
+const ORPHANS_MAX: usize = 1024;
 
 /// Commands and the gateways for objects keep nothing between requests that a new session could not take up.
 fn tolerance(table: &Table, session: SessionId, default_limit_ms: u64) -> Tolerance {
@@ -29,6 +32,12 @@ pub(super) fn review(view: &mut impl View, default_limit_ms: u64) -> Vec<u64> {
         attendance.shunned = shunned;
         attendance.silent(now_ms)
     });
+    // Other volumes share the disks, and a trash that yields would go on purging for nothing.
+    if !silent.is_empty() && view.table(|table| missing_space(view, table)).is_some() {
+        view.leases(|leases| {
+            leases.table.orphans(InodeId(0), ORPHANS_MAX).iter().for_each(|it| leases.need_orphan(*it))
+        });
+    }
     let mut ending = Vec::new();
     for session in &silent {
         let mut tolerance = view.table(|table| tolerance(table, *session, default_limit_ms));

@@ -61,7 +61,11 @@ fn a_silent_mount_gives_way_only_where_it_is_needed(_: &mut Room) {
     hosts.type_in(1, "holdfast credential create revoked --volume photos --out revoked.pem");
     hosts.type_in(1, "scp -p revoked.pem 10.0.0.4:revoked.pem");
     on(&mut hosts, CLIENT, "mkdir /mnt/revoked; holdfast mount 10.0.0.1/photos /mnt/revoked -o credential=revoked.pem");
+    on(&mut hosts, 1, "holdfast snapshot create photos held");
+    on(&mut hosts, CLIENT, "mkdir /mnt/held; holdfast mount 10.0.0.1/photos/.snapshots/held /mnt/held");
     isolate_client(&hosts);
+    wait_for_suspensions(&mut hosts, "4");
+    on(&mut hosts, 1, "holdfast snapshot delete photos held --yes");
     wait_for_suspensions(&mut hosts, "3");
     on(&mut hosts, 1, "holdfast credential revoke revoked");
     wait_for_suspensions(&mut hosts, "2");

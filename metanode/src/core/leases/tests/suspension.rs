@@ -234,3 +234,21 @@ fn a_running_mount_that_cannot_drop_pages_loses_its_session_only_to_a_waiting_wr
         assert_eq!(pair.is_kept(), !is_awaited);
     }
 }
+
+#[test]
+fn nearly_full_disks_end_a_suspended_session_only_if_it_keeps_a_deleted_file() {
+    use holdfast_proto::control::{Endpoint, HeartbeatResponse, TableAssignment};
+    for is_deleted in [false, true] {
+        let mut pair = Pair::new();
+        pair.file(true);
+        if is_deleted {
+            pair.rig.mutate(pair.silent, unlink(b"f"));
+        }
+        pair.pass(20);
+        let nodes = (101..=106).map(|node| Endpoint { node, alive: true, ..Endpoint::default() }).collect();
+        let tables = vec![TableAssignment { available_bytes: 0, ..crate::core::testing::assignment() }];
+        pair.rig.known.learn(&HeartbeatResponse { tables, nodes, time_ns: 1, ..Default::default() }, 0);
+        pair.pass(1);
+        assert_eq!(pair.is_kept(), !is_deleted);
+    }
+}

@@ -37,9 +37,14 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations: { summary: "The background duty {{ $labels.duty }} of {{ $labels.scope }} keeps failing; see 'holdfast status'" }
+      - alert: HoldfastPathBroken
+        expr: max by (from, to, cause) (holdfast_path_broken) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: "The network path from {{ $labels.from }} to {{ $labels.to }} is broken ({{ $labels.cause }}); see 'holdfast status'" }
       # Without the repairs that may take hours, which HoldfastMending covers.
       - alert: HoldfastNeedsAttention
-        expr: max by (kind) (holdfast_problems_by_kind{grade="mending", kind!~"duty_failed|open_slots|removed_datanode|misplaced_slots|replicas_change"}) > 0
+        expr: max by (kind) (holdfast_problems_by_kind{grade="mending", kind!~"broken_path|duty_failed|open_slots|removed_datanode|misplaced_slots|replicas_change"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations: { summary: "The problem {{ $labels.kind }} has lasted 15 minutes; see 'holdfast status'" }

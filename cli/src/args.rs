@@ -58,6 +58,7 @@ use crate::monitoring::bundle::DebugCommand;
 #[cfg(feature = "console")]
 use crate::monitoring::console::ConsoleArgs;
 use crate::monitoring::info::InfoArgs;
+use crate::monitoring::ping::PingArgs;
 use crate::monitoring::stats::{ProfileArgs, StatsArgs};
 use crate::monitoring::status::StatusArgs;
 use crate::roles::datanode::DatanodeCommand;
@@ -220,6 +221,8 @@ pub(crate) enum Command {
     Audit(AuditArgs),
     /// Show cluster health
     Status(StatusArgs),
+    /// Test the network paths from this host to all nodes
+    Ping(PingArgs),
     /// Run the web console; manage its users
     #[cfg(feature = "console")]
     Console(ConsoleArgs),

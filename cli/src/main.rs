@@ -103,6 +103,7 @@ fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
     }
     let done = match command {
         Command::Status(args) => return block_on(monitoring::status::run(args)),
+        Command::Ping(args) => return block_on(monitoring::ping::run(args)),
         Command::Fsck(args) => return block_on(integrity::fsck::run(args)),
         Command::Security(args) => block_on(security::run(args)),
         Command::Credential(args) => block_on(security::credential::run(args)),

@@ -216,7 +216,8 @@ pub(crate) async fn start_node(
     let (node, secret) = (superblock.node, superblock.secret.clone());
     let identity = Identity { cluster: superblock.cluster };
     let client = Client::with_keyring(identity, keyring.clone(), ClientLimits::default());
-    let service = Arc::new(DataService::new(secret, Bays::new(node, bays.clone(), memory), client, keyring.clone()));
+    let service =
+        Arc::new(DataService::new(secret, Bays::new(node, bays.clone(), memory), client.clone(), keyring.clone()));
     let context = Arc::new(Context {
         service: service.clone(),
         superblock: superblock.clone(),
@@ -238,7 +239,11 @@ pub(crate) async fn start_node(
     let heart = Heart { service: service.clone(), volmgr, superblock, directory, address };
     let serving = server.clone();
     let lifeline = Lifeline::spawn(async move {
-        let why = Box::pin(heartbeat::run(heart, registered)).await;
+        let volmgr = heart.volmgr.clone();
+        let why = tokio::select! {
+            why = Box::pin(heartbeat::run(heart, registered)) => why,
+            never = volmgr.watch_paths(address, &client) => match never {},
+        };
         tracing::error!(reason = why, "this node is shutting down");
         serving.shutdown().await;
         why

@@ -33,6 +33,7 @@ pub(crate) mod testing;
 mod trash;
 pub(crate) mod upkeep;
 pub(crate) mod view;
+mod zones;
 
 use holdfast_common::{NodeId, Term};
 use holdfast_consensus::{GroupStatus, Role};

@@ -12,6 +12,7 @@ use crate::core::idle::{Grounds, Idleness, Worker};
 use crate::core::known::Known;
 use crate::core::leases::{LeaseLimit, Lessor, SharedLessor, Waited, lane_of_inode};
 use crate::core::levels::SessionLevels;
+use crate::core::levels::short_description;
 use crate::core::patience::Patience;
 use crate::core::reporting::{Here, Reporter};
 use crate::core::view::View;
@@ -25,12 +26,15 @@ use holdfast_consensus::{Advice, ReadError, Role};
 use holdfast_metrics::serial::Held;
 use holdfast_proto::control::{FlushReport, UnreachedDisk};
 use holdfast_proto::duties::DutyLog;
+use holdfast_proto::meta::ChunkRecord;
 use holdfast_proto::meta::MutateResponse;
 use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::network::BrokenPath;
 use holdfast_proto::storage::Conversion;
 use holdfast_table::{Sabotage, Table, Wanting};
 use lanes::Lanes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use std::cell::OnceCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -74,6 +78,8 @@ pub(crate) struct Hosted<P: Platform> {
     /// Bytes of shards that slots of lost disks have got from here.
     pub(crate) rebuilt_bytes: Arc<AtomicU64>,
     pub(crate) levels: Mutex<SessionLevels>,
+    /// Time before which the leader does not test its paths again.
+    pub(crate) path_test_ms: AtomicU64,
     /// The last word of the collector.
     pub(crate) wanting: Mutex<Arc<Wanting>>,
     /// Whether the repacker is putting badly split files in order.
@@ -139,6 +145,15 @@ impl<P: Platform> Hosted<P> {
         counts.into_iter().map(|(disk, clients_count)| UnreachedDisk { disk: disk.0, clients_count }).collect()
     }
 
+    /// The paths that clients have reported to this leader as broken.
+    pub(crate) fn broken_paths(&self) -> Vec<BrokenPath> {
+        let (attendance, sessions) = (self.attendance.read(), OnceCell::new());
+        attendance.broken_paths(|session| {
+            let sessions = sessions.get_or_init(|| self.table(Table::session_infos));
+            sessions.iter().find(|info| info.session == session.0).map(short_description).unwrap_or_default()
+        })
+    }
+
     /// The attendance of this term. Sessions that nobody told it of are taken from the table.
     ///
     /// Lock order: attendance before state. A session that enters after its entry was applied then never meets a list
@@ -196,6 +211,16 @@ impl<P: Platform> View for Seat<'_, P> {
 
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
         self.context.platform.known(look)
+    }
+
+    fn judge_zones(&mut self, chunks: &mut [ChunkRecord]) {
+        if self.table(|table| chunks.iter().all(|record| table.chunks().exposed_stripe(record).is_none())) {
+            return;
+        }
+        let zone = &mut self.hosted.attendance.write().surviving_zone;
+        for record in chunks {
+            self.table(|table| self.known(|known| zone.judge(record, table, known, self.term, self.now_ms())));
+        }
     }
 
     fn duties(&self, record: impl FnOnce(&mut DutyLog, u64)) {

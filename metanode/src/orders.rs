@@ -43,7 +43,8 @@ pub fn report<P: Platform>(
         let duties = hosted.duties.lock().of(status.term).map(|log| log.reports(platform.now_ms())).unwrap_or_default();
         let flush = hosted.flush_report(led_term(&status).is_ok());
         let wanting = Arc::clone(&hosted.wanting.lock());
-        let suspended = context.suspended(hosted.volume);
+        let (suspended, broken_paths) = (context.suspended(hosted.volume), hosted.broken_paths());
+        let suspended_count = suspended.len() as u64;
         Some(hosted.group.machine(|state: &TableMachine| {
             let clients = led_term(&status).ok().map(|_| {
                 let mut sessions = state.table().session_infos();
@@ -54,7 +55,17 @@ pub fn report<P: Platform>(
             });
             let report = platform.known(|known| reporting::table_report(group, &status, state, known, &wanting));
             let conversion = reporting::conversion(state.table(), &hosted.conversion.lock()).filter(|_| report.leader);
-            TableReport { unreached, rebuilt_bytes, clients, conversion, duties, flush, ..report }
+            TableReport {
+                unreached,
+                rebuilt_bytes,
+                clients,
+                conversion,
+                duties,
+                flush,
+                broken_paths,
+                suspended_count,
+                ..report
+            }
         }))
     };
     let tables = due.into_iter().filter_map(|volume| context.hosted(volume)).filter_map(table_report).collect();

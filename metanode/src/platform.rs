@@ -80,6 +80,8 @@ pub trait Platform: Send + Sync + Sized + 'static {
     /// Returns when the removal of the replica is durable.
     fn remove(&self, group: RaftGroupId) -> impl Future<Output = Result<(), OrderFailed>> + Send;
 
+    /// Whether large messages pass to a node and back.
+    fn test_path(&self, to: NodeId, timeout: Duration) -> impl Future<Output = bool> + Send;
     /// Asks the volume manager for block groups.
     fn ask_groups(&self, ask: AllocateGroupsRequest) -> impl Future<Output = Answered<AllocateGroupsResponse>> + Send;
     /// Asks a datanode about one of its disks.

@@ -6,15 +6,55 @@ use crate::core::ownership::{self, Standing};
 use crate::core::{NotLed, mutating, reading};
 use crate::hosted::{Context, Hosted, Seat};
 use crate::platform::{Platform, Replica};
-use holdfast_common::{Incarnation, SessionId, Term, VolumeId};
-use holdfast_consensus::ProposeError;
+use futures::future::join_all;
+use holdfast_common::{Incarnation, NodeId, SessionId, Term, VolumeId};
+use holdfast_consensus::{Advice, ProposeError};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, SessionKind, mutation};
 use holdfast_security::Peer;
-use holdfast_table::{Denial, refusal};
+use holdfast_table::{Denial, Sabotage, refusal};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+/// Interval at which a follower checks that the node to which it relays still leads. A silent leader would not say so.
+pub const RELAY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const PATH_TEST_TIMEOUT: Duration = Duration::from_secs(1);
+const PATH_TEST_INTERVAL_MS: u64 = 2000;
+
+/// The leader to which this follower must relay the request of a client that cannot reach these replicas.
+pub fn relay_target<P: Platform>(context: &Context<P>, volume: VolumeId, unreached: &[u64]) -> Option<NodeId> {
+    match context.hosted(volume)?.led_term() {
+        Err(NotLed::By(_)) if context.sabotage == Sabotage::NothingRelayed => None,
+        Err(NotLed::By(leader)) => leader.filter(|leader| unreached.contains(&leader.0)),
+        Ok(_) | Err(NotLed::Stopped) => None,
+    }
+}
+
+/// Called for each relayed request. A leader that can exchange large messages with no majority hands over, because relays fail too.
+/// Raft would not notice that while all entries are small.
+pub fn check_own_paths<P: Platform>(context: &Arc<Context<P>>, volume: VolumeId) {
+    let Some(hosted) = context.hosted(volume).filter(|hosted| hosted.led_term().is_ok()) else { return };
+    let now_ms = context.platform.now_ms();
+    let postpone = |due_ms| (due_ms <= now_ms).then_some(now_ms + PATH_TEST_INTERVAL_MS);
+    if hosted.path_test_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_err() {
+        return;
+    }
+    let shared = Arc::clone(context);
+    context.platform.spawn(async move {
+        let (platform, status) = (&shared.platform, hosted.group.status());
+        let others = status.members.voters.iter().filter(|voter| **voter != status.replica);
+        let others = Vec::from_iter(others.map(|voter| voter.node()));
+        let results = join_all(others.iter().map(|node| platform.test_path(*node, PATH_TEST_TIMEOUT))).await;
+        let has_majority = 2 * (1 + results.iter().filter(|works| **works).count()) > 1 + others.len();
+        let successor = others.into_iter().find(|node| platform.known(|known| known.is_alive(*node)));
+        if !has_majority && let Some(successor) = successor {
+            tracing::warn!(%volume, "large packets to the other replicas are lost; handing over the leadership");
+            hosted.group.advise(Advice::Yield(successor));
+        }
+    });
+}
 
 /// A proposal. If its request is given up it goes on as a task: its claim must last until the entry is applied, and no longer.
 struct UnderWay<'a, P: Platform> {

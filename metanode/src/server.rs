@@ -157,7 +157,7 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
     let (node, neighbours) = open(&config, &identity, &client, &volmgr).await?;
     identity = name_log(&directory, identity, node.log_identity()).await?;
     let (reporter, secret) = (heartbeat::reporter(&identity), identity.secret.clone());
-    let platform = RealPlatform::new(identity, node, neighbours, client, volmgr);
+    let platform = RealPlatform::new(identity, node, neighbours, client.clone(), volmgr);
     let timers =
         if holdfast_common::switches::SHORT_TIMERS.value().is_some() { Patience::SHORT } else { Patience::default() };
     let mut context = Context::new(platform, reporter, secret, timers, Sabotage::None);
@@ -175,6 +175,7 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
         let why = tokio::select! {
             why = heartbeat::run(Arc::clone(&beating), directory.clone(), address, registered, interval) => why,
             never = heartbeat::report_disk_faults(&beating, interval) => match never {},
+            never = beating.platform.volmgr.watch_paths(address, &client) => match never {},
             () = leading::supervise(Arc::clone(&beating)) => unreachable!("it never ends"),
             never = holdfast_node::report_log(duties, || beating.platform.node.log_health()) => match never {},
             never = beating.platform.files.run(&directory, duties, || beating.platform.node.scrub()) => match never {},

@@ -2,6 +2,7 @@
 
 mod audit;
 mod export;
+mod relay;
 mod scan;
 
 use crate::core::known::Known;
@@ -20,6 +21,7 @@ use holdfast_proto::{MetaRequest, method, outdated_client};
 use holdfast_security::{Action, Caller, Keyring};
 use holdfast_serving::task::spawn_blocking;
 use holdfast_transport::{Call, Refusal, Reply, Service};
+use relay::Relay;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -28,11 +30,12 @@ use std::task::Poll;
 /// Serves a metanode's port.
 pub(crate) struct MetaService {
     context: Arc<Context<RealPlatform>>,
+    relay: Relay,
 }
 
 impl MetaService {
     pub(crate) fn new(context: Arc<Context<RealPlatform>>) -> Self {
-        Self { context }
+        Self { relay: Relay::new(&context.platform.client), context }
     }
 
     /// The answer to a client below the cluster's minimum protocol level, in a form that every build shows to its user.
@@ -127,15 +130,32 @@ fn refusal(method: u16, reason: Reason, detail: String) -> Option<Reply> {
 impl Service for MetaService {
     async fn call(&self, mut call: Call) -> Result<Reply, Refusal> {
         let _measuring = Stopwatch::start(Layer::Metanode, method::name(call.method));
+        let sender = (call.method == method::META_RELAY).then(|| call.caller.clone());
+        if sender.is_some() {
+            relay::unwrap(&mut call)?;
+        }
+        let encoded = call.header.clone();
+        let (deadline, request) = (call.deadline, call.request(MetaRequest::decode)?);
+        if let Some(sender) = &sender
+            && let Err(denied) = relay::permit(&self.context, self.keyring(), sender, &call.caller.peer, &request)
+        {
+            return Ok(Reply::denial(&denied));
+        }
         if let Some(refusal) = self.refuse_outdated(&call) {
             return Ok(refusal);
         }
-        let (deadline, request) = (call.deadline, call.request(MetaRequest::decode)?);
         if let Err(denied) = self.keyring().permit(&call.caller, Action::Meta(&request)) {
             // A mount takes a transport-level denial for the end of its credential.
             return Ok(
                 refusal(call.method, Reason::Denied, denied.to_string()).unwrap_or_else(|| Reply::denial(&denied))
             );
+        }
+        if let Some((volume, _)) = sender.as_ref().and_then(|_| request.route()) {
+            requests::check_own_paths(&self.context, VolumeId(volume));
+        }
+        let may_relay = sender.is_none() && request.route().is_some_and(|(_, unreached)| !unreached.is_empty());
+        if may_relay && let Some(reply) = Box::pin(self.relay.forward(&self.context, &request, encoded, &call)).await {
+            return Ok(reply);
         }
         if call.peer_level < STORAGE_PROTOCOL_LEVEL {
             let answer = Box::pin(self.answer_older(request, call));

@@ -17,8 +17,8 @@ macro_rules! packages {
 }
 
 packages!(
-    clock, cluster, control, data, dedupe, duty, lease, meta, metanode, node, object, raft, record, recovery, security,
-    snapshot, storage, volume
+    clock, cluster, control, data, dedupe, duty, lease, meta, metanode, network, node, object, raft, record, recovery,
+    security, snapshot, storage, volume
 );
 
 pub mod advisory_locks;
@@ -166,6 +166,8 @@ pub mod method {
     pub const META_READ: u16 = 0x0101;
     /// [`crate::meta::ExportRequest`] to [`crate::meta::ExportResponse`]; the answer's body is the piece.
     pub const META_EXPORT: u16 = 0x0102;
+    /// [`crate::network::RelayRequest`], between metanodes.
+    pub const META_RELAY: u16 = 0x0103;
     /// One-way: a batch of Raft messages between metanodes.
     pub const RAFT_MESSAGES: u16 = 0x0110;
     /// A piece of a Raft snapshot between metanodes.
@@ -193,6 +195,8 @@ pub mod method {
     pub const DATA_REPACK: u16 = 0x0209;
     /// [`crate::data::RecoverDiskRequest`] to [`crate::data::RecoverDiskResponse`].
     pub const DATA_RECOVER_DISK: u16 = 0x020a;
+    /// No message; the answer's body is the request's. The transport of every server answers it.
+    pub const ECHO: u16 = 0x0300;
 
     /// The role that answers a method.
     #[must_use]
@@ -209,6 +213,7 @@ pub mod method {
             RAFT_MESSAGES => "raft",
             RAFT_SNAPSHOT => "raft_snapshot",
             META_EXPORT => "export",
+            META_RELAY => "relay",
             DATA_PUT => "put",
             DATA_DELETE => "delete",
             DATA_SET_FLOOR => "set_floor",

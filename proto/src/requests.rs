@@ -106,6 +106,19 @@ framed_requests! {
     }
 }
 
+impl MetaRequest {
+    /// The volume of a client's request, and the replicas that the client cannot reach.
+    #[must_use]
+    pub fn route(&self) -> Option<(u64, &[u64])> {
+        match self {
+            Self::Mutate(it) => Some((it.volume, &it.unreached_replicas)),
+            Self::Read(it) => Some((it.volume, &it.unreached_replicas)),
+            Self::Export(it) => Some((it.volume, &it.unreached_replicas)),
+            Self::Raft(_) | Self::Snapshot(_) => None,
+        }
+    }
+}
+
 framed_requests! {
     /// A request to a datanode.
     DataRequest {

@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 pub use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType};
 
-use crate::{control, data, meta, object, raft, record, snapshot, storage, volume};
+use crate::{control, data, meta, network, object, raft, record, snapshot, storage, volume};
 
 /// A message with non-generic forms of the methods of [`prost::Message`]. Implement it with [`wire!`](crate::wire!).
 pub trait Wire: Sized + Send + Sync {
@@ -132,6 +132,7 @@ wire_of! {
         RepackRequest RepackResponse RecoverDiskRequest RecoverDiskResponse,
     meta: MutateRequest MutateResponse ReadRequest ReadResponse ExportRequest ExportResponse BlockGroup ChunkRecord Deferred
         DirectoryEntry Event FileMap KeyEntry KeyPage NodeAddress ObjectEvent SessionOwner,
+    network: RelayRequest,
     object: Record,
     raft: RaftBatch SnapshotPiece SnapshotPieceAnswer,
     record: TableCommand,

@@ -54,6 +54,7 @@ use std::collections::VecDeque;
 
 use holdfast_proto::cluster::{ActivateVolume, ConfirmDrops, Position, RetireGroups, VolumeKey};
 use holdfast_proto::control::{Cluster, Disk, DroppedVolume, FileScrub, HeartbeatRequest, TableReport, VolumeState};
+use holdfast_proto::network::BrokenPath;
 
 use crate::liveness::Liveness;
 use crate::master_key::MasterKeys;
@@ -131,6 +132,8 @@ pub(crate) struct Manager {
     builds: OrderedMap<NodeId, levels::ReportedBuild>,
     /// Scrubs of the metanodes' files.
     files: OrderedMap<NodeId, FileScrub>,
+    /// The paths that each node has reported as broken.
+    broken_paths: OrderedMap<NodeId, Vec<BrokenPath>>,
     /// Slots that no disk could take when their table asked last, with the reason and the time.
     unfilled: OrderedMap<SlotKey, (String, u64)>,
     choices: Choices,
@@ -229,6 +232,8 @@ impl Manager {
         self.note_feature_level(node, request.feature_level);
         self.duties.note_node(now.ms(), node, request.duties);
         self.leaders.may_be_uneven |= self.duties.is_log_full(node);
+        self.broken_paths.remove(&node);
+        self.broken_paths.extend((!request.broken_paths.is_empty()).then_some((node, request.broken_paths)));
         self.files.extend(request.files.map(|files| (node, files)));
         self.volmgr_plans.insert(node, request.volmgr_plan);
         self.key_holders.reports.extend(request.master_keys.map(|report| (node, report)));

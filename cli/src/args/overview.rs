@@ -26,7 +26,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Gateway", &["s3", "blob", "nbd", "image", "csi"]),
     ("Deployment", &["plan", "install", "setup", "format", "serve", "pod"]),
     ("Security", &["security", "credential", "key", "audit"]),
-    ("Monitoring", &["status", "console", "stats", "profile", "bench", "info", "blockgroup", "debug"]),
+    ("Monitoring", &["status", "ping", "console", "stats", "profile", "bench", "info", "blockgroup", "debug"]),
     ("Maintenance", &["cluster", "host", "node", "disk", "task"]),
     ("Data integrity", &["fsck", "scrub", "pause-healing", "resume-healing"]),
     ("Server role", &["volmgr", "metanode", "datanode"]),

@@ -7,7 +7,7 @@ use anyhow::Result;
 use holdfast_admin::Admin;
 use holdfast_admin::classes::classes_of;
 use holdfast_admin::cluster::disks_of;
-use holdfast_admin::health::{DutyStatus, Grade, Problem, Status};
+use holdfast_admin::health::{BrokenLink, DutyStatus, Grade, Problem, Status, broken_links};
 use holdfast_proto::control::{Node, VolmgrPart, Volume, VolumeState};
 use holdfast_proto::security::Mode;
 use holdfast_security::Keyring;
@@ -71,6 +71,15 @@ fn add_summary(registry: &mut Registry, status: &Status) {
         "holdfast_problems_by_kind",
         "Problems and notes of 'holdfast status', by kind",
         |key| count(&|it| (it.kind, it.grade) == *key),
+    );
+    let labels = |it: &BrokenLink| {
+        let cause = if it.loses_only_large { "mtu" } else { "unreachable" };
+        vec![("from", it.from.clone()), ("to", it.to.clone()), ("cause", cause.into())]
+    };
+    Gauges::of(registry, broken_links(&status.cluster).into_keys(), labels).gauge(
+        "holdfast_path_broken",
+        "1 for each host or client that cannot reach an online host",
+        |_| 1,
     );
     let missing_count = count(&|it| it.kind == "master_key_missing");
     Gauges::of(registry, [status.cluster.security.clone().unwrap_or_default()], |_| Vec::new())

@@ -151,6 +151,12 @@ impl Admin {
         Ok(self.rpc.clone().show_volume(request).await?.into_inner())
     }
 
+    /// A volume as a mount sees it. A client's credential gets its own, whatever the name.
+    pub async fn mountable_volume(&self, name: &str) -> Result<Volume> {
+        let request = rpc::ShowVolumeRequest { name: name.to_owned(), ..Default::default() };
+        Ok(self.addresses.parse::<Volmgrs>()?.with_keyring(&self.keyring).look_up(&request).await?)
+    }
+
     /// All drain tasks. A volume manager that predates them has none.
     pub async fn drains(&self) -> Result<Vec<Task>> {
         match self.rpc.clone().list_tasks(rpc::ListTasksRequest {}).await {

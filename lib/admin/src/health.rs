@@ -7,6 +7,7 @@ mod disks;
 mod duties;
 mod encryption;
 mod hosts;
+mod network;
 mod problem;
 mod problems;
 mod replicas;
@@ -25,6 +26,7 @@ use holdfast_proto::control::{Cluster, Role, Task, TaskState, Volume};
 pub use self::devices::{DiskState, Health};
 pub use self::duties::DutyStatus;
 pub use self::encryption::key_problems;
+pub use self::network::{BrokenLink, broken_links};
 pub use self::problem::{Grade, Problem};
 use crate::client::Admin;
 use crate::cluster::nodes_of;
@@ -62,6 +64,8 @@ impl Status {
             .chain(security::of_cluster(&cluster))
             .chain(clocks::of_cluster(&cluster))
             .chain(hosts::of_cluster(&cluster))
+            .chain(network::of_cluster(&cluster))
+            .chain(volumes.iter().filter_map(network::of_volume))
             .chain(restore::of_cluster(&cluster))
             .collect();
         Self { cluster, volumes, tasks, duties: Vec::new(), problems }

@@ -14,6 +14,7 @@ pub mod fsck;
 pub mod health;
 pub mod hosts;
 pub mod master_keys;
+pub mod paths;
 pub mod plan;
 pub mod restore;
 pub mod security;

@@ -17,9 +17,9 @@ use holdfast_proto::lease::{ListLocks, Lock};
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    Attr, BlockGroup, ChangeHold, ChunkRecord, CloseSession, Code, Extent, GetAttr, GetGroups, GroupSlot, Import, Kind,
-    ListChunks, ListSessions, Lookup, MutateRequest, MutateResponse, Mutation, OpenSession, ReadMap, ReadRequest,
-    ReadResponse, Reason, SessionInfo, mutation,
+    Attr, BlockGroup, ChangeHold, ChunkRecord, CloseSession, Code, Extent, GetAttr, GetGroups, GetNodes, GroupSlot,
+    Import, Kind, ListChunks, ListSessions, Lookup, MutateRequest, MutateResponse, Mutation, NodeAddress, OpenSession,
+    ReadMap, ReadRequest, ReadResponse, Reason, SessionInfo, mutation,
 };
 use holdfast_proto::method::{META_MUTATE, META_READ};
 use holdfast_proto::verdict::{self, Verdict};
@@ -55,7 +55,9 @@ pub struct Table {
     volume: u64,
     incarnation: u64,
     /// Replicas; the first one is asked first.
-    replicas: VecDeque<SocketAddr>,
+    replicas: VecDeque<(u64, SocketAddr)>,
+    /// Those that have left a request unanswered. The others relay to them.
+    unreached: Vec<u64>,
     /// Block groups by id, as far as the cursor (see `GetGroups`).
     groups: BTreeMap<u64, BlockGroup>,
     cursor: (u64, u64),
@@ -84,13 +86,14 @@ impl Table {
         // The leader that the volume manager knows of is asked first.
         let mut replicas = Vec::from_iter(&volume.metanodes);
         replicas.sort_by_key(|replica| replica.node != volume.leader_node);
-        let replicas = replicas.iter().filter_map(|replica| replica.address.parse().ok()).collect();
+        let replicas = replicas.iter().filter_map(|it| Some((it.node, it.address.parse().ok()?))).collect();
         let (groups, cursor) = (BTreeMap::new(), (0, 0));
         Self {
             client,
             volume: volume.volume,
             incarnation: volume.incarnation,
             replicas,
+            unreached: Vec::new(),
             groups,
             cursor,
             retry_limit: LEADER_TIMEOUT,
@@ -102,10 +105,12 @@ impl Table {
     }
 
     async fn ask_within(&mut self, op: Op, timeout: Duration) -> Result<ReadResponse> {
-        let request = ReadRequest {
-            volume: self.volume,
-            incarnation: self.incarnation,
-            op: Some(op),
+        let (volume, incarnation) = (self.volume, self.incarnation);
+        let request = |unreached_replicas| ReadRequest {
+            volume,
+            incarnation,
+            op: Some(op.clone()),
+            unreached_replicas,
             knows_inline: true,
             knows_sealed: true,
             ..Default::default()
@@ -125,6 +130,7 @@ impl Table {
     ) -> Result<MutateResponse> {
         let (volume, incarnation, mutation) = (self.volume, self.incarnation, Some(Mutation { op: Some(op) }));
         let request = MutateRequest { volume, incarnation, session, sequence: 1, mutation, ..Default::default() };
+        let request = |unreached_replicas| MutateRequest { unreached_replicas, ..request.clone() };
         let judge = |answer: &MutateResponse| {
             let code = if expected.contains(&answer.code()) { Code::Ok } else { answer.code() };
             (code, answer.leader.clone(), answer.reason(), answer.detail.clone())
@@ -132,18 +138,21 @@ impl Table {
         self.call(META_MUTATE, &request, timeout, judge).await
     }
 
-    /// Asks one replica after another until the leader has answered. `judge` reads code, leader, reason and detail of an answer.
+    /// Asks one replica after another until the leader has answered. `request` is given the unreached replicas. `judge` reads
+    /// code, leader, reason and detail of an answer.
     async fn call<Q: Wire, A: Wire>(
         &mut self,
         method: u16,
-        request: &Q,
+        request: &(impl Fn(Vec<u64>) -> Q + Sync),
         timeout: Duration,
         judge: impl Fn(&A) -> (Code, String, Reason, String),
     ) -> Result<A> {
         let until = Instant::now() + self.retry_limit;
         while Instant::now() < until {
-            let Some(to) = self.replicas.front().copied() else { break };
-            match self.client.unary::<_, A>(to, method, request, timeout).await.map(|it| (judge(&it), it)) {
+            let Some((node, to)) = self.replicas.front().copied() else { break };
+            self.unreached.retain(|other| *other != node);
+            let request = request(self.unreached.clone());
+            match self.client.unary::<_, A>(to, method, &request, timeout).await.map(|it| (judge(&it), it)) {
                 Ok(((code, leader, reason, detail), answer)) => match (verdict::judge(code, &leader), code) {
                     (Verdict::Follow(leader), _) => self.turn_to(Some(leader)),
                     (Verdict::Another | Verdict::Again, _) => self.turn_to(leader.parse().ok()),
@@ -154,7 +163,10 @@ impl Table {
                     _ => return Err(Error::Table(code, detail)),
                 },
                 Err(error) if error.denial().is_some() => return Err(Error::Denied(error.to_string())),
-                Err(_) => self.turn_to(None),
+                Err(_) => {
+                    self.unreached.push(node);
+                    self.turn_to(None);
+                }
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -163,7 +175,8 @@ impl Table {
 
     /// To the leader that was named, or to the next replica.
     fn turn_to(&mut self, leader: Option<SocketAddr>) {
-        match leader.and_then(|leader| self.replicas.iter().position(|replica| *replica == leader)) {
+        let is_named = |(node, address): &(u64, SocketAddr)| Some(*address) == leader && !self.unreached.contains(node);
+        match self.replicas.iter().position(is_named) {
             Some(at) => self.replicas.rotate_left(at),
             None => self.replicas.rotate_left(1),
         }
@@ -289,6 +302,18 @@ impl Table {
         match self.change_hold(hold, Change::Release(true)).await? {
             Code::Ok | Code::NotFound => Ok(()),
             code => Err(Error::Table(code, format!("(releasing hold {hold:016x})"))),
+        }
+    }
+
+    /// All metanodes and datanodes, as a mount sees them.
+    pub(crate) async fn nodes(&mut self) -> Result<Vec<NodeAddress>> {
+        let mut all: Vec<NodeAddress> = Vec::new();
+        loop {
+            let page = self.ask(Op::GetNodes(GetNodes { after_node: all.last().map_or(0, |it| it.node) })).await?;
+            all.extend(page.nodes);
+            if !page.more_nodes {
+                return Ok(all);
+            }
         }
     }
 

@@ -371,9 +371,9 @@ impl Core {
             Input::Granted(grants) => self.granted(&grants),
             Input::Unanswered { disk } => self.cluster.members.failed(disk, self.now),
             Input::Unreached(node) => self.cluster.members.suspect(node, self.now),
-            Input::Probed { node, is_answered } => {
-                let changed = self.cluster.members.probed(node, is_answered, self.now);
-                self.out.notes.extend(changed.map(|address| Note::Path { address, is_working: is_answered }));
+            Input::Probed { node, state } => {
+                let changed = self.cluster.members.probed(node, state, self.now);
+                self.out.notes.extend(changed.map(|address| Note::Path { address, state }));
             }
             Input::AnswersAgain { disk } => self.cluster.members.works(disk),
             Input::Outrun { disk } => self.cluster.members.outrun(disk, self.now),

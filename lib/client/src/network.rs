@@ -15,6 +15,7 @@ use holdfast_proto::data::{
 };
 use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse, read_request};
 use holdfast_proto::method;
+pub use holdfast_transport::PathState;
 use holdfast_transport::{Answer, Client, RpcError};
 use std::future::Future;
 use std::net::SocketAddr;
@@ -25,8 +26,6 @@ use std::time::{Duration, Instant};
 pub(crate) const VOLMGR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Payload from which a call takes the connection for bulk data.
 const BULK_BYTES_MIN: u64 = 64 << 10;
-/// The body of a probe: more than a jumbo frame, because a path with a wrong MTU loses only full packets.
-static PROBE_BODY: [u8; 16 << 10] = [0; _];
 
 /// A call under way.
 pub type Call<T> = Pin<Box<dyn Future<Output = Result<T, CallFailed>> + Send>>;
@@ -81,10 +80,9 @@ pub trait Network: Send + Sync + 'static {
         Box::pin(async move { Ok((call.await?, None)) })
     }
 
-    /// Tests the path to a datanode, with a read whose result does not matter.
-    fn probe(&self, to: SocketAddr, request: ReadShardsRequest, timeout: Duration) -> Call<()> {
-        let call = self.fetch(to, request, timeout);
-        Box::pin(async move { call.await.map(drop) })
+    /// Tests the path to a node that has left a request unanswered. Without a test, later requests try that node again.
+    fn probe(&self, _to: SocketAddr, _timeout: Duration) -> Call<PathState> {
+        Box::pin(async { Ok(PathState::Working) })
     }
 
     /// Whether bulk data of this peer is arriving at the moment. A late answer then waits for the link, and hedging would not help.
@@ -201,12 +199,9 @@ impl Network for RealNetwork {
         untimed(self.fetch_timed(to, request, timeout))
     }
 
-    fn probe(&self, to: SocketAddr, request: ReadShardsRequest, timeout: Duration) -> Call<()> {
+    fn probe(&self, to: SocketAddr, timeout: Duration) -> Call<PathState> {
         let (transport, _) = self.client_for(to, BULK_BYTES_MIN);
-        Box::pin(async move {
-            transport.call(to, method::DATA_READ, &request, vec![Bytes::from_static(&PROBE_BODY)], timeout).await?;
-            Ok(())
-        })
+        Box::pin(async move { Ok(transport.test_path(to, timeout).await) })
     }
 
     fn is_receiving(&self, from: SocketAddr) -> bool {

@@ -24,8 +24,9 @@ use crate::vital::{self, Locked};
 use futures::future::join_all;
 use holdfast_common::{ChunkId, NodeId, OrderedMap, VolumeId};
 use holdfast_proto::control::VolumeState;
-use holdfast_proto::data::{PutShardRequest, ReadShardsRequest, ReserveSpaceRequest, ShardRange};
+use holdfast_proto::data::{PutShardRequest, ReserveSpaceRequest};
 use holdfast_proto::meta::Code;
+use holdfast_transport::PathState;
 use holdfast_transport::{Gate, Turn};
 use invalidating::StalePages;
 use smallvec::SmallVec;
@@ -301,11 +302,8 @@ impl Shell {
     }
 
     async fn probe(self: Arc<Self>, node: NodeId, to: SocketAddr) {
-        // It names no disk. A credential may only read from its own volume.
-        let ranges = vec![ShardRange { volume: self.volume.0, ..ShardRange::default() }];
-        let request = ReadShardsRequest { ranges, ..ReadShardsRequest::default() };
-        let answer = self.network.probe(to, request, PROBE_TIMEOUT).await;
-        self.put_in(Input::Probed { node, is_answered: answer.err().is_none_or(|failed| failed.is_refusal()) });
+        let state = self.network.probe(to, PROBE_TIMEOUT).await.unwrap_or(PathState::Broken);
+        self.put_in(Input::Probed { node, state });
     }
 
     /// Asks every datanode for reservations.
@@ -377,8 +375,13 @@ fn say(note: &Note) {
             tracing::error!("a lock was lost; changes are refused until the volume is mounted again")
         }
         Note::SessionResumed(session) => tracing::info!(%session, "the session has resumed; nothing was lost"),
-        Note::Path { address, is_working: false } => tracing::warn!(%address, "cannot reach a datanode; avoiding it"),
-        Note::Path { address, is_working: true } => tracing::info!(%address, "a datanode can be reached again"),
+        Note::Path { address, state: PathState::Broken } => {
+            tracing::warn!(%address, "cannot reach a node; avoiding it")
+        }
+        Note::Path { address, state: PathState::LosesLarge } => {
+            tracing::warn!(%address, "large messages to or from a node are lost; avoiding it; check the MTU");
+        }
+        Note::Path { address, state: PathState::Working } => tracing::info!(%address, "a node can be reached again"),
         Note::Again(reason) => tracing::debug!(reason, "a request is tried again"),
     }
 }

@@ -84,6 +84,8 @@ pub const HEALING_SHARE_PERCENT: u32 = 25;
 pub const HOST_REBUILD_FREE_PERCENT: u64 = 10;
 /// Tables in one heartbeat; also the news, and the drops, in one answer. Each takes some 200 bytes: 0.1 s at 20 Mbit/s.
 pub const HEARTBEAT_TABLES_MAX: usize = 1024;
+/// Most broken paths that one node, client or table reports, and that are shown for one node.
+pub const BROKEN_PATHS_MAX: usize = 64;
 /// Entries of one commit request: extents over all its files.
 pub const COMMIT_EXTENTS_MAX: usize = 4096;
 

@@ -47,6 +47,8 @@ pub enum Advice {
     /// Passes leadership on to the voter of another node, once that has kept up for two seconds. Nothing happens if this replica does not lead, if
     /// voters are changing, or if the other one does not keep up.
     HandOver(NodeId),
+    /// The same, for a leader that cannot serve: the other voter only has to answer.
+    Yield(NodeId),
 }
 
 /// One input of a node.
@@ -318,6 +320,7 @@ impl<P, R> NodeCore<P, R> {
             Input::Advice(group, Advice::HandOver(to)) => {
                 self.with(group, |core, _, out| core.hand_over_to(now, to, out))
             }
+            Input::Advice(group, Advice::Yield(to)) => self.with(group, |core, _, out| core.yield_to(now, to, out)),
             Input::Advice(group, Advice::Want(plan)) => self.with(group, |core, _, out| core.want(now, plan, out)),
             Input::Advice(group, Advice::Rest(index, absent)) => {
                 self.with(group, |core, _, out| core.rest(now, index, &absent, out))

@@ -13,6 +13,7 @@ mod lane;
 mod listen;
 mod log_disk;
 mod log_duties;
+mod paths;
 pub mod pieces;
 pub mod security;
 mod start;

@@ -1,5 +1,7 @@
 //! The volume managers as nodes call them: gRPC, with a deadline on every call, and the next one when one does not answer.
 
+use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,11 +18,13 @@ use holdfast_proto::control::{
 };
 use holdfast_proto::node::KnownVolmgrs;
 use holdfast_security::Keyring;
+use holdfast_transport::Client;
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use crate::complaint::Complaint;
+use crate::paths::{self, Paths};
 use crate::superblock::{self, Kind};
 use crate::witness::WitnessFile;
 
@@ -48,6 +52,7 @@ pub struct VolumeManager {
     home: Option<PathBuf>,
     witness: Arc<WitnessFile>,
     duties: Duties,
+    paths: Arc<Mutex<Paths>>,
 }
 
 impl VolumeManager {
@@ -63,6 +68,7 @@ impl VolumeManager {
             home: None,
             witness: Arc::default(),
             duties: Duties::default(),
+            paths: Arc::default(),
         })
     }
 
@@ -87,6 +93,11 @@ impl VolumeManager {
     #[must_use]
     pub fn duties(&self) -> &Duties {
         &self.duties
+    }
+
+    /// Tests the paths to the nodes of other hosts, first those on which `client` fails. Heartbeats report the broken ones.
+    pub async fn watch_paths(&self, own: SocketAddr, client: &Client) -> Infallible {
+        paths::watch(&self.paths, own.ip(), client).await
     }
 
     /// The node's credential and policy.
@@ -195,11 +206,13 @@ impl VolumeManager {
         let clock = Some(Sample { time_ns: holdfast_security::now_ns(), response });
         let build = Some(Box::new(Build { version: build::VERSION.into(), commit: build::commit().map(Into::into) }));
         let request = HeartbeatRequest { clock, build, duties: self.duties.reports(), ..request };
-        let request = HeartbeatRequest { witness: Some(self.witness.for_request()), ..request };
+        let broken_paths = self.paths.lock().broken();
+        let request = HeartbeatRequest { witness: Some(self.witness.for_request()), broken_paths, ..request };
         let answer = self.ask(async |channel| client(channel).heartbeat(request).await).await;
         let mut answer = answer.inspect_err(|status| self.witness.note_refusal(status))?;
         self.witness.learn(answer.witness.as_deref(), &self.duties).inspect_err(|_| self.pass_over())?;
         self.last_response.store(answer.number, Ordering::Relaxed);
+        self.paths.lock().learn(&answer.nodes);
         self.learn(&answer.volmgrs).await;
         if sent.elapsed() > CALL_TIMEOUT {
             // This process has stalled, so the time is outdated.

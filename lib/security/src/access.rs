@@ -27,6 +27,10 @@ pub enum Action<'a> {
     FetchKeys,
     /// A request to a metanode.
     Meta(&'a MetaRequest),
+    /// Relays a client's request to a metanode. `is_replica`: the sender has a replica of that volume. `has_claims`: the client has a
+    /// credential.
+    #[allow(missing_docs)]
+    Relay { is_replica: bool, has_claims: bool },
     /// A request to a datanode.
     Data(&'a DataRequest),
     /// Reads the metrics endpoint.
@@ -48,6 +52,9 @@ pub fn authorize(peer: &Peer, action: Action<'_>) -> Result<(), Denied> {
         Action::Forward => (!who.is_open() && who.is(Role::Volmgr), "forward requests"),
         Action::FetchKeys => (!who.is_open() && who.is(Role::Volmgr), "read the CA keys"),
         Action::Meta(request) => metanode(who, request),
+        Action::Relay { is_replica, has_claims } => {
+            (if who.is_open() { !has_claims } else { is_replica && who.is(Role::Metanode) }, "relay this request")
+        }
         Action::Data(request) => datanode(who, request),
         Action::Metrics => (who.views(), "read metrics"),
     };

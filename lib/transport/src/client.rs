@@ -76,7 +76,15 @@ impl Client {
     /// A client of the same cluster and keyring, with connections of its own.
     #[must_use]
     pub fn sibling(&self) -> Self {
-        Self::with_keyring(self.inner.identity, self.inner.keyring.clone(), ClientLimits::default())
+        self.sibling_with(ClientLimits::default())
+    }
+
+    /// As [`Client::sibling`], with other limits.
+    #[must_use]
+    pub fn sibling_with(&self, limits: ClientLimits) -> Self {
+        let Inner { keyring, identity, runtime, .. } = &*self.inner;
+        let (keyring, identity, runtime) = (keyring.clone(), *identity, runtime.clone());
+        Self { inner: Arc::new(Inner { keyring, identity, limits, runtime, peers: Mutex::default() }) }
     }
 
     /// As [`Client::new`], with TLS when the keyring calls for it. Connections are replaced when its credential changes.
@@ -151,6 +159,19 @@ impl Client {
     #[must_use]
     pub fn is_receiving(&self, from: SocketAddr) -> bool {
         self.lanes(from).iter().any(Lane::is_receiving)
+    }
+
+    /// The peers to which a connection has failed or stalled since the last call of this.
+    #[must_use]
+    pub fn take_failed(&self) -> Vec<SocketAddr> {
+        let peers = self.inner.peers.lock();
+        let has_failed = |lanes: &[Lane]| lanes.iter().filter(|lane| lane.take_failure()).count() > 0;
+        peers.iter().filter(|(_, lanes)| has_failed(lanes)).map(|(to, _)| *to).collect()
+    }
+
+    /// The largest packet of the connection to a peer, if there is one.
+    pub(crate) fn mtu(&self, to: SocketAddr) -> Option<u32> {
+        self.lanes(to)[0].ready_link(&self.inner.runtime)?.mtu()
     }
 
     /// A living connection to the peer, made now if there is none.

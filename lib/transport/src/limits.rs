@@ -49,6 +49,8 @@ pub struct ClientLimits {
     pub backoff_max: Duration,
     /// Silence after which the peer is pinged; three times this and the connection is given up.
     pub ping_interval: Duration,
+    /// Largest packet in either direction. Without it, the kernels choose.
+    pub mtu_max: Option<u32>,
 }
 
 impl Default for ClientLimits {
@@ -63,6 +65,7 @@ impl Default for ClientLimits {
             backoff_min: Duration::from_millis(10),
             backoff_max: Duration::from_millis(200),
             ping_interval: Duration::from_secs(5),
+            mtu_max: None,
         }
     }
 }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use holdfast_proto::method::ECHO;
 use holdfast_security::{Caller, Keyring};
 use holdfast_serving::{Acceptor, Place};
 use tokio::net::{TcpListener, TcpStream};
@@ -22,6 +24,7 @@ use crate::frame::{Frame, FrameError, Head, Kind};
 use crate::handshake::{CHECKSUMS, Identity};
 use crate::limits::ServerLimits;
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
+use crate::path::ECHO_BYTES_MAX;
 use crate::service::{Call, Reply, Service};
 
 /// Deadline of a request that names none.
@@ -250,6 +253,7 @@ fn start<S: Service>(frame: Frame, shared: &Arc<Shared<S>>, link: &Arc<Link>) ->
     let work = async move {
         let deadline = call.deadline;
         let result = match Instant::now() < deadline {
+            true if call.method == ECHO => echo(call.body),
             true => service.call(call).await,
             false => Err(Refusal::Deadline),
         };
@@ -261,6 +265,13 @@ fn start<S: Service>(frame: Frame, shared: &Arc<Shared<S>>, link: &Arc<Link>) ->
         shared.runtime.spawn(work);
     }
     Ok(())
+}
+
+fn echo(body: Bytes) -> Result<Reply, Refusal> {
+    if body.len() > ECHO_BYTES_MAX {
+        return Err(Refusal::Malformed("the echo request is too long"));
+    }
+    Ok(Reply::with_body(&(), vec![body]))
 }
 
 fn refusal(head: &Head, why: Refusal) -> Outgoing<Ticket> {

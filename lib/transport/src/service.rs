@@ -8,6 +8,7 @@ use holdfast_security::{Caller, Denied};
 use tokio::time::Instant;
 
 use crate::cancellation::Cancellation;
+use crate::client::Answer;
 use crate::error::Refusal;
 use crate::outbox::Framed;
 
@@ -75,6 +76,12 @@ impl Reply {
     #[must_use]
     pub fn with_body(message: &impl Wire, body: Vec<Bytes>) -> Self {
         Self { frame: Framed::message(message), body, is_denial: false }
+    }
+
+    /// The response of another server.
+    #[must_use]
+    pub fn relayed(answer: Answer) -> Self {
+        Self { frame: Framed::encoded(&answer.header), body: vec![answer.body], is_denial: false }
     }
 
     /// Denies the request. The caller gets an error with a [`crate::RpcError::denial`].

@@ -1,5 +1,6 @@
 //! The kernel's counters of a TCP connection.
 
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -7,6 +8,14 @@ use tokio::net::TcpStream;
 
 /// Consecutive retransmission timeouts of a stalled connection: 1.4 s on a short path, and longer on a long one.
 const STALLED_TIMEOUTS_MIN: u8 = 3;
+/// `TCPI_OPT_TIMESTAMPS`, and the bytes that this option takes of each segment.
+const HAS_TIMESTAMPS: u8 = 1;
+const TIMESTAMPS_BYTES: u32 = 12;
+
+/// The IP and TCP headers of a packet, without options.
+pub(crate) fn header_bytes(peer: SocketAddr) -> u32 {
+    if peer.is_ipv4() { 40 } else { 60 }
+}
 
 /// A part of `TCP_INFO`. A value that the kernel does not report is zero.
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,6 +26,8 @@ pub(crate) struct TcpInfo {
     pub(crate) round_trip_min: Duration,
     /// The peer's kernel has acknowledged nothing, however often it was asked. A peer that only does not read still does.
     pub(crate) is_stalled: bool,
+    /// The maximum segment size, with options.
+    pub(crate) segment_bytes: u32,
 }
 
 impl TcpInfo {
@@ -41,6 +52,7 @@ impl TcpInfo {
             round_trip_min: Duration::from_micros(round_trip_us.into()),
             // Data that could not be sent at all, for lack of a route, is retried by the probe timer.
             is_stalled: info.tcpi_retransmits.max(info.tcpi_probes) >= STALLED_TIMEOUTS_MIN,
+            segment_bytes: info.tcpi_snd_mss + u32::from(info.tcpi_options & HAS_TIMESTAMPS) * TIMESTAMPS_BYTES,
         }
     }
 }

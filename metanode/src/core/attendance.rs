@@ -5,8 +5,10 @@
 //! with its whole list; until then it reaps no orphan (docs/internals/decisions/0014-deletion.md).
 
 use super::leases::{Leases, Lessor, SharedLessor};
-use holdfast_common::limits::SESSION_TIMEOUT_S;
+use super::zones::SurvivingZone;
+use holdfast_common::limits::{BROKEN_PATHS_MAX, SESSION_TIMEOUT_S};
 use holdfast_common::{DiskId, InodeId, OrderedMap, OrderedSet, SessionId, Term};
+use holdfast_proto::network::BrokenPath;
 use holdfast_table::{Sabotage, Table};
 use std::ops::RangeInclusive;
 
@@ -33,12 +35,14 @@ struct Attendee {
     open: OrderedSet<InodeId>,
     /// Disks that did not answer it of late.
     unreached: OrderedSet<DiskId>,
+    /// The nodes that it cannot reach, and whether only large messages fail.
+    broken_paths: Vec<(u64, bool)>,
 }
 
 impl Attendee {
     fn new(renewed_ms: u64, attached: bool) -> Self {
         let (open, unreached) = (OrderedSet::new(), OrderedSet::new());
-        Self { renewed_ms, attached, ending: false, is_refused: false, open, unreached }
+        Self { renewed_ms, attached, ending: false, is_refused: false, open, unreached, broken_paths: Vec::new() }
     }
 }
 
@@ -85,6 +89,7 @@ pub(crate) struct Attendance {
     pub(crate) shunned: OrderedSet<SessionId>,
     /// They follow the term by themselves, behind a read barrier.
     pub(crate) leases: Leases,
+    pub(crate) surviving_zone: SurvivingZone,
     sabotage: Sabotage,
 }
 
@@ -186,11 +191,27 @@ impl Attendance {
         Some(!attendee.attached)
     }
 
-    /// Takes note of all disks that a client does not reach now.
-    pub(crate) fn note_unreached(&mut self, session: SessionId, disks: &[u64]) {
+    /// Takes note of all disks and nodes that a client does not reach now.
+    pub(crate) fn note_unreached(&mut self, session: SessionId, disks: &[u64], paths: &[BrokenPath]) {
         if let Some(attendee) = self.sessions.get_mut(&session) {
             attendee.unreached = disks.iter().copied().map(DiskId).collect();
+            attendee.broken_paths =
+                paths.iter().take(BROKEN_PATHS_MAX).map(|it| (it.to_node, it.loses_only_large)).collect();
         }
+    }
+
+    /// The broken paths of the sessions that are not suspended, each of which `describe` names.
+    pub(crate) fn broken_paths(&self, describe: impl Fn(SessionId) -> String) -> Vec<BrokenPath> {
+        let path = |session, &(to_node, loses_only_large)| BrokenPath {
+            to_node,
+            loses_only_large,
+            from_node: 0,
+            from_client: describe(session),
+        };
+        let affected = self.sessions.iter().filter(|(_, it)| !it.broken_paths.is_empty());
+        let heard = affected.filter(|(session, _)| self.leases.suspended().all(|other| other != **session));
+        let paths = heard.flat_map(|(session, it)| it.broken_paths.iter().map(|entry| path(*session, entry)));
+        paths.take(BROKEN_PATHS_MAX).collect()
     }
 
     /// Disks that clients do not reach, each with their number.

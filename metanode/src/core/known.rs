@@ -163,6 +163,11 @@ impl Known {
         self.nodes.get(&node).map_or("", |place| &place.address)
     }
 
+    /// Empty if the node has none, or is not known.
+    pub(crate) fn zone_of(&self, node: NodeId) -> &str {
+        self.nodes.get(&node).map_or("", |place| &place.zone)
+    }
+
     /// Whether a disk is worth asking: its node lives and it is in service, as far as is known.
     pub(crate) fn is_well(&self, node: NodeId, disk: DiskId) -> bool {
         self.nodes.get(&node).is_some_and(|place| place.alive && !place.failed_disks.contains(&disk.0))

@@ -13,6 +13,11 @@ const NAMED_MAX: usize = 4;
 /// Characters of a client's description in a report.
 const DESCRIPTION_CHARS_MAX: usize = 80;
 
+/// A client's description, as reports have it.
+pub(crate) fn short_description(info: &SessionInfo) -> String {
+    info.description.chars().take(DESCRIPTION_CHARS_MAX).collect()
+}
+
 /// Levels of the sessions that this replica has heard.
 #[derive(Debug, Default)]
 pub(crate) struct SessionLevels(OrderedMap<SessionId, u32>);
@@ -35,7 +40,7 @@ impl SessionLevels {
         self.describe(&mut sessions);
         sessions.order_by_key(|info| info.protocol_level);
         let named = |info: &SessionInfo| {
-            let description = info.description.chars().take(DESCRIPTION_CHARS_MAX).collect();
+            let description = short_description(info);
             OlderClient { session: info.session, level: info.protocol_level.unwrap_or(0), description }
         };
         let unbound = sessions.iter().filter(|info| info.credential.is_none()).map(named).take(NAMED_MAX).collect();

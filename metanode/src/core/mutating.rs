@@ -136,6 +136,9 @@ fn begin(view: &mut impl View, request: MutateRequest) -> Result<(Entry, Note), 
         table.fit_to_level(&mut op);
         table.check_level(&op)
     })?;
+    if let Op::Commit(commit) = &mut op {
+        view.judge_zones(&mut commit.chunks);
+    }
     let note = note_before(view, &op, SessionId(request.session));
     let may_wait = request.sent_before && !frees(&op) && request.session != 0;
     let has_refusal = may_wait && view.table(|table| table.feature_level() >= REFUSAL_LEVEL);

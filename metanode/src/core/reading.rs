@@ -316,7 +316,7 @@ impl<V: View> Reader<'_, V> {
         let term = self.view.term().0;
         let list = op.attach.then_some(OpenList { of_term: op.attach_term.map(Term), open: &op.open });
         let (has_resumed, attach_needed) = self.view.attendance(|attendance| {
-            attendance.note_unreached(session, &op.unreached_disks);
+            attendance.note_unreached(session, &op.unreached_disks, &op.broken_paths);
             let has_resumed = attendance.resume(session, op.can_resume, now_ms);
             (has_resumed, attendance.keep_alive(session, &op.released, list, now_ms))
         });

@@ -230,6 +230,8 @@ pub(crate) fn table_report(
         damaged: census.damaged.into_iter().map(counted).collect(),
         // Filled in by the heartbeat, which has the attendance and the count.
         unreached: Vec::new(),
+        broken_paths: Vec::new(),
+        suspended_count: 0,
         clients: None,
         duties: Vec::new(),
         flush: None,

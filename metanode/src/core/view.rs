@@ -6,6 +6,7 @@ use super::known::Known;
 use super::leases::{Lessor, SharedLessor};
 use holdfast_common::{InodeId, Term, VolumeId};
 use holdfast_proto::duties::DutyLog;
+use holdfast_proto::meta::ChunkRecord;
 use holdfast_table::Table;
 use std::cell::RefCell;
 
@@ -42,6 +43,9 @@ pub(crate) trait View {
 
     /// Records outcomes of background work; `record` also gets [`Self::now_ms`]. Nothing that is here may be called meanwhile.
     fn duties(&self, record: impl FnOnce(&mut DutyLog, u64));
+
+    /// Has the table refuse those of a commit's chunks that are confined to a zone which has to wait.
+    fn judge_zones(&mut self, chunks: &mut [ChunkRecord]);
 
     /// The memory that this node's limit leaves to its tables, if it has one. It takes the table's lock.
     fn memory_room_bytes(&self) -> Option<u64> {
@@ -109,6 +113,12 @@ impl View for Borrowed<'_> {
 
     fn shared_leases<T>(&self, act: impl FnOnce(&mut SharedLessor<'_>) -> T) -> T {
         act(&mut self.attendance.shared_lessor(self.table, self.now_ms))
+    }
+
+    fn judge_zones(&mut self, chunks: &mut [ChunkRecord]) {
+        for record in chunks {
+            self.attendance.surviving_zone.judge(record, self.table, self.known, self.term, self.now_ms);
+        }
     }
 
     fn duties(&self, record: impl FnOnce(&mut DutyLog, u64)) {

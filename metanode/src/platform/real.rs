@@ -19,7 +19,8 @@ use holdfast_proto::data::{ProbeRequest, RebuildShardsRequest, RebuildShardsResp
 use holdfast_proto::meta::{ExportResponse, ReadResponse};
 use holdfast_proto::method::{DATA_DELETE, DATA_LIST, DATA_PROBE, DATA_REBUILD, DATA_REPACK, DATA_SET_FLOOR};
 use holdfast_serving::task::{self, spawn_blocking};
-use holdfast_transport::Client;
+use holdfast_transport::{Client, PathState};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -43,8 +44,8 @@ pub(crate) struct RealPlatform {
     pub(crate) exports: Exports,
     pub(crate) export_jobs: TableJobs<ExportResponse>,
     pub(crate) scans: TableJobs<ReadResponse>,
+    pub(crate) client: Client,
     neighbours: Arc<Neighbours>,
-    client: Client,
     turns: Turns,
     runtime: Handle,
     started: Instant,
@@ -80,8 +81,12 @@ impl RealPlatform {
         }
     }
 
+    pub(crate) fn address(&self, node: NodeId) -> Option<SocketAddr> {
+        self.neighbours.address(node)
+    }
+
     async fn call<R: Wire>(&self, to: NodeId, method: u16, request: &impl Wire, timeout: Duration) -> Answered<R> {
-        let address = self.neighbours.address(to).ok_or("the node's address is unknown")?;
+        let address = self.address(to).ok_or("the node's address is unknown")?;
         self.client.unary(address, method, request, timeout).await.map_err(|error| error.to_string())
     }
 
@@ -169,6 +174,11 @@ impl Platform for RealPlatform {
     async fn remove(&self, group: RaftGroupId) -> Result<(), OrderFailed> {
         let node = Arc::clone(&self.node);
         Ok(spawn_blocking(move || node.drop_group(group)).await??)
+    }
+
+    async fn test_path(&self, to: NodeId, timeout: Duration) -> bool {
+        let Some(address) = self.address(to) else { return false };
+        self.client.sibling().test_path(address, timeout).await == PathState::Working
     }
 
     async fn ask_groups(&self, ask: AllocateGroupsRequest) -> Answered<AllocateGroupsResponse> {

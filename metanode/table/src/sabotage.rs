@@ -7,6 +7,8 @@ holdfast_common::injected_bugs! {
         None,
         /// A leader answers reads without a barrier: it may lead no more, or not have applied what was acknowledged.
         ReadsWithoutBarrier,
+        /// A follower relays no request to a leader that the client cannot reach.
+        NothingRelayed,
         /// A repeated request is applied again (R8).
         RepliesForgotten,
         /// The table's time follows the leader's clock backwards (R20).

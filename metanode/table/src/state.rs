@@ -21,8 +21,8 @@ pub use check::CheckProgress;
 pub(crate) use check::{Check, CheckError, STEPS_COUNT, ensure};
 pub(crate) use chunks::{Capacity, InlineChunk, Set, Taken, detached, stored_inline, weight};
 pub use chunks::{
-    Cause, Census, Chunks, Fill, Groups, Health, Lacks, PageLimits, Placed, SlotKey, SlotPage, SparseCursor,
-    TAKEN_CHUNKS, Wanting, Wound, stripe_bytes,
+    Cause, Census, Chunks, ExposedStripe, Fill, Groups, Health, Lacks, PageLimits, Placed, SlotKey, SlotPage,
+    SparseCursor, TAKEN_CHUNKS, Wanting, Wound, stripe_bytes,
 };
 pub(crate) use events::{EVENT_BYTES_MAX, Events};
 pub(crate) use extents::{Editor, Effect, Layer, PAGE, PiecesMax, intersecting};

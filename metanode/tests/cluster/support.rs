@@ -310,6 +310,7 @@ impl MetaClient {
     /// An operation under the last sequence.
     pub(crate) async fn repeat(&mut self, cluster: &Cluster, op: Op) -> MutateResponse {
         let request = MutateRequest {
+            unreached_replicas: Vec::new(),
             caches: false,
             volume: VOLUME,
             incarnation: 1,
@@ -324,6 +325,7 @@ impl MetaClient {
 
     pub(crate) async fn read(&mut self, cluster: &Cluster, op: read_request::Op) -> ReadResponse {
         let request = ReadRequest {
+            unreached_replicas: Vec::new(),
             caches: false,
             list_after: None,
             knows_inline: true,

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::clock::Times;
 use crate::door::Door;
 use crate::machines::{CLIENTS, key_of};
-use crate::mount::{Mount, Process, Worker};
+use crate::mount::{Mount, Process, Progress, Worker};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
     Ask, Desk, Lines, admit_third_metanode, audit, clear, clear_history, clear_volumes, fill_and_empty_metanodes,
@@ -136,6 +136,10 @@ impl Role for ClientRole {
 
     fn served_in(&mut self, ticket: u64, duration: Duration) {
         self.link.served_in(ticket, duration);
+    }
+
+    fn progress(&self) -> Progress {
+        self.mounted.lock().as_ref().map(Mount::progress).unwrap_or_default()
     }
 
     fn lease(&self) -> Option<(SessionId, Duration)> {

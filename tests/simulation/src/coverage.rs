@@ -30,6 +30,10 @@ coverage! {
     events,
     /// Operations of programs that were compared.
     operations,
+    /// Connections that a lost packet has held up.
+    stalled_connections,
+    /// Requests that a follower has relayed to the leader.
+    relayed_requests,
     /// Starts of processes.
     starts,
     /// Deaths of processes.

@@ -233,7 +233,8 @@ impl DatanodeRole {
     fn look(&mut self, moment: &mut Moment<'_>) {
         let works = {
             let truth = moment.truth.lock();
-            truth.stage == Stage::Work && !truth.demands.features.has(Feature::NoFaults)
+            truth.stage == Stage::Work
+                && ![Feature::NoFaults, Feature::BadPaths].iter().any(|it| truth.demands.features.has(*it))
         };
         // One that died in this turn stays dead.
         if works && moment.random.one_in(UPKEEP_DEATHS_ONE_IN) && !moment.disk.is_dead() {

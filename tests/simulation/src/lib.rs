@@ -14,6 +14,7 @@ mod door;
 mod empty_table;
 mod faults;
 mod kernel;
+mod liveness;
 mod machine;
 mod machines;
 mod metanode;

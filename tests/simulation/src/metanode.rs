@@ -3,6 +3,7 @@
 mod deposed;
 mod identity;
 mod questions;
+mod relay;
 mod stepped;
 
 use holdfast_common::{LogIndex, NodeId, OrderedMap, OrderedSet, RaftGroupId, Random, VolumeId};
@@ -65,6 +66,8 @@ pub(crate) struct MetanodeRole {
     waits: Waits,
     asked: OrderedMap<u64, Asked>,
     next_ticket: u64,
+    /// Requests that it has relayed, until the truth is told.
+    relayed_count: u64,
     /// Sessions of requests that came and were not answered yet: when they came, by call.
     sessions: OrderedMap<u64, Sign>,
     arrived: Vec<(u64, Sign)>,
@@ -113,6 +116,7 @@ impl MetanodeRole {
             waits: Waits::default(),
             asked: OrderedMap::new(),
             next_ticket: 1,
+            relayed_count: 0,
             sessions: OrderedMap::new(),
             arrived: Vec::new(),
             freeing: OrderedSet::new(),
@@ -274,7 +278,7 @@ impl MetanodeRole {
 impl Role for MetanodeRole {
     fn packet(&mut self, times: Times, from: NodeId, packet: Packet) {
         match packet {
-            Packet::Call(call, request) => self.called(times, from, call, *request),
+            Packet::Call(call, request) => self.route(times, from, call, *request),
             Packet::Answer(ticket, answer) => self.answered(times, ticket, *answer),
             Packet::Raft(generation, messages) => {
                 for message in messages {
@@ -289,6 +293,7 @@ impl Role for MetanodeRole {
         match timer {
             Timer::Tick => {
                 self.node.handle(now(times), Event::Tick);
+                self.check_relays(times);
                 self.wishes.push(Wish::Arm { timer: Timer::Tick, after: TICK });
             }
             Timer::Look => self.looks = true,
@@ -304,6 +309,7 @@ impl Role for MetanodeRole {
             self.sessions.insert(call, Sign { came: truth.now, ..sign });
         }
         let true_now = truth.now;
+        truth.counts.relayed_requests += std::mem::take(&mut self.relayed_count);
         self.failed_probes.drain(..).for_each(|node| truth.slots.probe_failed(true_now, node));
         if std::mem::take(&mut self.looks) {
             self.wishes.push(Wish::Arm { timer: Timer::Look, after: LOOK });

@@ -15,6 +15,15 @@ use holdfast_common::SessionId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+/// The calls of a client's programs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Progress {
+    /// Of the oldest call in progress.
+    pub(crate) waited: Duration,
+    /// The first I/O error.
+    pub(crate) failure: Option<String>,
+}
+
 /// The runtime of one worker. Once it is killed, none of its tasks is polled again.
 #[derive(Clone)]
 pub(crate) struct Process {
@@ -76,7 +85,10 @@ struct State {
     ledger: Option<Ledger>,
     /// New calls wait.
     is_paused: bool,
-    calls_count: usize,
+    /// When each call in progress began, the oldest first.
+    calls: Vec<Duration>,
+    /// The first I/O error of a call.
+    failure: Option<String>,
     trap: Option<Trap>,
     crashes_count: u64,
 }
@@ -88,12 +100,13 @@ pub(crate) struct Mount {
 }
 
 /// Counts a call until it ends or is cancelled.
-struct InProgress<'a>(&'a Mount);
+struct InProgress<'a>(&'a Mount, Duration);
 
 impl Drop for InProgress<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.calls_count -= 1;
+        let position = state.calls.iter().position(|began| *began == self.1).expect("it was added");
+        state.calls.remove(position);
         if state.is_paused {
             self.0.changed.notify_waiters();
         }
@@ -103,8 +116,9 @@ impl Drop for InProgress<'_> {
 impl Mount {
     pub(crate) fn new(worker: Worker, ledger: Option<Ledger>) -> Self {
         ledger.iter().for_each(|ledger| worker.fs.keep_ledger(ledger.clone()).expect("an empty ledger"));
+        let (calls, failure) = Default::default();
         let state =
-            State { worker, kernel: None, ledger, is_paused: false, calls_count: 0, trap: None, crashes_count: 0 };
+            State { worker, kernel: None, ledger, is_paused: false, calls, failure, trap: None, crashes_count: 0 };
         Self { state: Arc::new(Mutex::new(state)), changed: Arc::default() }
     }
 
@@ -126,6 +140,18 @@ impl Mount {
         worker.fs.session_lease().filter(|_| !worker.process.is_dead())
     }
 
+    pub(crate) fn progress(&self) -> Progress {
+        let state = self.state.lock();
+        let waited = state.calls.first().map(|began| state.worker.process.now().saturating_sub(*began));
+        Progress { waited: waited.unwrap_or_default(), failure: state.failure.clone() }
+    }
+
+    fn note_error(&self, error: &Error) {
+        if error.errno() == libc::EIO {
+            self.state.lock().failure.get_or_insert_with(|| error.to_string());
+        }
+    }
+
     pub(crate) fn set_kernel(&self, kernel: Weak<dyn Kernel>) {
         self.current().set_kernel(kernel.clone());
         self.state.lock().kernel = Some(kernel);
@@ -145,7 +171,7 @@ impl Mount {
     /// Holds new calls back, and waits for those in progress.
     pub(crate) async fn drain(&self) {
         self.change(|state| state.is_paused = true);
-        self.until(|state| state.calls_count == 0).await;
+        self.until(|state| state.calls.is_empty()).await;
     }
 
     pub(crate) fn replace(&self, successor: Worker) {
@@ -182,8 +208,8 @@ impl Mount {
     {
         self.until(|state| !state.is_paused).await;
         let Worker { fs, process } = self.state.lock().worker.clone();
-        self.state.lock().calls_count += 1;
-        let in_progress = InProgress(self);
+        let in_progress = InProgress(self, process.now());
+        self.state.lock().calls.push(in_progress.1);
         tokio::select! {
             biased;
             () = self.until(|_| process.is_dead()) => {}
@@ -216,7 +242,7 @@ impl Mount {
         let mut is_repeated = false;
         loop {
             match self.attempt(|fs| call(fs, is_repeated)).await {
-                Some(outcome) => return outcome,
+                Some(outcome) => return outcome.inspect_err(|error| self.note_error(error)),
                 None => is_repeated = true,
             }
         }

@@ -25,6 +25,9 @@ use prost::Message;
 const PORT: u16 = 7000;
 /// Size on the wire of a packet without a payload.
 const HEADER_BYTES: u64 = 120;
+const ECHO_BYTES: usize = 16 << 10;
+/// Packets of at least this size use the second connection.
+const BULK_BYTES: u64 = 64 << 10;
 
 /// The address of a machine.
 pub(crate) fn address_of(node: NodeId) -> SocketAddr {
@@ -58,6 +61,8 @@ pub(crate) enum Request {
     Rebuild(RebuildShardsRequest),
     Repack(RepackRequest),
     Probe,
+    /// A client's test of a path, with a large body. Every process answers it.
+    Echo,
     Register(RegisterRequest),
     Heartbeat(HeartbeatRequest),
     AllocateGroups(AllocateGroupsRequest),
@@ -104,6 +109,7 @@ pub(crate) enum Response {
     Rebuilt(RebuildShardsResponse),
     Repacked(RepackResponse),
     Probed(ProbeResponse),
+    Echoed,
     Registered(RegisterResponse),
     Heartbeat(HeartbeatResponse),
     Groups(AllocateGroupsResponse),
@@ -194,15 +200,26 @@ impl Packet {
                 Request::Mutate(request) => request.encoded_len(),
                 Request::Repack(request) => request.encoded_len(),
                 Request::Snapshot { bytes, .. } => bytes.len(),
+                Request::Echo => ECHO_BYTES,
                 _ => 0,
             },
             Self::Answer(_, answer) => match &**answer {
                 Ok(Response::Read(response)) => response.encoded_len(),
+                Ok(Response::Echoed) => ECHO_BYTES,
                 _ => 0,
             },
             Self::Raft(_, messages) => messages.iter().map(|message| message.bytes.len()).sum(),
         };
         HEADER_BYTES + self.shard_bytes() + payload_bytes as u64
+    }
+
+    /// Whether it takes the second connection between two machines.
+    pub(crate) fn is_bulk(&self) -> bool {
+        match self {
+            Self::Call(_, request) if matches!(**request, Request::Echo) => true,
+            Self::Answer(_, answer) if matches!(**answer, Ok(Response::Echoed)) => true,
+            _ => self.wire_bytes() >= BULK_BYTES,
+        }
     }
 
     /// About how large it is, for the trace.

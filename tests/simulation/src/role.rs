@@ -10,6 +10,7 @@ use holdfast_storage::simulated::Counts;
 use parking_lot::Mutex;
 
 use crate::clock::Times;
+use crate::mount::Progress;
 use crate::packet::{Answer, Packet, Request};
 use crate::truth::Truth;
 
@@ -140,6 +141,11 @@ pub(crate) trait Role {
     /// Last start of a node that it has registered for good.
     fn registered_start(&self, _: NodeId) -> Option<u64> {
         None
+    }
+
+    /// The calls of its programs, as a client.
+    fn progress(&self) -> Progress {
+        Progress::default()
     }
 
     /// The session that it counts upon as a client, and for how long by its clock.

@@ -7,6 +7,7 @@ use crate::clock::SECOND;
 use crate::cluster;
 use crate::coverage::Coverage;
 use crate::faults::{self, FATE};
+use crate::liveness;
 use crate::machines::CLIENTS;
 use crate::plan::Plan;
 use crate::rest::{STOP_NS_MAX, come_to_rest, wait};
@@ -94,6 +95,10 @@ pub(crate) fn work(seed: u64, options: Options) -> World {
     world.truth.lock().log = Log::new(features, shared_bug.unwrap_or_default());
     cluster::build(&mut world, options.sabotage, demands);
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);
+    if features.has(Feature::BadPaths) {
+        liveness::run(&mut world);
+        return world;
+    }
     if !features.has(Feature::NoFaults) {
         faults::begin(&mut world);
     }

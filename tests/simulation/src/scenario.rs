@@ -86,6 +86,8 @@ pub enum Feature {
     SlowDisks,
     /// Packets are lost all the time.
     PacketLoss,
+    /// A packet that a cut has lost holds up its connection, and is sent again.
+    TcpBackoff,
     /// Processes die after sending some of a turn's messages.
     DeathsInTurns,
     /// One packet in eight is up to a second late.
@@ -134,6 +136,8 @@ pub enum Feature {
     DatanodeFaults,
     /// The leading volume manager is repeatedly paused while datanodes restart.
     PausedVolmgrs,
+    /// Only the network fails, one path or host at a time, and no call may fail or stall; needs `tcp-backoff`.
+    BadPaths,
     /// Nothing fails, not even the small faults that all other runs have.
     NoFaults,
     /// After the faults, one file is rewritten until every disk has been scrubbed.
@@ -156,7 +160,13 @@ impl Feature {
             Self::Moves | Self::Volmgrs | Self::FailingDisk | Self::FailingLog | Self::FullDisks => 40,
             Self::RottingDisk => 36,
             Self::Drains | Self::Credentials | Self::Snapshots => 30,
-            Self::Quota | Self::Volumes | Self::NoRepacking | Self::Silence | Self::Pressed | Self::OlderCopy => 25,
+            Self::Quota
+            | Self::Volumes
+            | Self::NoRepacking
+            | Self::Silence
+            | Self::Pressed
+            | Self::OlderCopy
+            | Self::TcpBackoff => 25,
             Self::Classes | Self::Dedupe | Self::LogLost | Self::Regions => 20,
             Self::Encrypted | Self::SlowLinks | Self::SlowDisks | Self::Accounts | Self::Trash => 15,
             Self::Edges | Self::PagedLogs | Self::AsyncDirs | Self::Upgrades | Self::WorkerCrashes => 12,
@@ -178,6 +188,7 @@ impl Feature {
             | Self::CrashingMetanodes
             | Self::DatanodeFaults
             | Self::PausedVolmgrs
+            | Self::BadPaths
             | Self::NoFaults
             | Self::FilledMetanodes
             | Self::Brief => 0,
@@ -190,6 +201,9 @@ impl Feature {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
+
+/// Percent of the runs without a scenario that check liveness. Other faults would justify any stall.
+const LIVENESS_PERCENT: u64 = 6;
 
 /// A set of features. A run with a scenario has exactly these; a run with the empty one draws its own.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -208,6 +222,9 @@ impl Scenario {
     pub(crate) fn or_drawn(self, seed: u64) -> Self {
         if self != Self::default() {
             return self;
+        }
+        if Random::stream(seed, "liveness", &[]).chance(LIVENESS_PERCENT) {
+            return Self::of(&[Feature::Names, Feature::Files, Feature::BadPaths, Feature::TcpBackoff]);
         }
         let is_drawn = |feature: &Feature| Random::stream(seed, &feature.name(), &[]).chance(feature.percent());
         let drawn = Self::of(&Feature::value_variants().iter().copied().filter(is_drawn).collect::<Vec<_>>());
@@ -261,7 +278,9 @@ mod tests {
     fn a_scenario_replaces_the_features_of_the_seed() {
         let scenario = Scenario::of(&[Feature::Brief, Feature::Names]);
         assert_eq!(scenario.or_drawn(3).names(), "names,brief");
-        let drawn: Vec<Scenario> = (0..1000).map(|seed| Scenario::default().or_drawn(seed)).collect();
+        let all = (0..1000).map(|seed| Scenario::default().or_drawn(seed));
+        let (liveness, drawn): (Vec<Scenario>, Vec<Scenario>) = all.partition(|it| it.has(Feature::BadPaths));
+        assert!((30..90).contains(&liveness.len()));
         let (edges, others): (Vec<Scenario>, Vec<Scenario>) = drawn.iter().partition(|it| it.has(Feature::Edges));
         assert!(edges.iter().all(|it| it.manages() && it.has(Feature::Snapshots) && it.has(Feature::Trash)));
         for feature in Feature::value_variants() {

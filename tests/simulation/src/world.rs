@@ -1,5 +1,6 @@
 //! The machines, the network between them, and time: events happen one after another, and each follows from the seed.
 
+mod arrivals;
 mod calls;
 mod kernels;
 mod leases;
@@ -7,6 +8,7 @@ mod links;
 mod members;
 mod pairs;
 mod pauses;
+mod stalls;
 
 use holdfast_common::{NodeId, OrderedMap, Random, Streams};
 use std::sync::Arc;
@@ -18,12 +20,13 @@ use parking_lot::Mutex;
 use calls::OpenCall;
 use links::{Direction, Queues};
 use pairs::Pairs;
+use stalls::{Flow, Stalls};
 
 use crate::clock::{Clock, MS};
 use crate::coverage::Coverage;
 use crate::machine::{Deferred, Machine};
 use crate::machines::{METANODES, client_of};
-use crate::packet::{Answer, Packet, Request};
+use crate::packet::{Answer, Packet};
 use crate::plan::{Later, Plan};
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::trace::Trace;
@@ -68,6 +71,11 @@ enum Event {
     },
     /// A slow link has sent a segment.
     Transmitted(Direction),
+    /// A stalled connection sends its first packet again.
+    Retransmit {
+        flow: Flow,
+        timeouts_count: u32,
+    },
     /// The disk has done the work of a call.
     Answered {
         node: NodeId,
@@ -87,6 +95,8 @@ pub(crate) enum Heal {
     Link(Vec<(NodeId, NodeId)>),
     /// And who calls is not told any more.
     Refused(Vec<(NodeId, NodeId)>),
+    /// Large packets pass again.
+    Narrow(Vec<(NodeId, NodeId)>),
     Loss,
 }
 
@@ -97,6 +107,8 @@ pub(crate) struct Network {
     pub(crate) cut: Pairs,
     /// Of these, pairs of which the first is told so when it calls.
     pub(crate) refused: Pairs,
+    /// Pairs between which large packets are lost; needs [`crate::Feature::TcpBackoff`].
+    pub(crate) narrow: Pairs,
     pub(crate) loss_percent: u64,
     pub(crate) slow_percent: u64,
     pub(crate) doubled_percent: u64,
@@ -130,6 +142,7 @@ pub(crate) struct World {
     pub(crate) streams: Streams,
     faults_count: u64,
     queues: Queues,
+    stalls: Stalls,
     pub(crate) now: u64,
     events: OrderedMap<(u64, u64), Event>,
     next_event: u64,
@@ -154,6 +167,7 @@ impl World {
             streams: Streams::new(seed),
             faults_count: 0,
             queues: Queues::default(),
+            stalls: Stalls::default(),
             now: 0,
             events: OrderedMap::new(),
             next_event: 0,
@@ -227,6 +241,13 @@ impl World {
         true
     }
 
+    /// Lets a time pass.
+    pub(crate) fn run_for(&mut self, duration: u64) {
+        let end = self.now + duration;
+        self.run_until(end, |_| false);
+        self.now = end;
+    }
+
     fn happen(&mut self, event: Event) {
         self.coverage.events += 1;
         match event {
@@ -242,6 +263,7 @@ impl World {
             }
             Event::Restart { node } => self.start(node),
             Event::Transmitted(link) => self.transmitted(link),
+            Event::Retransmit { flow, timeouts_count } => self.retransmit(flow, timeouts_count),
             Event::Answered { node, call, answer } => self.answer(node, call, answer, 0),
             Event::Fault(number) => {
                 self.begin_fault("fault", number);
@@ -253,40 +275,10 @@ impl World {
             }
             Event::Heal(Heal::Link(pairs)) => self.network.cut.remove(&pairs),
             Event::Heal(Heal::Refused(pairs)) => self.network.refused.remove(&pairs),
+            Event::Heal(Heal::Narrow(pairs)) => self.network.narrow.remove(&pairs),
             Event::Heal(Heal::Loss) if self.plan.on => self.network.loss_percent = self.plan.loss_percent,
             Event::Heal(Heal::Loss) => {}
         }
-    }
-
-    fn arrive(&mut self, from: NodeId, to: NodeId, packet: Packet) {
-        self.trace.packet(self.now, from, to, &packet);
-        if let Packet::Answer(call, mut answer) = packet {
-            self.order_hand_over(to, &mut answer);
-            return self.end_call(call, *answer);
-        }
-        let Some(machine) = self.machines.get_mut(&to) else { return };
-        if machine.role.is_none() {
-            if let Packet::Call(call, _) = packet {
-                // The host is there, and nobody listens.
-                self.answer(to, call, Box::new(Err(RpcError::Disconnected.into())), 0);
-            }
-            return;
-        }
-        if let Some(deferred) = &mut machine.deferred {
-            return deferred.push(Deferred::Packet(from, packet));
-        }
-        if let Packet::Raft(generation, _) = &packet {
-            machine.heard.insert(from, *generation);
-        }
-        let times = machine.clock.times(self.now);
-        let is_snapshot = matches!(&packet, Packet::Call(_, request) if matches!(**request, Request::Snapshot { .. }));
-        if let Some(role) = &mut machine.role {
-            role.packet(times, from, packet);
-        }
-        if is_snapshot {
-            (self.fate.snapshot_arrives)(self, to);
-        }
-        self.wake(to);
     }
 
     fn timer(&mut self, node: NodeId, timer: Timer) {
@@ -436,6 +428,7 @@ impl World {
             }
         }
         self.queues.drop_from(node);
+        self.stalls.drop_from(node);
         self.calls.retain(|_, open| open.caller != node);
         if let Some(client) = client_of(node) {
             self.truth.lock().client_killed(client);
@@ -447,6 +440,7 @@ impl World {
         let is_lost =
             |event: &Event| matches!(event, Event::Arrive { from, packet: Packet::Raft(..), .. } if *from == sender);
         self.events.retain(|_, event| !is_lost(event));
+        self.stalls.drop_from(sender);
     }
 
     pub(crate) fn start(&mut self, node: NodeId) {

@@ -53,8 +53,12 @@ impl Manager {
             let all = || info.replicas.hosts_in_any_order().map(|node| counts.get(&node).copied().unwrap_or(0));
             all().min().map(|least| least + 2) <= all().max()
         };
-        let is_online =
-            |info: &VolumeInfo| info.replicas.wanted().iter().all(|node| self.liveness.is_heard(now.ms(), *node));
+        // A leader that loses large packets hands over by itself, and must not get its tables back.
+        let loses_large = |node: &NodeId| {
+            self.broken_paths.get(node).is_some_and(|paths| paths.iter().any(|path| path.loses_only_large))
+        };
+        let is_sound = |node: &NodeId| self.liveness.is_heard(now.ms(), *node) && !loses_large(node);
+        let is_online = |info: &VolumeInfo| info.replicas.wanted().iter().all(is_sound);
         let may_be_uneven = tables_by_shape(state, |info| is_uneven(info) && !is_online(info)).next().is_some();
         let mut plan = Leaders { planned_ms: now.ms(), may_be_uneven, ..Leaders::default() };
         let mut orders_left = ORDERS_MAX;

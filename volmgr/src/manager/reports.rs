@@ -3,6 +3,7 @@
 use holdfast_common::{Incarnation, NodeId, OrderedMap, OrderedSet, VolumeId};
 
 use holdfast_proto::control::{ClientLevels, TableReport, UnreachedDisk};
+use holdfast_proto::network::BrokenPath;
 use prost::Message as _;
 
 use crate::rebuilding::Rebuilding;
@@ -39,6 +40,7 @@ pub(super) struct Reports {
     /// The number of tables that each metanode has led last.
     pub(super) counts: OrderedMap<NodeId, u64>,
     pub(super) unreached: OrderedMap<TableKey, Vec<UnreachedDisk>>,
+    pub(super) broken_paths: OrderedMap<TableKey, Vec<BrokenPath>>,
     /// The tables that have a state of deduplication.
     pub(super) deduplicated: OrderedSet<TableKey>,
 }
@@ -70,6 +72,7 @@ impl Reports {
         self.all.insert(key, kept);
         *self.counts.entry(node).or_default() += 1;
         self.unreached.extend((!report.unreached.is_empty()).then(|| (key, report.unreached.clone())));
+        self.broken_paths.extend((!report.broken_paths.is_empty()).then(|| (key, report.broken_paths.clone())));
         self.deduplicated.extend(report.dedupe.is_some().then_some(key));
         true
     }
@@ -85,6 +88,7 @@ impl Reports {
         if let Some(known) = self.all.remove(key) {
             self.counts.entry(known.node).and_modify(|count| *count -= 1);
             self.unreached.remove(key);
+            self.broken_paths.remove(key);
             self.deduplicated.remove(key);
         }
     }

@@ -5,10 +5,12 @@ mod losses;
 mod remainder;
 mod volumes;
 
+use holdfast_common::limits::BROKEN_PATHS_MAX;
 use holdfast_common::{DiskId, NodeId, OrderedMap, OrderedSet};
 use std::cell::{OnceCell, RefCell};
 
 use holdfast_proto::control::{Disk, DiskDoubt, DiskLabel, Endpoint, Healing, Node, Role, VolumeState};
+use holdfast_proto::network::BrokenPath;
 use holdfast_proto::storage::Layout;
 
 use super::Manager;
@@ -299,6 +301,7 @@ impl<'a> View<'a> {
             part: self.manager.part_of(self.state, id).into(),
             slow_disks: self.slow_of(&disks),
             cut_off_clients_count: self.cut_off_clients_count(&disks),
+            broken_paths: self.broken_paths_to(id),
             node: id.0,
             role: node.role as i32,
             address: node.address.clone(),
@@ -316,6 +319,15 @@ impl<'a> View<'a> {
             has_lost_log: self.manager.liveness.has_lost_log(self.now_ms, id),
             unheard: !self.manager.liveness.was_heard(id),
         }
+    }
+
+    /// An offline node needs no other reason, and the reports of one are outdated.
+    fn broken_paths_to(&self, node: NodeId) -> Vec<BrokenPath> {
+        let online = self.manager.broken_paths.iter().filter(|(from, _)| self.is_alive(**from));
+        let of_nodes = online.flat_map(|(from, paths)| paths.iter().map(|path| (from.0, path)));
+        let of_clients = self.manager.tables.broken_paths.values().flatten().map(|path| (0, path));
+        let paths = of_nodes.chain(of_clients).filter(|(_, path)| path.to_node == node.0 && self.is_alive(node));
+        paths.take(BROKEN_PATHS_MAX).map(|(from_node, path)| BrokenPath { from_node, ..path.clone() }).collect()
     }
 
     /// Clients that do not reach some of these disks, as the leaders of their volumes have heard. One that is out of service, or slow, needs no other

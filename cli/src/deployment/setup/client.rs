@@ -18,7 +18,7 @@ use holdfast_security::Credential;
 use holdfast_volume::{Opener, SessionKind};
 use serde_json::{Value, json};
 
-use super::steps::{Steps, create_file, execute, is_empty, systemctl};
+use super::steps::{Steps, create_file, execute, is_empty, systemctl, warn_of_broken_paths};
 
 const FSTAB: &str = "/etc/fstab";
 const TYPE: &str = "fuse.holdfast";
@@ -106,8 +106,9 @@ fn place_of(given: &Credential, default: &Path, volume: &str) -> Result<PathBuf>
 async fn check_access(volmgrs: &str, volume: &str, directory: &str, identity: MountIdentity) -> Result<()> {
     let cluster = volmgrs.parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
     let found = cluster.look_up(&ShowVolumeRequest { name: volume.to_owned(), volume: 0 }).await;
-    let name = found.map_err(holdfast_admin::Error::from)?.name;
-    ensure!(name == volume, "the credential is for volume '{name}', not '{volume}'");
+    let found = found.map_err(holdfast_admin::Error::from)?;
+    ensure!(found.name == volume, "the credential is for volume '{}', not '{volume}'", found.name);
+    warn_of_broken_paths(&holdfast_admin::Admin::connect(volmgrs, cluster.keyring()).await?, Some(&found)).await;
     let session = Opener::new(SessionKind::Command, volmgrs, volume, identity).open().await?;
     let found = Box::pin(directory_at(&session, volume, directory)).await;
     holdfast_volume::close(&session).await;

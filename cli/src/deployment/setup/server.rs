@@ -23,7 +23,7 @@ use serde_json::json;
 
 use super::layout::{DATANODE_DIR, Layout, STATE_DIR, VOLMGR_DIR};
 use super::preflight;
-use super::steps::{Steps, create_file, execute, is_empty, systemctl};
+use super::steps::{Steps, create_file, execute, is_empty, systemctl, warn_of_broken_paths};
 use crate::deployment::host::args::TokenSource;
 
 /// A host that is interrupted while it enrolls has used the token once in vain.
@@ -131,6 +131,7 @@ async fn complete(layout: &Layout, is_new: bool) -> Result<Outlook> {
     authority.ensure_admin(&admin).await?;
     wait_for_spares(&admin).await?;
     let is_complete = grow_quorum(&admin, layout.quorum.len()).await?;
+    warn_of_broken_paths(&admin, None).await;
     let cluster = admin.cluster().await?;
     let online: Vec<&String> = nodes_of(&cluster, Role::Volmgr).filter(|it| it.alive).map(|it| &it.address).collect();
     let absent = layout.quorum.iter().filter(|listed| !is_complete && !online.contains(&&listed.to_string()));

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
+use holdfast_admin::{Admin, paths};
+use holdfast_proto::control::Volume;
 use serde_json::Value;
 
 use crate::common::admin::print;
@@ -37,6 +39,18 @@ impl Steps {
         value["dry_run"] = self.is_dry.into();
         value["steps"] = self.begun.into();
         print(self.json, value, if self.is_dry { "dry run: nothing was changed" } else { text })
+    }
+}
+
+/// Tests the paths from this host. A broken one is only a warning: the cluster works around it.
+pub(super) async fn warn_of_broken_paths(admin: &Admin, volume: Option<&Volume>) {
+    match paths::measure(admin, volume).await {
+        Ok(paths) => {
+            for (path, fault) in paths.iter().filter_map(|path| Some((path, path.fault()?))) {
+                eprintln!("holdfast: warning: the path to {} is broken: {fault}; see 'holdfast ping'", path.address);
+            }
+        }
+        Err(error) => eprintln!("holdfast: warning: cannot test the network: {error}"),
     }
 }
 

@@ -296,7 +296,7 @@ fn slow_disks_and_datanodes_that_clients_do_not_reach_are_named() {
     assert_eq!(
         text,
         "DEGRADED: no data at risk\n\
-         - datanode 7 at 10.0.0.7:7402 is online but unreachable from 2 clients; I/O continues without it; check the network of the hosts in 'holdfast client list'\n\
+         - datanode 7 at 10.0.0.7:7402 is online but unreachable from 2 clients; clients avoid it; check the network of the hosts in 'holdfast client list'\n\
          - disk 6 of datanode 6 at 10.0.0.6:7402 is far slower than the others and may be failing; clients avoid it where possible; consider 'holdfast disk drain 6'"
     );
     assert_eq!(code, 3);

@@ -335,7 +335,7 @@ fn is_replaceable(metanode: &Node, nodes: &[Node], volumes: &[Volume]) -> bool {
 fn of_cut_off(node: &Node) -> Option<Problem> {
     let (name, clients) = (name_of(node), counted(node.cut_off_clients_count.into(), "client"));
     let text = format!(
-        "{name} is online but unreachable from {clients}; I/O continues without it; check the network of the hosts in 'holdfast client list'"
+        "{name} is online but unreachable from {clients}; clients avoid it; check the network of the hosts in 'holdfast client list'"
     );
     (node.cut_off_clients_count > 0).then(|| Degraded.of("cut_off_datanode", text))
 }

@@ -131,7 +131,7 @@ pub(super) async fn download(
     observer: Observer<'_>,
     mut sink: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<ExportResponse> {
-    let (mut made, mut offset) = (table.prepare_export(options, observer).await?, 0);
+    let (mut made, mut offset) = (table.prepare_export(options.clone(), observer).await?, 0);
     if !made.inconsistency().is_empty() {
         // The fault may be in an index, which an export leaves out and an import rebuilds. Loading the file decides.
         observer(Event::Warning(format!("the metanode's table is inconsistent: {}", made.inconsistency())));

@@ -49,7 +49,7 @@ impl Table {
         loop {
             let response = self.ask_within(Op::CheckTable(op), READ_ALL_TIMEOUT).await?;
             self.retry_limit = RESUME_TIMEOUT;
-            asked.extend(self.replicas.front().copied());
+            asked.extend(self.replicas.front().map(|(_, address)| *address));
             let Some(progress) = response.running else {
                 return Ok(LeaderCheck {
                     inconsistency: Some(response.detail).filter(|it| !it.is_empty()),
@@ -90,6 +90,7 @@ impl Table {
         observer: Observer<'_>,
     ) -> Result<ExportResponse> {
         let request = ExportRequest { volume: self.volume, incarnation: self.incarnation, job: new_job(), ..options };
+        let request = |unreached_replicas| ExportRequest { unreached_replicas, ..request.clone() };
         let judge =
             |answer: &ExportResponse| (answer.code(), answer.leader.clone(), answer.reason(), answer.detail.clone());
         loop {
@@ -103,12 +104,13 @@ impl Table {
 
     /// A piece of it, from the metanode that made it.
     pub(crate) async fn exported_piece(&self, transfer: u64, offset: u64) -> Result<Bytes> {
-        let (from, until) = (*self.replicas.front().ok_or(Error::NoLeader)?, Instant::now() + RESUME_TIMEOUT);
+        let (from, until) = (self.replicas.front().ok_or(Error::NoLeader)?.1, Instant::now() + RESUME_TIMEOUT);
         let request = ExportRequest {
             volume: self.volume,
             incarnation: self.incarnation,
             transfer,
             offset,
+            unreached_replicas: self.unreached.clone(),
             ..Default::default()
         };
         loop {

@@ -11,7 +11,7 @@ use depth::Depth;
 use holdfast_erasure::CodeMode;
 use holdfast_proto::classes::Target;
 use holdfast_proto::control::Endpoint;
-use holdfast_proto::meta::{BlockGroup, Code};
+use holdfast_proto::meta::{BlockGroup, ChunkRecord, Code};
 use holdfast_proto::storage::{Layout, Storage};
 use std::time::Duration;
 
@@ -125,6 +125,10 @@ impl Cluster {
 
     pub(super) fn mode_of(&self, layout: u32) -> CodeMode {
         self.storage.layout(layout).and_then(holdfast_chunk::mode).unwrap_or(self.first_code)
+    }
+
+    pub(super) fn has_reduced_parity(&self, chunk: &ChunkRecord) -> bool {
+        self.members.group(chunk.group.into()).is_some_and(|it| self.mode_of(it.layout).is_exposed(chunk.parity_shards))
     }
 
     /// The fewest disks that a chunk needs: 1 + m, unless its vacant slots amount to a zone outage.

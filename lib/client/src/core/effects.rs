@@ -10,6 +10,7 @@ use super::formats::records::Record;
 use super::ranges::dirty::FrozenRanges;
 use super::{Key, Moment};
 use crate::kernel::Invalidation;
+use crate::network::PathState;
 use crate::{CallFailed, Error, FileHandle, OpenMode, Whence, WriteAt};
 use bytes::Bytes;
 use holdfast_chunk::Packed;
@@ -199,7 +200,7 @@ pub(crate) enum Input {
     /// A datanode did not answer a reader.
     Unreached(NodeId),
     /// A probe has ended.
-    Probed { node: NodeId, is_answered: bool },
+    Probed { node: NodeId, state: PathState },
     /// A disk answers reads again that had not answered the one before.
     AnswersAgain { disk: DiskId },
     /// Others were quicker than this disk, again and again.
@@ -325,10 +326,10 @@ pub(crate) enum Note {
     SessionResumed(SessionId),
     /// A mount with strict locks has lost one.
     ChangesRefused,
-    /// A datanode has stopped answering probes, or answers them again.
+    /// A node has stopped answering probes, or answers them again.
     Path {
         address: SocketAddr,
-        is_working: bool,
+        state: PathState,
     },
     /// A request is tried again.
     Again(String),

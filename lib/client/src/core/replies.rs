@@ -110,7 +110,11 @@ impl Core {
             Ok(Response::Mutate(response)) => (response.grants.take(), true),
             Err(_) => (None, false),
         };
-        match self.requests.answered(attempt, answer, self.now, &self.cluster.members, &mut self.out) {
+        let is_unanswered = answer.as_ref().is_err_and(|failed| !failed.is_refusal());
+        let silent = is_unanswered.then(|| self.requests.replica_asked(attempt, &self.cluster.members)).flatten();
+        let outcome = self.requests.answered(attempt, answer, self.now, &self.cluster.members, &mut self.out);
+        silent.into_iter().for_each(|node| self.cluster.members.suspect(node, self.now));
+        match outcome {
             Outcome::Answered(asked, answer) => {
                 let needs_tick = !matches!(asked.asker, Asker::Op(_) | Asker::Lock);
                 if self.asyncdirs.is_on() && follow_change && answer.is_ok() && grants.is_none() {

@@ -5,6 +5,7 @@
 //! dropped at any time.
 
 pub(crate) mod postponing;
+mod replicas;
 mod verdict;
 
 use super::effects::{AttemptId, Send, Wire};
@@ -262,12 +263,8 @@ impl<A> Requests<A> {
         true
     }
 
-    fn address(&self, members: &Members) -> Option<SocketAddr> {
-        self.leader.or_else(|| members.address(*self.replicas.get(self.replica_index % self.replicas.len().max(1))?))
-    }
-
     fn send(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) {
-        let to = self.address(members);
+        let (to, unreached_replicas) = (self.address(members), self.unreached(members));
         let floor = self.outstanding.first().copied();
         let Some(request) = self.requests.get_mut(&id) else { return };
         let Some(to) = to else {
@@ -291,6 +288,7 @@ impl<A> Requests<A> {
                 mutation: Some(Mutation { op: Some(op.clone()) }),
                 sent_before: request.attempts > 1,
                 caches: self.caches,
+                unreached_replicas,
             })),
             Body::Question(op, list_after) => Wire::Read(Box::new(ReadRequest {
                 volume,
@@ -301,6 +299,7 @@ impl<A> Requests<A> {
                 list_after: *list_after,
                 knows_inline: true,
                 knows_sealed: true,
+                unreached_replicas,
             })),
         };
         out.sends.push(Send { attempt, to, request: wire, timeout });
@@ -382,7 +381,7 @@ impl<A> Requests<A> {
                 let answer = answer.map_err(|_| Error::TimedOut(reason)).and_then(Response::checked);
                 return Outcome::Answered(request.asker, answer);
             }
-            Verdict::Follow(leader) if leader != asked => {
+            Verdict::Follow(leader) if leader != asked && !self.is_avoided(leader, members) => {
                 self.leader = Some(leader);
                 self.retry_at(id, now + FOLLOW_PAUSE);
             }
@@ -450,13 +449,6 @@ impl<A> Requests<A> {
 
     pub(crate) fn replicas_count(&self) -> usize {
         self.replicas.len()
-    }
-
-    /// Turns to the next replica, unless somebody else already turned away from `failed`.
-    fn turn_from(&mut self, failed: SocketAddr, members: &Members) {
-        if self.address(members) == Some(failed) {
-            (self.replica_index, self.leader) = ((self.replica_index + 1) % self.replicas.len().max(1), None);
-        }
     }
 
     pub(crate) fn ask_for_leases(&mut self, caches: bool) {

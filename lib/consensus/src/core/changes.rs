@@ -58,6 +58,15 @@ impl<P, R> GroupCore<P, R> {
         }
     }
 
+    /// Hands over as soon as a silent successor would have been noticed.
+    pub(crate) fn yield_to(&mut self, now: u64, to: NodeId, out: &mut Effects<P, R>) {
+        if self.leads() && self.is_course_settled() {
+            self.hand_over_to(now, to, out);
+            let pace = || Pace { silent_ticks: 0, steady_ticks: STEADY_TICKS - SILENT_TICKS };
+            self.course.others.extend(self.course.successor.map(|(voter, _)| (voter, pace())));
+        }
+    }
+
     /// Whether nothing is left to do for the present plan.
     pub(super) fn is_course_settled(&self) -> bool {
         let is_settled = self.course.plan.number == 0 || self.members.fulfil(&self.course.plan);

@@ -246,8 +246,19 @@ fn actions_without_a_request() {
             Action::VolmgrRaft(_) => "open",
             Action::Forward | Action::FetchKeys => "volmgr",
             Action::Metrics => VIEWERS,
-            Action::Volmgr(_) | Action::Meta(_) | Action::Data(_) => unreachable!("they have tables"),
+            Action::Volmgr(_) | Action::Meta(_) | Action::Data(_) | Action::Relay { .. } => {
+                unreachable!("they have tables")
+            }
         };
         check(action, allowed);
+    }
+}
+
+#[test]
+fn only_a_replica_relays_the_requests_of_clients_with_a_credential() {
+    for (is_replica, has_claims, allowed) in
+        [(true, true, "metanode"), (true, false, "open metanode"), (false, true, ""), (false, false, "open")]
+    {
+        check(Action::Relay { is_replica, has_claims }, allowed);
     }
 }

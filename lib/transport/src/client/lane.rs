@@ -2,12 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_common::Pauses;
 use holdfast_proto::security::Mode;
 use holdfast_security::{Dialed, Keyring};
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -18,6 +20,7 @@ use crate::error::RpcError;
 use crate::handshake::Identity;
 use crate::limits::ClientLimits;
 use crate::outbox::Outgoing;
+use crate::tcp_info::header_bytes;
 
 /// Frames without an answer that wait for a connection, and their bytes together; what is more is dropped.
 const HELD_MAX: usize = 16;
@@ -35,6 +38,8 @@ struct Shared {
     keyring: Keyring,
     limits: ClientLimits,
     state: Mutex<State>,
+    /// A connection has failed, or had to be replaced.
+    has_failed: AtomicBool,
 }
 
 enum State {
@@ -55,7 +60,12 @@ enum State {
 
 impl Lane {
     pub(super) fn new(to: SocketAddr, identity: Identity, keyring: Keyring, limits: ClientLimits) -> Self {
-        Self { shared: Arc::new(Shared { to, identity, keyring, limits, state: Mutex::new(State::Down) }) }
+        let (state, has_failed) = (Mutex::new(State::Down), AtomicBool::new(false));
+        Self { shared: Arc::new(Shared { to, identity, keyring, limits, state, has_failed }) }
+    }
+
+    pub(super) fn take_failure(&self) -> bool {
+        self.shared.has_failed.swap(false, Ordering::Relaxed)
     }
 
     /// A living connection; waits for the attempt that is under way or starts one.
@@ -144,6 +154,9 @@ impl Shared {
                 Pauses::new(self.limits.backoff_min, self.limits.backoff_max)
             }
         };
+        if matches!(&*state, State::Up(link, _) if !link.is_open()) {
+            self.has_failed.store(true, Ordering::Relaxed);
+        }
         let (sender, outcome) = watch::channel(None);
         *state = State::Connecting { outcome: outcome.clone(), held: Vec::new() };
         drop(state);
@@ -153,7 +166,7 @@ impl Shared {
 
     async fn connect(self: Arc<Self>, outcome: watch::Sender<Outcome>, mut pauses: Pauses) {
         let attempt = async {
-            let (stream, dialed) = self.keyring.connect(TcpStream::connect(self.to).await?, Mode::Mixed).await?;
+            let (stream, dialed) = self.keyring.connect(self.dial().await?, Mode::Mixed).await?;
             Ok((connection::greet(stream, self.identity).await?, dialed))
         };
         let result = match tokio::time::timeout(self.limits.connect_timeout, attempt).await {
@@ -175,12 +188,22 @@ impl Shared {
         *state = match result {
             Ok((link, dialed)) => State::Up(link, dialed),
             Err(error) => {
+                self.has_failed.store(true, Ordering::Relaxed);
                 let retry_at = Instant::now() + pauses.next_pause();
                 State::Resting { error, retry_at, pauses }
             }
         };
         drop(state);
         outcome.send_replace(Some(told));
+    }
+
+    async fn dial(&self) -> std::io::Result<TcpStream> {
+        let socket = if self.to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if let Some(mtu) = self.limits.mtu_max {
+            // The SYN announces it, so it also limits the server's packets.
+            SockRef::from(&socket).set_tcp_mss(mtu - header_bytes(self.to))?;
+        }
+        socket.connect(self.to).await
     }
 
     fn error(&self, kind: std::io::ErrorKind, detail: &str) -> RpcError {

@@ -23,6 +23,7 @@ use crate::handshake::{CANCELLATION, CHECKSUMS};
 use crate::life::Life;
 use crate::limits::ClientLimits;
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
+use crate::tcp_info::header_bytes;
 
 /// A frame of which nothing more has arrived for this long is stalled. A lossy link takes a few hundred milliseconds to retransmit.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
@@ -132,11 +133,16 @@ impl Link {
     /// Nothing is sent to a server whose certificate is for another role. That is no denial: addresses are reused.
     pub(super) fn check_role(&self, method: u16) -> Result<(), RpcError> {
         let wanted = holdfast_proto::method::server(method);
-        if self.role.is_none_or(|role| role == wanted) {
+        if self.role.is_none_or(|role| role == wanted) || method == holdfast_proto::method::ECHO {
             return Ok(());
         }
         let detail = format!("its certificate is not that of a {}", wanted.title());
         Err(RpcError::Connect { to: self.to, kind: io::ErrorKind::InvalidData, detail })
+    }
+
+    pub(super) fn mtu(&self) -> Option<u32> {
+        let segment_bytes = self.shared.outbox.tcp_info().segment_bytes;
+        (segment_bytes > 0).then(|| segment_bytes + header_bytes(self.to))
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -13,7 +13,7 @@ mod shards;
 #[cfg(test)]
 mod tests;
 
-pub use census::{Census, Wanting};
+pub use census::{Census, ExposedStripe, Wanting};
 pub use fills::{Fill, SparseCursor, stripe_bytes};
 pub(crate) use groups::{Capacity, Set};
 pub use groups::{Cause, Groups, Health, Lacks, SlotKey, Wound};

@@ -10,6 +10,7 @@ const CLAIMS: &[Claim] = &claims![
     900 => programs_on_a_hard_mount_outlast_outages_and_changes_of_leader,
     300 => a_silent_mount_gives_way_only_where_it_is_needed,
     300 => reads_wait_for_datanodes_and_a_path_that_loses_large_packets_is_avoided,
+    300 => followers_relay_to_a_leader_that_a_client_cannot_reach_and_status_names_each_broken_path,
 ];
 const CLIENT: usize = 4;
 
@@ -65,6 +66,7 @@ fn a_silent_mount_gives_way_only_where_it_is_needed(_: &mut Room) {
     on(&mut hosts, CLIENT, "mkdir /mnt/held; holdfast mount 10.0.0.1/photos/.snapshots/held /mnt/held");
     isolate_client(&hosts);
     wait_for_suspensions(&mut hosts, "4");
+    on(&mut hosts, 1, "await eval 'holdfast status | grep \"4 suspended sessions\"'");
     on(&mut hosts, 1, "holdfast snapshot delete photos held --yes");
     wait_for_suspensions(&mut hosts, "3");
     on(&mut hosts, 1, "holdfast credential revoke revoked");
@@ -96,4 +98,72 @@ fn reads_wait_for_datanodes_and_a_path_that_loses_large_packets_is_avoided(_: &m
     let is_named = |status: String| status.contains(&format!("10.0.0.{bad}"));
     let problems = "holdfast status --json | jq .problems";
     wait::for_state("status names the server", seconds(60), || is_named(hosts.host(1).run(problems).stdout));
+}
+
+fn wait_for_broken_path(hosts: &mut Hosts, words: &[&str]) {
+    let texts = r#"holdfast status --json | jq -r '.problems[] | select(.kind == "broken_path").text'"#;
+    let has_words = |line: &str| words.iter().all(|word| line.contains(word));
+    let named = wait::until(seconds(60), || hosts.host(1).run(texts).stdout.lines().any(has_words).then_some(()));
+    assert!(named.is_some(), "no problem has {words:?}: {}", hosts.host(1).run("holdfast status").stdout);
+}
+
+fn followers_relay_to_a_leader_that_a_client_cannot_reach_and_status_names_each_broken_path(_: &mut Room) {
+    let mut hosts = Hosts::brought_up(CLIENT);
+    let ping = |filter: &str| {
+        format!(
+            "{{ holdfast ping 10.0.0.1,10.0.0.2,10.0.0.3:/photos --credential /etc/holdfast/credentials/photos.pem --json || test $? = 3; }} | jq -c '{filter}'"
+        )
+    };
+    let faults = ping("map(select(.fault) | [.address[7:8], .loses_large_packets]) | unique");
+    assert_eq!(hosts.host(CLIENT).ok(&ping("map(.fault, .mtu) | unique")), "[null,1500]\n");
+    on(&mut hosts, CLIENT, "mkdir /mnt/photos/held; echo old > /mnt/photos/held/read; hold_files /mnt/photos/held");
+    let leader: usize = on(&mut hosts, 1, "leader").trim().parse().unwrap();
+    let (follower, host) = (leader % 3 + 1, format!("10.0.0.{leader}"));
+
+    hosts.set_cuts(&[(leader, CLIENT), (CLIENT, leader)]);
+    on(&mut hosts, CLIENT, "write_files 3");
+    wait_for_broken_path(&mut hosts, &[&format!("host {host} "), "unreachable from client", "/mnt/photos"]);
+    assert_eq!(hosts.host(CLIENT).ok(&faults), format!("[[\"{leader}\",false]]\n"));
+    // A new mount, and commands. The leader applies the client's own credential.
+    hosts.type_in(1, "holdfast credential create reader --volume photos --read-only --out reader.pem");
+    hosts.type_in(1, "scp -p reader.pem 10.0.0.4:reader.pem");
+    hosts.type_in(1, "scp -p /var/lib/holdfast/volmgr/admin.pem 10.0.0.4:admin.pem");
+    let (cluster, admin) = (format!("10.0.0.{follower}"), "--credential admin.pem");
+    on(
+        &mut hosts,
+        CLIENT,
+        &format!("mkdir /mnt/reader; holdfast mount {cluster}/photos /mnt/reader -o credential=reader.pem"),
+    );
+    on(
+        &mut hosts,
+        CLIENT,
+        &format!("cmp pattern /mnt/reader/3; holdfast client list {cluster}:/photos {admin} | grep reader"),
+    );
+    on(&mut hosts, CLIENT, &format!("holdfast volume export-metadata {cluster}:/photos metadata {admin}"));
+    on(&mut hosts, 1, "holdfast credential revoke reader");
+    on(&mut hosts, CLIENT, "await eval 'ls /mnt/reader/$RANDOM |& grep -c denied; [ ${PIPESTATUS[1]} = 0 ]'");
+    assert_eq!(on(&mut hosts, 1, "leader").trim(), leader.to_string());
+
+    hosts.set_cuts(&[(leader, follower)]);
+    wait_for_broken_path(&mut hosts, &[&format!("host {host} "), &format!("unreachable from host {cluster};")]);
+    hosts.type_in(1, "holdfast credential create prometheus --viewer --out prometheus.pem");
+    let curl = "curl -fsm 2 --noproxy '*' --cacert prometheus.pem --cert prometheus.pem --resolve node.holdfast:7409";
+    let metrics = format!("for n in 1 2 3; do {curl}:10.0.0.$n https://node.holdfast:7409/metrics || true; done");
+    let series = format!("holdfast_path_broken{{from=\"{cluster}\",to=\"{host}\",cause=\"unreachable\"}} 1");
+    wait::for_state("a metric names the path", seconds(30), || hosts.host(1).run(&metrics).stdout.contains(&series));
+    hosts.set_cuts(&[]);
+    hosts.wait_until_well();
+
+    let large = format!("ip saddr {host} meta length gt 1400");
+    hosts.host(CLIENT).ok(&format!("nft add rule ip cuts coming {large} drop"));
+    on(&mut hosts, CLIENT, "for name in $(seq 99); do touch /mnt/photos/a-long-name-$name; done; ls -l /mnt/photos");
+    on(&mut hosts, CLIENT, "mkdir /mnt/cold");
+    on(
+        &mut hosts,
+        CLIENT,
+        &format!("holdfast mount {cluster}/photos /mnt/cold; ls -l /mnt/cold; cmp pattern /mnt/cold/1"),
+    );
+    wait_for_broken_path(&mut hosts, &["large packets", &format!("host {host} "), "MTU"]);
+    assert_eq!(hosts.host(CLIENT).ok(&faults), format!("[[\"{leader}\",true]]\n"));
+    assert!(on(&mut hosts, CLIENT, "resume_holder /mnt/photos/held").ends_with("removed synced wrote\n"));
 }

@@ -37,6 +37,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => one_of_three_zones_is_cut_off_and_full_redundancy_returns,
     300 => with_two_zones_reads_and_a_rebuild_stay_in_their_zone,
     300 => writes_during_the_outage_of_one_of_two_zones_get_their_parity_afterwards,
+    300 => one_zone_goes_on_when_the_link_between_two_is_cut,
 ];
 /// The same outage with 47 disks.
 const LONG_CLAIMS: &[Claim] = &claims![
@@ -201,6 +202,27 @@ fn writes_during_the_outage_of_one_of_two_zones_get_their_parity_afterwards(_: &
     zones.0.host(2).ok("mkdir m; holdfast mount 10.0.0.2/photos m");
     zones.0.set_cut_off(1, true);
     zones.0.host(2).ok(&format!("cmp {0} m/during; cmp -n 99K {0} m/during.short", data.display()));
+}
+
+/// The west writes first. Both zones still reach the third site, and through it the leader.
+fn one_zone_goes_on_when_the_link_between_two_is_cut(_: &mut Room) {
+    let mut zones = Zones::two(9);
+    let data = zones.east().path("/srv/home/data").display().to_string();
+    zones.0.host(2).ok("mkdir m; holdfast mount 10.0.0.1,10.0.0.2,10.0.0.3/photos m");
+    zones.0.set_cuts(&[(1, 2), (2, 1)]);
+    zones.0.host(2).ok(&format!("dd if={data} of=m/west bs=1M conv=fsync; cmp {data} m/before"));
+    zones.east().ok("(dd if=data of=m/east bs=1M count=1 conv=fsync; echo $? > synced) > /dev/null 2>&1 &");
+    let puts = |zones: &mut Zones| zones.transferred_bytes(MOUNT, "shards", "put");
+    let before = puts(&mut zones);
+    // Each attempt stores 1.5 MiB in the east. By the third, one with reduced parity has been refused.
+    wait::for_state("the east writes again", seconds(50), || puts(&mut zones) > before + 4 * MIB);
+    zones.east().ok("test ! -e synced");
+    zones.0.host(2).ok(&format!("dd if={data} of=m/west-again bs=1M count=1 conv=fsync"));
+
+    zones.0.set_cuts(&[]);
+    zones.east().ok("until [ -s synced ]; do sleep 0.1; done; grep -x 0 synced; cmp data m/west");
+    zones.0.host(2).ok(&format!("cmp -n 1M {data} m/east"));
+    zones.wait_for("volume show photos", ".survives.data | [.zones, .disks]", "[1,12]");
 }
 
 fn the_widest_codes_are_read_back_without_a_zone(_: &mut Room) {

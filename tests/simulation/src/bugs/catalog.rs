@@ -125,6 +125,7 @@ pub const FOUND: &[Bug<'static>] = &[
     bug("metanode-TruncatedCommitsTaken", &[], "contents after entry"),
     bug("metanode-UnconfirmedChunksForgotten", &[], "is forgotten, and disk"),
     bug("metanode-VacatedSlotsTaken", &[], "contents after entry"),
+    bug("metanode-NothingRelayed", &[Names, BadPaths, TcpBackoff, Brief], "which no fault justifies"),
     bug("metanode-VacatedUnprobed", &[], "has failed no probe"),
     bug("volmgr-ActivateBelowLevel", &[Sharing, Brief], "stale page"),
     bug("volmgr-ActivateUnready", &[Volumes, Brief], "its table was never ready"),

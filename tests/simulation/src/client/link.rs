@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_client::CallFailed;
-use holdfast_client::network::{Call, Network, Timed};
+use holdfast_client::network::{Call, Network, PathState, Timed};
 use holdfast_client::runtime::{Runtime, Work};
 use holdfast_proto::control::Volume;
 use holdfast_proto::data::{
@@ -242,6 +242,10 @@ impl Network for Link {
         timeout: Duration,
     ) -> Call<Timed<(ReadShardsResponse, Bytes)>> {
         self.call_timed(node_at(to), Request::Fetch(request), timeout, Response::fetched)
+    }
+
+    fn probe(&self, to: SocketAddr, timeout: Duration) -> Call<PathState> {
+        self.call(node_at(to), Request::Echo, timeout, |_| Some(PathState::Working))
     }
 
     fn is_receiving(&self, from: SocketAddr) -> bool {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_common::{NodeId, RaftGroupId};
+use holdfast_common::{NodeId, RaftGroupId, VolumeId};
 use holdfast_metanode::{DiskAnswer, DiskQuestion, HealAnswer, HealQuestion};
 use holdfast_proto::control::{RegisterRequest, Role as NodeRole};
 use holdfast_proto::data::{DiskReport, Status};
@@ -28,8 +28,19 @@ pub(super) enum Asked {
     Groups(u64),
     Disk(u64),
     Heal(u64),
+    Path(u64),
     Probe { ticket: u64, node: NodeId },
     Snapshot { to: NodeId, group: RaftGroupId },
+    Relay(Box<Relayed>),
+}
+
+/// A client's call that waits for the leader.
+pub(super) struct Relayed {
+    pub(super) from: NodeId,
+    pub(super) call: u64,
+    pub(super) request: Request,
+    pub(super) volume: VolumeId,
+    pub(super) leader: NodeId,
 }
 
 fn of_disk(response: Response) -> Option<NodeAnswer> {
@@ -106,6 +117,7 @@ impl MetanodeRole {
                 self.ask(Asked::Disk(ticket), node, request, timeout);
             }
             Question::Heal(question) => self.heal(ticket, question, truth),
+            Question::Path(node, timeout) => self.ask(Asked::Path(ticket), node, Request::Echo, timeout),
         }
     }
 
@@ -143,6 +155,7 @@ impl MetanodeRole {
         }
         let response = answer.ok();
         let (ticket, answer) = match asked {
+            Asked::Relay(relayed) => return self.relay_answered(times, *relayed, response),
             Asked::Registration => return self.registered |= response.and_then(Response::registered).is_some(),
             Asked::Snapshot { to, group } => {
                 let ok = matches!(response, Some(Response::SnapshotTaken(true)));
@@ -157,6 +170,7 @@ impl MetanodeRole {
             Asked::Groups(ticket) => (ticket, response.and_then(Response::groups).map(NodeAnswer::Groups)),
             Asked::Disk(ticket) => (ticket, response.and_then(of_disk)),
             Asked::Heal(ticket) => (ticket, response.and_then(of_healing)),
+            Asked::Path(ticket) => (ticket, response.map(|_| NodeAnswer::Path)),
             Asked::Probe { ticket, node } => {
                 let serves = |disk: &DiskReport| disk.status() == Status::Ok;
                 if !matches!(&response, Some(Response::Probed(response)) if response.disks.iter().any(serves)) {

@@ -10,7 +10,7 @@ use crate::empty_table::empty_table;
 use crate::scenario::Scenario;
 use executor::Task;
 use holdfast_common::limits::PROTOCOL_LEVEL;
-use holdfast_common::{OrderedMap, OrderedSet, RaftGroupId, SessionId, VolumeId};
+use holdfast_common::{NodeId, OrderedMap, OrderedSet, RaftGroupId, SessionId, VolumeId};
 use holdfast_consensus::{DamagedFile, GroupStatus, LogFailed, NodeConfig, OpenError, SteppedNode, Turn};
 use holdfast_metanode::platform::{Platform, within};
 use holdfast_metanode::{Context, Known, Reporter, Reporting, Starts, TableMachine};
@@ -97,6 +97,16 @@ impl SteppedMetanode {
     /// Knows again what a former life kept, before its first heartbeat.
     pub(crate) fn recall(&mut self, neighbours: Neighbours) {
         *self.platform.known.write() = Known::recalled(neighbours);
+    }
+
+    /// See [`requests::relay_target`].
+    pub(crate) fn relay_target(&self, volume: VolumeId, unreached: &[u64]) -> Option<NodeId> {
+        (!self.refused && !unreached.is_empty()).then(|| requests::relay_target(&self.context, volume, unreached))?
+    }
+
+    /// See [`requests::check_own_paths`].
+    pub(crate) fn check_own_paths(&self, volume: VolumeId) {
+        requests::check_own_paths(&self.context, volume);
     }
 
     /// Takes an event in. What follows from it comes with the next [`Self::turn`].

@@ -18,7 +18,8 @@ use super::Mount;
 macro_rules! once {
     ($($name:ident($($argument:ident: $kind:ty),*) -> $output:ty;)*) => {$(
         pub(crate) async fn $name(&self, $($argument: $kind),*) -> Result<$output, Error> {
-            self.once(|fs| async move { fs.$name($($argument),*).await }).await
+            let outcome = self.once(|fs| async move { fs.$name($($argument),*).await }).await;
+            outcome.inspect_err(|error| self.note_error(error))
         }
     )*};
 }

@@ -68,6 +68,7 @@ fn commit(desk: &mut Desk, volume: &Volume) -> Option<MutateRequest> {
     let op = Op::Commit(Commit { chunks: vec![record], files: vec![file] });
     Some(MutateRequest {
         caches: false,
+        unreached_replicas: Vec::new(),
         volume: volume.volume,
         incarnation: volume.incarnation,
         session,

@@ -15,8 +15,6 @@ use crate::packet::Packet;
 const LATE_ONE_IN: u64 = 200;
 /// Bytes that a connection sends in one turn.
 const SEGMENT_BYTES: u64 = 8 << 10;
-/// Packets of at least this size use the second connection.
-const BULK_BYTES: u64 = 64 << 10;
 
 /// One direction of a machine's link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,7 +88,8 @@ impl World {
     }
 
     /// A packet has left its link.
-    fn propagate(&mut self, from: NodeId, to: NodeId, packet: Packet) {
+    pub(super) fn propagate(&mut self, from: NodeId, to: NodeId, packet: Packet) {
+        let Some(packet) = self.unless_stalled(from, to, packet) else { return };
         let doubled_percent = if matches!(packet, Packet::Raft(..)) { self.network.doubled_percent } else { 0 };
         if doubled_percent > 0 && self.streams.link("doubling", from.0, to.0).chance(doubled_percent) {
             self.coverage.doubled_packets += 1;
@@ -107,8 +106,7 @@ impl World {
 
     fn enqueue(&mut self, from: NodeId, to: NodeId, packet: Packet) {
         let link = if client_of(to).is_some() { Direction::To(to) } else { Direction::From(from) };
-        let bytes = packet.wire_bytes();
-        let is_bulk = bytes >= BULK_BYTES;
+        let (bytes, is_bulk) = (packet.wire_bytes(), packet.is_bulk());
         let connections = self.queues.0.entry(link).or_default();
         let was_idle = connections.is_empty();
         self.coverage.queued_packets += u64::from(!was_idle);

@@ -57,6 +57,7 @@ impl View<'_> {
             inodes_count: report.inodes_count,
             holds_count: report.holds_count,
             retained_bytes: report.retained_bytes,
+            suspended_count: report.suspended_count,
             trash_count: report.trash_count,
             trash_bytes: report.trash_bytes,
             snapshots_count: report.snapshots_count,

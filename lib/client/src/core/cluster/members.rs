@@ -77,10 +77,11 @@ pub(crate) struct Members {
     /// Of addresses and liveness, as the table told them last: equal for equal ones, not ordered.
     nodes_version: u64,
     health: OrderedMap<DiskId, Health>,
-    /// Datanodes that are avoided until they answer a probe.
+    /// Nodes that are avoided until they answer a probe.
     suspects: OrderedMap<NodeId, paths::Suspect>,
     /// Disks that had no room for some write, and how long they are taken for full.
     full_until: OrderedMap<DiskId, Moment>,
+    refused: Option<zones::Refused>,
     home: Home,
     /// The zone that follows from `home`; empty if there is none.
     zone: String,

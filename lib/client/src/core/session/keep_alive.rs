@@ -33,6 +33,7 @@ impl Core {
             attach_term: attach.map(|term| term.0),
             unreached_disks: self.cluster.members.unreached(self.now),
             can_resume: true,
+            broken_paths: self.cluster.members.broken_paths(),
         };
         // A table with one replica may get more. Once that one has failed, the volume manager may be gone too.
         self.out.ask_volmgr |= self.requests.replicas_count() == 1 || self.cluster.is_volmgr_due(self.now);

@@ -239,7 +239,7 @@ impl Bench {
             } else if let Some(free_bytes) = self.free_bytes.filter(|_| !self.reserves.is_empty()) {
                 Input::Granted(grants(&self.reserves.remove(0), free_bytes))
             } else if let Some(node) = self.probes.pop() {
-                Input::Probed { node, is_answered: true }
+                Input::Probed { node, state: crate::network::PathState::Working }
             } else {
                 return;
             };

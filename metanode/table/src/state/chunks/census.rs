@@ -8,6 +8,7 @@ use crate::records::{Chunk, Group, Member};
 use crate::tree::{PackedTree, adjust};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{ChunkId, DiskId, GroupId, OrderedMap, OrderedSet};
+use holdfast_proto::meta::ChunkRecord;
 use std::ops::Bound::Included;
 
 /// Slots of a block group, a bit for each.
@@ -40,6 +41,15 @@ pub struct Census {
     pub damaged: OrderedMap<(Shape, u32), u64>,
 }
 
+/// The disks of chunks that have less parity than their layout, because a zone was unreachable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExposedStripe {
+    /// Without vacant slots.
+    pub members: Vec<Member>,
+    /// The shards that a read needs.
+    pub data_shards: usize,
+}
+
 fn set_of(slots: impl Iterator<Item = u8>) -> SlotSet {
     slots.fold(0, |set, slot| set | SlotSet::checked_shl(1, slot.into()).unwrap_or(0))
 }
@@ -69,6 +79,25 @@ impl Census {
 }
 
 impl Chunks {
+    /// The stripe of a chunk, if it has reduced parity.
+    #[must_use]
+    pub fn exposed_stripe(&self, record: &ChunkRecord) -> Option<ExposedStripe> {
+        self.if_exposed(GroupId(record.group), set_of(record.slots.iter().copied()), record.parity_shards.into())
+    }
+
+    /// The stripes of all live chunks with reduced parity. It reads the counts of all block groups.
+    pub fn exposed_stripes(&self) -> impl Iterator<Item = ExposedStripe> {
+        self.stripes.by_slots.iter().filter_map(|((group, (slots, parity)), _)| self.if_exposed(group, slots, parity))
+    }
+
+    fn if_exposed(&self, id: GroupId, slots: SlotSet, parity_shards: u64) -> Option<ExposedStripe> {
+        let group = self.groups.index().get(&id)?;
+        self.groups.storage().layout(group.layout).filter(|it| parity_shards < it.parity_shards.into())?;
+        let used = (0..).zip(group.slots.iter()).filter(|(index, _)| slots >> index & 1 == 1);
+        let data_shards = u64::from(slots.count_ones()).checked_sub(parity_shards)?.try_into().ok()?;
+        Some(ExposedStripe { members: used.filter_map(|(_, slot)| slot.holder()).collect(), data_shards })
+    }
+
     /// Counts the live chunks. A shard is there if its slot's disk serves, and does not want it.
     #[must_use]
     pub fn census(&self, serves: impl Fn(Member) -> bool, wanting: &Wanting) -> Census {

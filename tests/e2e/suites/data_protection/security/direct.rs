@@ -7,7 +7,7 @@ use holdfast_proto::control::Volume;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::read_request::Op as Read;
 use holdfast_proto::meta::{self, Code, MutateResponse, ReadResponse};
-use holdfast_proto::{DENIED, data, method, raft};
+use holdfast_proto::{DENIED, data, method, network, raft};
 use holdfast_security::{Credential, Keyring};
 use holdfast_transport::{Client, ClientLimits, Identity, RpcError};
 use tokio::runtime::Runtime;
@@ -146,6 +146,14 @@ fn a_client_reaches_no_other_volume_and_no_raft_log(_: &mut Room) {
         method::RAFT_SNAPSHOT,
         &raft::SnapshotPiece { from: 2, ..Default::default() }
     ));
+    let admin = Credential::read(&cluster.admin_credential().unwrap()).unwrap();
+    for claims in [None, Some(admin.claims().as_ref().clone())] {
+        let caller = Some(holdfast_proto::security::Forwarded { claims, address: "127.0.0.1:1".into() });
+        let relay = network::RelayRequest { method: method::META_EXPORT.into(), caller, protocol_level: 5 };
+        let (to, body) = (stranger.address("metanode"), vec![export.encode_to_vec().into()]);
+        let call = stranger.client.call(to, method::META_RELAY, &relay, body, seconds(30));
+        assert!(stranger.runtime.block_on(call).unwrap_err().denial().is_some_and(|it| it.contains("may not relay")));
+    }
     let batch = raft::RaftBatch { from: 2, ..Default::default() }.encode_to_vec();
     stranger.client.send_one_way(stranger.address("metanode"), method::RAFT_MESSAGES, batch.into(), Vec::new());
     wait_for_audit(&cluster, "stranger", true, "Raft messages");

@@ -2,7 +2,9 @@
 
 import errno
 import os
+import re
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -163,3 +165,10 @@ def test_a_silent_node_returns_only_if_no_other_has_taken_over(cluster, controll
         for volume in volumes:
             with fails("FAILED_PRECONDITION", "in use"):
                 claim(other, volume)
+
+
+def test_the_parameter_hard_reaches_the_mount(controller, node):
+    created = controller.call("CreateVolume", name="pvc-hard", parameters={"hard": "true"}, volume_capabilities=[ONCE])
+    node.mount(created.volume.volume_id, volume_context=created.volume.volume_context)
+    (worker,) = node.workers()
+    assert "hard" in re.split("[=,\0]", Path(f"/proc/{worker}/cmdline").read_text())

@@ -8,6 +8,7 @@ tests:
       - { series: 'holdfast_problems_by_kind{kind="low_space",grade="mending"}', values: 1+0x30 }
       - { series: 'holdfast_duty_failing{duty="scrub"}', values: 1+0x30 }
       - { series: 'holdfast_duty_failing{duty="repack"}', values: 0+0x30 }
+      - { series: 'holdfast_path_broken{from="a",to="b",cause="mtu"}', values: 1+0x30 }
       - { series: 'holdfast_credentials_expiring', values: 1+0x30 }
       - { series: 'holdfast_nbd_up{image="a"}', values: 0+0x30 }
       - { series: 'holdfast_nbd_up{image="b"}', values: 1+0x30 }
@@ -19,6 +20,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="HoldfastNeedsAttention"}', value: 1 }
           - { labels: '{alertname="HoldfastDutyFailing"}', value: 1 }
+          - { labels: '{alertname="HoldfastPathBroken"}', value: 1 }
           - { labels: '{alertname="HoldfastCredentialExpiring"}', value: 1 }
           - { labels: '{alertname="HoldfastNbdExportDown"}', value: 1 }
           - { labels: '{alertname="HoldfastNbdErrors"}', value: 1 }

@@ -18,4 +18,5 @@ promtool check metrics < 7409.prom 2>&1 | diff - <(echo 'holdfast_disk_latency_m
 
 promtool check rules deploy/prometheus-alerts.yml
 promtool test rules "$SUITE/alerts.yml"
-grep -o 'holdfast_[a-z_]*' deploy/prometheus-alerts.yml | while read -r name; do grep -q "^${name}[{ ]" ./*.prom; done
+# The suite `outages` looks for the series of a broken path.
+grep -o 'holdfast_[a-z_]*' deploy/prometheus-alerts.yml | grep -vx holdfast_path_broken | while read -r name; do grep -q "^${name}[{ ]" ./*.prom; done

@@ -206,6 +206,10 @@ impl Platform for SteppedPlatform {
         Ok(())
     }
 
+    async fn test_path(&self, to: NodeId, timeout: Duration) -> bool {
+        self.ask(Question::Path(to, timeout)).await.is_some()
+    }
+
     async fn ask_groups(&self, ask: AllocateGroupsRequest) -> Answered<AllocateGroupsResponse> {
         let Some(Answer::Groups(answer)) = self.ask(Question::Groups(ask)).await else { return Err(NO_ANSWER.into()) };
         Ok(answer)

@@ -121,6 +121,8 @@ pub(crate) enum Question {
     Disk(NodeId, DiskQuestion),
     /// To the node that the question names.
     Heal(HealQuestion),
+    /// A large echo.
+    Path(NodeId, std::time::Duration),
 }
 
 /// The answer to a [`Question`].
@@ -130,6 +132,7 @@ pub(crate) enum Answer {
     Groups(AllocateGroupsResponse),
     Disk(DiskAnswer),
     Heal(HealAnswer),
+    Path,
 }
 
 /// Work that a metanode wants done, and answers.

@@ -1,14 +1,19 @@
-//! Datanodes that have left a request unanswered. All their disks are avoided until a probe shows that the path works (decision 20).
+//! Nodes that have left a request unanswered. They and all their disks are avoided until a probe shows that the path works (decision 38).
 
-use super::{Members, UNREACHED_FAILURES_MIN};
+use super::Members;
 use crate::core::Moment;
+use crate::network::PathState;
+use holdfast_common::limits::BROKEN_PATHS_MAX;
 use holdfast_common::{DiskId, NodeId, OrderedSet};
+use holdfast_proto::network::BrokenPath;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A probe waits for no disk.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// Consecutive failed probes of a broken path.
+const BROKEN_PROBES_MIN: u32 = 2;
 /// A node that the volume manager calls dead is probed less often, and only for a while. Clients avoid it anyway.
 const DEAD_PAUSE: Duration = Duration::from_secs(1);
 const DEAD_TIME_MAX: Duration = Duration::from_secs(60);
@@ -19,14 +24,49 @@ pub(super) struct Suspect {
     /// `None` while a probe is in flight.
     probe_at: Option<Moment>,
     failed_probes_count: u32,
+    loses_only_large: bool,
     /// Its disks, once a probe has failed.
     disks: OrderedSet<DiskId>,
 }
 
 impl Members {
+    /// The other nodes of its host are suspected too, so that a silent host costs one timeout. A cluster on one host has no alternative.
     pub(crate) fn suspect(&mut self, node: NodeId, now: Moment) {
-        let first = || Suspect { since: now, probe_at: Some(now), failed_probes_count: 0, disks: OrderedSet::new() };
-        self.suspects.entry(node).or_insert_with(first);
+        if self.suspects.contains_key(&node) {
+            return;
+        }
+        let first = || Suspect {
+            since: now,
+            probe_at: Some(now),
+            failed_probes_count: 0,
+            loses_only_large: false,
+            disks: OrderedSet::new(),
+        };
+        let host = self.address(node).map(|address| address.ip());
+        let neighbours = self.nodes.iter().filter(|(_, it)| Some(it.address.ip()) == host).map(|(node, _)| *node);
+        let has_other_hosts = self.nodes.values().any(|it| Some(it.address.ip()) != host);
+        for node in neighbours.filter(|_| has_other_hosts).chain([node]) {
+            self.suspects.entry(node).or_insert_with(first);
+        }
+    }
+
+    pub(crate) fn is_unreached(&self, node: NodeId) -> bool {
+        self.suspects.contains_key(&node)
+    }
+
+    pub(super) fn is_path_broken(&self, node: NodeId) -> bool {
+        self.suspects.get(&node).is_some_and(|suspect| suspect.failed_probes_count >= BROKEN_PROBES_MIN)
+    }
+
+    pub(crate) fn broken_paths(&self) -> Vec<BrokenPath> {
+        let is_online = |node: &NodeId| self.nodes.get(node).is_some_and(|it| it.alive);
+        let broken = self.suspects.iter().filter(|(node, _)| self.is_path_broken(**node) && is_online(node));
+        let path = |(node, it): (&NodeId, &Suspect)| BrokenPath {
+            to_node: node.0,
+            loses_only_large: it.loses_only_large,
+            ..BrokenPath::default()
+        };
+        broken.map(path).take(BROKEN_PATHS_MAX).collect()
     }
 
     pub(crate) fn next_probe(&self) -> Option<Moment> {
@@ -42,13 +82,13 @@ impl Members {
     }
 
     /// Returns the address when its path has broken, or works again.
-    pub(crate) fn probed(&mut self, node: NodeId, is_answered: bool, now: Moment) -> Option<SocketAddr> {
+    pub(crate) fn probed(&mut self, node: NodeId, state: PathState, now: Moment) -> Option<SocketAddr> {
         let mut suspect = self.suspects.remove(&node)?;
         let (address, is_alive) = self.nodes.get(&node).map(|it| (it.address, it.alive))?;
-        if is_answered {
+        if state == PathState::Working {
             // If the first probe is answered, the fault was the disk's, which is still avoided.
             suspect.disks.iter().for_each(|disk| self.works(*disk));
-            let was_broken = suspect.failed_probes_count >= UNREACHED_FAILURES_MIN;
+            let was_broken = suspect.failed_probes_count >= BROKEN_PROBES_MIN;
             return was_broken.then_some(address);
         }
         if suspect.disks.is_empty() {
@@ -57,8 +97,9 @@ impl Members {
         }
         suspect.disks.iter().for_each(|disk| self.failed(*disk, now));
         suspect.failed_probes_count = suspect.failed_probes_count.saturating_add(1);
+        suspect.loses_only_large = state == PathState::LosesLarge;
         suspect.probe_at = Some(now + if is_alive { PROBE_PAUSE } else { DEAD_PAUSE });
-        let has_broken = is_alive && suspect.failed_probes_count == UNREACHED_FAILURES_MIN;
+        let has_broken = is_alive && suspect.failed_probes_count == BROKEN_PROBES_MIN;
         if is_alive || now < suspect.since + DEAD_TIME_MAX {
             self.suspects.insert(node, suspect);
         }
@@ -90,7 +131,7 @@ mod tests {
         let now = members.next_probe().unwrap();
         assert_eq!(Vec::from_iter(members.due_probes(now).map(|(node, _)| node)), [BAD]);
         assert_eq!(members.next_probe(), None, "one probe at a time");
-        members.probed(BAD, is_answered, now);
+        members.probed(BAD, if is_answered { PathState::Working } else { PathState::LosesLarge }, now);
         now
     }
 
@@ -100,8 +141,10 @@ mod tests {
         assert_eq!(usable(&members, Moment(0)), [4, 5]);
         let now = (0..1000).map(|_| probe(&mut members, false)).last().unwrap();
         assert_eq!((usable(&members, now + DEAD_TIME_MAX), members.unreached(now)), (vec![4, 5], vec![2, 3]));
+        assert_eq!(members.broken_paths(), [BrokenPath { to_node: 1, loses_only_large: true, ..Default::default() }]);
         let now = probe(&mut members, true);
         assert_eq!((usable(&members, now), members.unreached(now)), (vec![2, 3, 4, 5], vec![]));
+        assert_eq!(members.broken_paths(), []);
     }
 
     #[test]
@@ -109,6 +152,19 @@ mod tests {
         let (mut members, usable) = members(true);
         let now = probe(&mut members, true);
         assert_eq!((usable(&members, now), members.next_probe()), (vec![3, 4, 5], None));
+    }
+
+    #[test]
+    fn the_other_nodes_of_a_host_are_suspected_once() {
+        let node = |node| NodeAddress { node, address: format!("10.0.0.{}:{node}", node / 2), ..Default::default() };
+        let mut members = Members::default();
+        members.learn_nodes(&[2, 3, 4].map(node));
+        let unreached = |members: &Members| [2, 3, 4].map(|node| members.is_unreached(NodeId(node)));
+        members.suspect(NodeId(2), Moment(0));
+        assert_eq!(unreached(&members), [true, true, false]);
+        members.probed(NodeId(3), PathState::Working, Moment(0));
+        members.suspect(NodeId(2), Moment(0));
+        assert_eq!(unreached(&members), [true, false, false]);
     }
 
     #[test]

@@ -2,14 +2,25 @@
 
 use super::{Member, Members, UNREACHED_FAILURES_MIN};
 use crate::core::Moment;
-use holdfast_common::OrderedSet;
+use holdfast_common::{OrderedSet, Pauses};
 use holdfast_erasure::CodeMode;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// A disk that the volume manager calls alive must fail for this long to count towards an outage: twice a shard's usual longest deadline.
+/// A disk that the volume manager calls alive must fail for this long to count towards an outage, unless its path is broken: twice a shard's
+/// usual longest deadline.
 const CUT_OFF_TIME: Duration = Duration::from_secs(10);
+/// Pause before another chunk leaves out online nodes, after the table has refused one; doubles. Each refused chunk wastes space.
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(120);
+
+/// The table refuses this client's chunks with reduced parity, because another zone goes on (decision 38).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refused {
+    until: Moment,
+    pauses: Pauses,
+}
 
 /// The source of a client's zone.
 #[derive(Debug, Default)]
@@ -72,13 +83,24 @@ impl Members {
             .collect()
     }
 
+    /// Takes note of the table's verdict on a commit of these chunks.
+    pub(crate) fn note_commit(&mut self, has_reduced_parity: bool, is_refused: bool, now: Moment) {
+        if !is_refused {
+            self.refused = None;
+        } else if has_reduced_parity && self.refused.is_none_or(|it| it.until <= now) {
+            let mut pauses = self.refused.map_or(Pauses::new(REFUSED_PAUSE, REFUSED_PAUSE_MAX), |it| it.pauses);
+            self.refused = Some(Refused { until: now + pauses.next_pause(), pauses });
+        }
+    }
+
     fn slots_where(&self, group: &BlockGroup, is_meant: impl Fn(&Member) -> bool) -> Vec<u8> {
         self.all(group).into_iter().filter(is_meant).map(|member| member.slot).collect()
     }
 
     fn is_cut_off(&self, member: &Member, now: Moment) -> bool {
         let health = self.health.get(&member.disk).filter(|health| health.failures >= UNREACHED_FAILURES_MIN);
-        health.and_then(|health| health.failing_since).is_some_and(|since| since + CUT_OFF_TIME <= now)
+        let has_lasted = health.and_then(|health| health.failing_since).is_some_and(|it| it + CUT_OFF_TIME <= now);
+        (has_lasted || self.is_path_broken(member.node)) && self.refused.is_none_or(|it| it.until <= now)
     }
 }
 
@@ -140,5 +162,16 @@ mod tests {
         assert!(surviving(0, &|it, n| it.learn_nodes(&[NodeAddress { alive: n != 2, ..node(n) }])).is_empty());
         assert!(surviving(0, &|it, n| it.learn_nodes(&[NodeAddress { full_disks: vec![n], ..node(n) }])).is_empty());
         assert!(surviving(0, &|it, disk| it.full(DiskId(disk), Moment(0))).is_empty());
+
+        let refuse = |members: &mut Members, disk| {
+            fail(members, disk);
+            members.note_commit(true, true, Moment(0) + Duration::from_secs(10));
+        };
+        assert_eq!([surviving(10, &refuse), surviving(11, &refuse)], [vec![], vec![0, 2, 4]]);
+        let refuse_and_die = |members: &mut Members, n| {
+            refuse(members, n);
+            members.learn_nodes(&[NodeAddress { alive: false, ..node(n) }]);
+        };
+        assert_eq!(surviving(10, &refuse_and_die), [0, 2, 4]);
     }
 }

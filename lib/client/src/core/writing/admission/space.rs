@@ -136,7 +136,8 @@ impl Core {
                 let share = if space.recalling.contains(&member.disk.0) { share.min(modest_bytes) } else { share };
                 let wanted_bytes = disks.entry(member.address).or_default().entry(member.disk.0).or_default();
                 *wanted_bytes = (share + share / OVERHEAD_DIVISOR).max(*wanted_bytes);
-                alive.extend(member.alive.then_some(member.address));
+                let is_reached = member.alive && !self.cluster.members.is_unreached(member.node);
+                alive.extend(is_reached.then_some(member.address));
                 asked.insert(member.disk.0);
             }
         }

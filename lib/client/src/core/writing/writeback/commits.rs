@@ -143,6 +143,11 @@ impl Core {
             }
             Err(error) => works.iter().for_each(|work| self.lose(*work, &error)),
         }
+        if !chunks.is_empty() {
+            let is_refused = again.iter().any(|(_, result)| code_of(result.code) == Ok(Code::RewriteChunk));
+            let has_reduced_parity = chunks.iter().any(|chunk| self.cluster.has_reduced_parity(chunk));
+            self.cluster.members.note_commit(has_reduced_parity, is_refused, self.now);
+        }
         match self.writeback.jobs.job(id) {
             Some(job) if !again.is_empty() => {
                 job.works = again.iter().map(|(work, _)| *work).collect();

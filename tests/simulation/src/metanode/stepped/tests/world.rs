@@ -188,6 +188,7 @@ impl World {
             }
             Question::Disk(node, question) => self.answer_of_disk(node, question).map(Answer::Disk),
             Question::Heal(HealQuestion::Repack(..)) => None,
+            Question::Path(..) => Some(Answer::Path),
             Question::Heal(question) => panic!("no disk is lost: {question:?}"),
             Question::Heartbeat(report) => {
                 self.reports.insert(from, report);

@@ -148,10 +148,13 @@ impl<P: Platform> Hosted<P> {
     /// The paths that clients have reported to this leader as broken.
     pub(crate) fn broken_paths(&self) -> Vec<BrokenPath> {
         let (attendance, sessions) = (self.attendance.read(), OnceCell::new());
-        attendance.broken_paths(|session| {
+        let mut paths = attendance.broken_paths(|session| {
             let sessions = sessions.get_or_init(|| self.table(Table::session_infos));
             sessions.iter().find(|info| info.session == session.0).map(short_description).unwrap_or_default()
-        })
+        });
+        // Its session has just ended.
+        paths.retain(|path| !path.from_client.is_empty());
+        paths
     }
 
     /// The attendance of this term. Sessions that nobody told it of are taken from the table.

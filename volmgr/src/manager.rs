@@ -128,6 +128,8 @@ pub(crate) struct Manager {
     forgotten: usize,
     /// The highest feature level of tables that each metanode's build knows (R26).
     feature_levels: OrderedMap<NodeId, u32>,
+    /// The offline metanodes that have none.
+    unheard_metanodes: OrderedSet<NodeId>,
     /// What each node last reported about its binary.
     builds: OrderedMap<NodeId, levels::ReportedBuild>,
     /// Scrubs of the metanodes' files.
@@ -230,6 +232,9 @@ impl Manager {
         request.disks.iter().for_each(|disk| self.slow_disks.note(now.ms(), disk, others()));
         self.disks.insert(node, DiskReports { generation: request.generation, disks: request.disks });
         self.note_feature_level(node, request.feature_level);
+        if node == self.me {
+            self.note_unheard(now, state);
+        }
         self.duties.note_node(now.ms(), node, request.duties);
         self.leaders.may_be_uneven |= self.duties.is_log_full(node);
         self.broken_paths.remove(&node);

@@ -69,6 +69,7 @@ fn json_of(path: &Path) -> Value {
         "delay_us": measure.and_then(|it| u64::try_from(it.delay.as_micros()).ok()),
         "mtu": measure.and_then(|it| it.mtu),
         "loses_large_packets": measure.is_some_and(|it| it.loses_large),
+        "loses_packets": measure.is_some_and(|it| it.is_lossy),
         "fault": path.fault(),
     })
 }

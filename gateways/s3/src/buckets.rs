@@ -222,7 +222,7 @@ impl Buckets {
         let identity = self.config.credential.clone().map_or(MountIdentity::Plaintext, MountIdentity::Expected);
         let unshared = Arc::clone(&self.unshared).try_acquire_owned().ok();
         let opener = Opener {
-            description: format!("{S3_GATEWAY} {}", self.config.listen),
+            description: format!("{S3_GATEWAY} {} on {}", self.config.listen, holdfast_control::host_name()),
             memory_bytes: SHARE_BYTES_MIN,
             connections: unshared.is_none().then(|| self.shared_connections()),
             disk_cache: self.config.disk_cache.clone(),

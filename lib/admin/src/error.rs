@@ -15,7 +15,7 @@ pub enum Error {
     Address(#[from] BadAddress),
     /// No volume manager accepts a connection.
     #[error(
-        "{0}; start the cluster ('systemctl start holdfast' on its hosts, or 'holdfast up' for a local one), or give its address with --volmgr"
+        "{0}; start the cluster ('systemctl start holdfast' on its hosts, or 'holdfast up' for a local one), check this host's network, or give its address with --volmgr"
     )]
     Unreachable(Unreachable),
     /// The credential is missing or refused, or the server is not trusted.

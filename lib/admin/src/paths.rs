@@ -37,6 +37,7 @@ impl Path {
         match &self.outcome {
             _ if !self.is_online => None,
             Ok(measure) if measure.loses_large => Some("large packets are lost; check the MTU".to_owned()),
+            Ok(measure) if measure.is_lossy => Some("packets are lost; check cables and switch ports".to_owned()),
             Ok(_) => None,
             Err(reason) => Some(format!("{reason}; check firewalls and routes")),
         }
@@ -75,7 +76,7 @@ async fn measure_one(client: &Client, role: Role, address: &str) -> Result<PathM
         let began = Instant::now();
         let connected = tokio::time::timeout(TIMEOUT, tokio::net::TcpStream::connect(to)).await;
         connected.map_err(|_| SILENT)?.map_err(|error| error.to_string())?;
-        return Ok(PathMeasure { delay: began.elapsed(), mtu: None, loses_large: false });
+        return Ok(PathMeasure { delay: began.elapsed(), mtu: None, loses_large: false, is_lossy: false });
     }
     client.measure_path(to, TIMEOUT).await.map_err(|error| match error {
         RpcError::Deadline | RpcError::Connect { kind: std::io::ErrorKind::TimedOut, .. } => SILENT.to_owned(),

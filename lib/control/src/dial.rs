@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// Longest wait for one IP address. Linux repeats a lost SYN after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(2500);
+/// A TCP segment that fits the least MTU of IPv6.
+const SAFE_SEGMENT_BYTES: u32 = 1220;
 /// Longest wait for a name. The resolver tries its second server after five seconds (resolv.conf(5)).
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(12);
 /// Head start of each attempt over the next one.
@@ -42,7 +44,7 @@ impl Resolver {
         let first = turn.checked_rem(targets.len()).unwrap_or(0);
         targets.rotate_left(first);
         let attempt = |target: SocketAddr| async move {
-            let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await;
+            let connected = timeout(CONNECT_TIMEOUT, connect_narrow(target)).await;
             connected.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no response")))
         };
         first_success(targets.into_iter().map(attempt).collect()).await
@@ -69,6 +71,13 @@ impl Resolver {
         };
         known.ok_or_else(|| io::Error::other(format!("cannot resolve {name}: {reason}")))
     }
+}
+
+/// Small segments pass a path with a wrong MTU, so that `status` can name it. The SYN also limits those of the server.
+async fn connect_narrow(target: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if target.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket2::SockRef::from(&socket).set_tcp_mss(SAFE_SEGMENT_BYTES)?;
+    socket.connect(target).await
 }
 
 /// Resolves `HOST:PORT`.

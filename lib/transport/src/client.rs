@@ -21,6 +21,7 @@ use crate::frame::{Head, Kind};
 use crate::handshake::Identity;
 use crate::limits::{CALL_TIMEOUT_MAX, ClientLimits, PEERS_MAX};
 use crate::outbox::{Framed, Outgoing};
+use crate::tcp_info::{TcpInfo, header_bytes};
 use lane::Lane;
 use link::Link;
 
@@ -171,7 +172,12 @@ impl Client {
 
     /// The largest packet of the connection to a peer, if there is one.
     pub(crate) fn mtu(&self, to: SocketAddr) -> Option<u32> {
-        self.lanes(to)[0].ready_link(&self.inner.runtime)?.mtu()
+        let segment_bytes = self.tcp_info(to)?.segment_bytes;
+        (segment_bytes > 0).then(|| segment_bytes + header_bytes(to))
+    }
+
+    pub(crate) fn tcp_info(&self, to: SocketAddr) -> Option<TcpInfo> {
+        Some(self.lanes(to)[0].ready_link(&self.inner.runtime)?.tcp_info())
     }
 
     /// A living connection to the peer, made now if there is none.

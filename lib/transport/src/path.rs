@@ -21,8 +21,15 @@ const SAFE_MTU: u32 = 1280;
 const USUAL_MTUS: [u32; 7] = [SAFE_MTU, 1400, 1420, 1450, 1492, 1500, 8900];
 /// Head start of the large message. Most pass by then, and need no second connection.
 const SMALL_DELAY: Duration = Duration::from_millis(250);
-/// Round trips of which the shortest counts as the delay.
-const SAMPLES_COUNT: usize = 5;
+/// Round trips of small packets, and the retransmissions among them that make a path lossy.
+const SAMPLES_COUNT: usize = 64;
+const LOSSES_MIN: u32 = 2;
+
+struct Sample {
+    /// The shortest round trip.
+    delay: Duration,
+    is_lossy: bool,
+}
 
 /// The result of a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +38,7 @@ pub enum PathState {
     Working,
     /// Only small ones pass.
     LosesLarge,
-    /// The server does not answer.
+    /// The server does not answer, or packets of any size are lost.
     Broken,
 }
 
@@ -44,6 +51,8 @@ pub struct PathMeasure {
     pub mtu: Option<u32>,
     /// The kernels send larger packets than that, and these are lost.
     pub loses_large: bool,
+    /// Small packets are lost too, often enough to stall requests.
+    pub is_lossy: bool,
 }
 
 impl Client {
@@ -52,7 +61,7 @@ impl Client {
         let mut passes_small = false;
         let small = async {
             sleep(SMALL_DELAY).await;
-            passes_small = self.with_mtu(SAFE_MTU).echo(to, 0, timeout).await.is_ok();
+            passes_small = self.sample(to, timeout.saturating_sub(2 * SMALL_DELAY)).await.is_ok_and(|it| !it.is_lossy);
             std::future::pending().await
         };
         let large = tokio::select! {
@@ -72,25 +81,44 @@ impl Client {
     /// # Errors
     /// Not even a small message passes, or the server denies the caller.
     pub async fn measure_path(&self, to: SocketAddr, timeout: Duration) -> Result<PathMeasure, RpcError> {
-        let (small, mut delay) = (self.with_mtu(SAFE_MTU), Duration::MAX);
-        for _ in 0..SAMPLES_COUNT {
-            let began = Instant::now();
-            small.echo(to, 0, timeout).await?;
-            delay = delay.min(began.elapsed());
+        let Sample { delay, is_lossy } = self.sample(to, timeout).await?;
+        if is_lossy {
+            return Ok(PathMeasure { delay, mtu: None, loses_large: false, is_lossy });
         }
         if self.echo(to, LARGE.len(), timeout).await.is_ok() {
-            return Ok(PathMeasure { delay, mtu: self.mtu(to), loses_large: false });
+            return Ok(PathMeasure { delay, mtu: self.mtu(to), loses_large: false, is_lossy: false });
         }
         let mut trials = JoinSet::new();
         for mtu in USUAL_MTUS {
             let client = self.with_mtu(mtu);
             trials.spawn(async move { client.echo(to, LARGE.len(), timeout).await.ok().and_then(|()| client.mtu(to)) });
         }
-        Ok(PathMeasure { delay, mtu: trials.join_all().await.into_iter().flatten().max(), loses_large: true })
+        Ok(PathMeasure {
+            delay,
+            mtu: trials.join_all().await.into_iter().flatten().max(),
+            loses_large: true,
+            is_lossy: false,
+        })
     }
 
     fn with_mtu(&self, mtu: u32) -> Self {
         self.sibling_with(ClientLimits { mtu_max: Some(mtu), ..ClientLimits::default() })
+    }
+
+    /// Sends single packets, one after another, for at most `duration`. Fails if the first one does.
+    async fn sample(&self, to: SocketAddr, duration: Duration) -> Result<Sample, RpcError> {
+        let (end, small) = (Instant::now() + duration, self.with_mtu(SAFE_MTU));
+        let retransmitted = || small.tcp_info(to).map_or(u32::MAX, |info| info.retransmitted_count);
+        small.echo(to, 0, duration).await?;
+        let (before, mut delay) = (retransmitted(), duration - end.saturating_duration_since(Instant::now()));
+        for _ in 0..SAMPLES_COUNT {
+            let began = Instant::now();
+            if small.echo(to, 0, end.saturating_duration_since(began)).await.is_err() {
+                break;
+            }
+            delay = delay.min(began.elapsed());
+        }
+        Ok(Sample { delay, is_lossy: retransmitted().saturating_sub(before) >= LOSSES_MIN })
     }
 
     /// Older servers refuse the method, which tests only the way there.
@@ -127,7 +155,7 @@ mod tests {
         (Client::new(IDENTITY, ClientLimits::default()), server.unwrap())
     }
 
-    /// Passes all requests, and the first kilobyte of each connection's responses.
+    /// Passes all requests, and the first 8 KiB of each connection's responses.
     async fn lossy_proxy(server: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -137,7 +165,7 @@ mod tests {
                 let (responses, mut forth) = TcpStream::connect(server).await.unwrap().into_split();
                 tokio::spawn(async move {
                     let there = tokio::io::copy(&mut requests, &mut forth);
-                    let mut responses = responses.take(1024);
+                    let mut responses = responses.take(8 << 10);
                     let _ = tokio::join!(there, tokio::io::copy(&mut responses, &mut back));
                     let _ = back.shutdown().await;
                 });

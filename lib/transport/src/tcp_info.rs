@@ -28,6 +28,8 @@ pub(crate) struct TcpInfo {
     pub(crate) is_stalled: bool,
     /// The maximum segment size, with options.
     pub(crate) segment_bytes: u32,
+    /// Segments that were sent again.
+    pub(crate) retransmitted_count: u32,
 }
 
 impl TcpInfo {
@@ -52,6 +54,7 @@ impl TcpInfo {
             round_trip_min: Duration::from_micros(round_trip_us.into()),
             // Data that could not be sent at all, for lack of a route, is retried by the probe timer.
             is_stalled: info.tcpi_retransmits.max(info.tcpi_probes) >= STALLED_TIMEOUTS_MIN,
+            retransmitted_count: info.tcpi_total_retrans,
             segment_bytes: info.tcpi_snd_mss + u32::from(info.tcpi_options & HAS_TIMESTAMPS) * TIMESTAMPS_BYTES,
         }
     }

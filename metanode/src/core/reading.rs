@@ -165,6 +165,10 @@ impl<V: View> Reader<'_, V> {
             }
             op @ Op::ListSessions(_) => {
                 self.view.table(|table| self.answer_from(table, op, response))?;
+                if request.session != 0 && self.view.leases(|leases| leases.need_commands()) {
+                    response.sessions.clear();
+                    return Err(NOT_YET);
+                }
                 self.view.leases(|leases| leases.describe_sessions(&mut response.sessions));
                 Ok(())
             }

@@ -44,6 +44,15 @@ impl Manager {
         Ok(ReplaceMemberResponse { member: Some(GroupMember { disk: member.disk.0, node: member.node.0 }) })
     }
 
+    /// The pairs of hosts between which a node has reported a broken path, in both orders.
+    fn cut_hosts<'a>(&self, view: &'a View<'_>) -> OrderedSet<(&'a str, &'a str)> {
+        let paths =
+            self.broken_paths.iter().flat_map(|(from, paths)| paths.iter().map(move |it| (*from, NodeId(it.to_node))));
+        let hosts =
+            paths.filter(|(from, _)| view.is_alive(*from)).map(|(from, to)| (view.host_of(from), view.host_of(to)));
+        hosts.flat_map(|(one, other)| [(one, other), (other, one)]).collect()
+    }
+
     /// The outer error is a mistake of the placement; the inner one says which disk is needed.
     fn replacement(
         &self,
@@ -76,7 +85,18 @@ impl Manager {
         let lost = known.members.get(index).filter(|_| !request.serves);
         let sources = lost.map(|lost| peers_of(state, lost)).unwrap_or_default();
         let inflow = self.choices.inflow(&known.members, request.slot, sources);
-        let found = replace_member(&candidates, &open, &inflow).or_else(|unfilled| {
+        // A disk is rebuilt by its own node, from the other members, on the order of the table's leader.
+        let (leader, cut) = (self.leader_of(now.ms(), slot.0, info), self.cut_hosts(&view));
+        let reaches_all = |node| {
+            present
+                .iter()
+                .map(|it| it.node)
+                .chain(leader)
+                .all(|peer| !cut.contains(&(view.host_of(node), view.host_of(peer))))
+        };
+        let connected = Vec::from_iter(candidates.iter().filter(|it| reaches_all(it.member().node)).cloned());
+        let found = replace_member(&connected, &open, &inflow).or_else(|_| replace_member(&candidates, &open, &inflow));
+        let found = found.or_else(|unfilled| {
             if request.serves {
                 return Err(unfilled);
             }

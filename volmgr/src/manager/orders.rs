@@ -100,12 +100,24 @@ impl Manager {
         }
     }
 
-    /// Highest feature level that the builds of all replicas know; 0 until each was heard.
+    /// Takes note of the metanodes that have been offline since this volume manager began to lead.
+    pub(super) fn note_unheard(&mut self, now: Now, state: &ClusterState) {
+        let is_missing =
+            |node: &NodeId| !self.feature_levels.contains_key(node) && !self.liveness.is_alive(now.ms(), *node);
+        let missing = state.nodes_of(Role::Metanode).map(|(node, _)| node).filter(is_missing).collect();
+        if self.unheard_metanodes != missing {
+            self.unheard_metanodes = missing;
+            self.answers.told.values_mut().for_each(Told::sweep);
+        }
+    }
+
+    /// Highest feature level that the builds of all replicas know; 0 until each was heard. A new volume does not wait for an offline one.
     pub(super) fn feature_level(&self, info: &VolumeInfo) -> u32 {
         // With a Storage, the cluster admits no metanode below its level.
         let unheard = if info.storage.version > 0 { STORAGE_LEVEL } else { 0 };
         info.replicas
             .hosts_in_any_order()
+            .filter(|node| info.state != VolumeState::Creating || !self.unheard_metanodes.contains(node))
             .map(|node| self.feature_levels.get(&node).copied().unwrap_or(unheard))
             .min()
             .unwrap_or(0)

@@ -62,7 +62,7 @@ impl<'a> View<'a> {
         view
     }
 
-    fn is_alive(&self, node: NodeId) -> bool {
+    pub(super) fn is_alive(&self, node: NodeId) -> bool {
         self.alive.contains(&node)
     }
 
@@ -221,6 +221,10 @@ impl<'a> View<'a> {
                 alive: self.is_alive(node),
             })
             .collect()
+    }
+
+    pub(super) fn host_of(&self, node: NodeId) -> &str {
+        self.state.nodes().get(&node).map_or("", |known| host_of(&known.address))
     }
 
     pub(super) fn endpoint(&self, node: NodeId) -> Endpoint {

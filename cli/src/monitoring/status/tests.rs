@@ -100,7 +100,7 @@ fn a_silent_datanode_is_waited_for_and_then_its_data_is_rebuilt() {
     let waits = after(|cluster, _| silence(cluster, 7, 42_000));
     let silent = "DEGRADED: no data at risk\n- datanode 7 at 10.0.0.7:7402 has been offline for";
     let text = format!(
-        "{silent} 42 s; unless it returns within 4 min 18 s, its 3.0 GiB will be rebuilt on other disks; run 'systemctl start holdfast' on its host, or 'holdfast node remove 7' if it is lost"
+        "{silent} 42 s; unless it returns within 4 min 18 s, its 3.0 GiB will be rebuilt on other disks; check its host's network and run 'systemctl start holdfast' there, or 'holdfast node remove 7' if it is lost"
     );
     assert_eq!(said(&waits), (text, 3));
     let rebuilt = after(|cluster, volume| {
@@ -109,7 +109,7 @@ fn a_silent_datanode_is_waited_for_and_then_its_data_is_rebuilt() {
     });
     let text = "DEGRADED: no data at risk
 - volume 'demo': rebuilding about 3.0 GiB from lost disks, 50 MiB/s, ETA 1 min 1 s
-- datanode 7 at 10.0.0.7:7402 has been offline for 6 min; its data will be rebuilt on other disks; run 'systemctl start holdfast' on its host, or 'holdfast node remove 7' if it is lost";
+- datanode 7 at 10.0.0.7:7402 has been offline for 6 min; its data will be rebuilt on other disks; check its host's network and run 'systemctl start holdfast' there, or 'holdfast node remove 7' if it is lost";
     assert_eq!(said(&rebuilt), (text.to_owned(), 3));
     assert!(render(&rebuilt, false).contains("offline for 6 min  1 offline"), "{}", render(&rebuilt, false));
 }
@@ -296,7 +296,7 @@ fn slow_disks_and_datanodes_that_clients_do_not_reach_are_named() {
     assert_eq!(
         text,
         "DEGRADED: no data at risk\n\
-         - datanode 7 at 10.0.0.7:7402 is online but unreachable from 2 clients; clients avoid it; check the network of the hosts in 'holdfast client list'\n\
+         - datanode 7 at 10.0.0.7:7402 is online but unreachable from 2 clients; clients avoid it; run 'holdfast ping' on their hosts\n\
          - disk 6 of datanode 6 at 10.0.0.6:7402 is far slower than the others and may be failing; clients avoid it where possible; consider 'holdfast disk drain 6'"
     );
     assert_eq!(code, 3);

@@ -14,7 +14,7 @@ use crate::tasks::{progress, sentence};
 use crate::text::{counted, rate_and_eta, show_ms, show_size};
 use crate::volume::{domain_name, has_replica_on, is_leaderless, rebuild_prospect, spare_shards, state_name};
 
-const START: &str = "run 'systemctl start holdfast' on its host";
+const START: &str = "check its host's network and run 'systemctl start holdfast' there";
 
 pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume], tasks: &[Task]) -> Vec<Problem> {
     let (nodes, healing) = (&cluster.nodes, cluster.healing.clone().unwrap_or_default());
@@ -335,7 +335,7 @@ fn is_replaceable(metanode: &Node, nodes: &[Node], volumes: &[Volume]) -> bool {
 fn of_cut_off(node: &Node) -> Option<Problem> {
     let (name, clients) = (name_of(node), counted(node.cut_off_clients_count.into(), "client"));
     let text = format!(
-        "{name} is online but unreachable from {clients}; clients avoid it; check the network of the hosts in 'holdfast client list'"
+        "{name} is online but unreachable from {clients}; clients avoid it; run 'holdfast ping' on their hosts"
     );
     (node.cut_off_clients_count > 0).then(|| Degraded.of("cut_off_datanode", text))
 }

@@ -23,7 +23,7 @@ use crate::handshake::{CANCELLATION, CHECKSUMS};
 use crate::life::Life;
 use crate::limits::ClientLimits;
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
-use crate::tcp_info::header_bytes;
+use crate::tcp_info::TcpInfo;
 
 /// A frame of which nothing more has arrived for this long is stalled. A lossy link takes a few hundred milliseconds to retransmit.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
@@ -140,9 +140,8 @@ impl Link {
         Err(RpcError::Connect { to: self.to, kind: io::ErrorKind::InvalidData, detail })
     }
 
-    pub(super) fn mtu(&self) -> Option<u32> {
-        let segment_bytes = self.shared.outbox.tcp_info().segment_bytes;
-        (segment_bytes > 0).then(|| segment_bytes + header_bytes(self.to))
+    pub(super) fn tcp_info(&self) -> TcpInfo {
+        self.shared.outbox.tcp_info()
     }
 
     pub(super) fn is_open(&self) -> bool {

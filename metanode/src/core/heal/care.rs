@@ -17,6 +17,11 @@ use holdfast_table::{Cause, Health, Member, PageLimits, Sabotage, SlotPage, Woun
 const ORDER_MAX: PageLimits = PageLimits { chunks: ORDER_SHARDS_MAX, bytes: ORDER_BYTES_MAX };
 /// Pages of one step: where very much was freed, many have no live chunk.
 const PAGES_PER_STEP_MAX: usize = 16;
+/// Whether the next disk's node has reached too few sources for every chunk, although all of them are online.
+fn is_cut_off(wound: &Wound, response: &RebuildShardsResponse) -> bool {
+    wound.unserved <= 1 && response.results.iter().all(|result| *result == i32::from(Status::Busy))
+}
+
 /// Orders in a row that a next disk may leave undone: its node may know no orders, or be out of this leader's reach.
 const ORDERS_UNDONE_MAX: u32 = 5;
 
@@ -263,7 +268,8 @@ impl Care {
             (Some(Asked::Tell), Some(Answer::Replaced(_))) => self.told = true,
             (Some(Asked::Rebuild), Some(Answer::Rebuilt(response)))
                 if response.status == i32::from(Status::Ok)
-                    && response.results.len() == self.pass.page.chunks.len() =>
+                    && response.results.len() == self.pass.page.chunks.len()
+                    && !is_cut_off(wound, &response) =>
             {
                 self.rebuilt(wound, &response, view);
             }

@@ -408,6 +408,19 @@ fn a_next_disk_that_lives_and_does_nothing_gives_way_to_another() {
     assert_eq!(world.orders.iter().filter(|(node, _)| *node == idle.0).count(), 5);
 }
 
+#[test]
+fn a_next_disk_that_reaches_none_of_its_sources_gives_way_to_another() {
+    let mut world = World::new(Sabotage::None);
+    world.write(3);
+    let cut_off = (NodeId(108), DiskId(18));
+    world.heard(108, true, false);
+    world.spares.push(cut_off);
+    world.wanting.extend((0..=3).map(|chunk| (chunk, Status::Busy)));
+    world.loses(MEMBER);
+    world.run(60_000);
+    assert_eq!(world.entries[..3], [vacated(1), assigned(2, cut_off), assigned(3, SPARE)]);
+}
+
 /// What it has got would be lost with it.
 #[test]
 fn a_next_disk_that_is_silent_for_a_moment_is_waited_for() {

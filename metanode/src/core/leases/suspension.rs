@@ -7,7 +7,7 @@ use super::{Lease, Leases, Lessor};
 use crate::lease_records::READING;
 use holdfast_common::{InodeId, OrderedMap, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
-use holdfast_proto::meta::SessionInfo;
+use holdfast_proto::meta::{SessionInfo, SessionKind};
 use holdfast_table::Sabotage;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -100,6 +100,12 @@ impl Lessor<'_> {
         let suspended = Vec::from_iter(sessions.into_iter().filter(|it| self.all.is_suspended(*it)));
         suspended.iter().for_each(|session| self.need(*session));
         !suspended.is_empty()
+    }
+
+    /// A job lists the sessions to learn whether another job has died, and then takes over its work. False if no command is suspended.
+    pub(crate) fn need_commands(&mut self) -> bool {
+        let is_command = |session: &SessionId| self.table.session_kind(*session) == Some(SessionKind::Command);
+        self.need_suspended(self.all.suspended().filter(is_command).collect())
     }
 
     /// The space of an orphan is needed.

@@ -13,11 +13,16 @@ const SUSPENDED_MAX: usize = 1 << 15;
 /// Orphans whose holders one round looks for.
 const ORPHANS_MAX: usize = 1024;
 
-/// Commands and the gateways for objects keep nothing between requests that a new session could not take up.
+/// A command's calls fail after a minute, and one that was killed should not keep its holds for hours.
+const COMMAND_TOLERANCE: Tolerance = Tolerance { timeout_ms: 0, limit_ms: 75_000 };
+
+/// The gateways for objects keep nothing between requests that a new session could not take up.
 fn tolerance(table: &Table, session: SessionId, default_limit_ms: u64) -> Tolerance {
     let policy = table.policy();
-    if !matches!(table.session_kind(session), Some(SessionKind::Mount | SessionKind::Library | SessionKind::Nbd)) {
-        return Tolerance::default();
+    match table.session_kind(session) {
+        Some(SessionKind::Mount | SessionKind::Library | SessionKind::Nbd) => {}
+        Some(SessionKind::Command) => return COMMAND_TOLERANCE,
+        _ => return Tolerance::default(),
     }
     let is_set = (SESSION_LIMIT.get)(policy) != 0;
     let limit_ms = if is_set { SESSION_LIMIT.effective(policy) * 1000 } else { default_limit_ms };

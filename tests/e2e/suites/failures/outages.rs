@@ -166,4 +166,15 @@ fn followers_relay_to_a_leader_that_a_client_cannot_reach_and_status_names_each_
     wait_for_broken_path(&mut hosts, &["large packets", &format!("host {host} "), "MTU"]);
     assert_eq!(hosts.host(CLIENT).ok(&faults), format!("[[\"{leader}\",true]]\n"));
     assert!(on(&mut hosts, CLIENT, "resume_holder /mnt/photos/held").ends_with("removed synced wrote\n"));
+
+    // Every eighth request is lost, whatever its size.
+    on(
+        &mut hosts,
+        CLIENT,
+        &format!("drop ip daddr {host} tcp dport 7401 tcp flags '&' psh != 0 numgen inc mod 8 == 7"),
+    );
+    assert_eq!(
+        hosts.host(CLIENT).ok(&ping("map(select(.fault) | [.address, .loses_packets])")),
+        format!("[[\"{host}:7401\",true]]\n")
+    );
 }

@@ -365,3 +365,23 @@ fn a_slow_disk_is_told_to_everybody_and_clients_that_reach_no_disk_to_people() {
     assert_eq!((of(nodes[3].node).slow_disks.len(), of(nodes[3].node).cut_off_clients_count), (1, 0));
     assert_eq!((of(nodes[4].node).slow_disks.len(), of(nodes[4].node).cut_off_clients_count), (0, 2));
 }
+
+#[test]
+fn a_replacement_avoids_a_node_that_cannot_reach_another_member_while_there_is_a_choice() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    let volume = rig.active(&nodes);
+    let group = rig.group(&volume);
+    let spares = [10, 11].map(|port| rig.register(Role::Datanode, port, 1, 0).unwrap());
+    spares.iter().for_each(|spare| drop(rig.beat(heartbeat(spare)).unwrap()));
+    let request = ReplaceMemberRequest { avoid: vec![group.members[0].disk], ..first_slot(&volume, &group, 1) };
+    let path = holdfast_proto::network::BrokenPath { to_node: group.members[1].node, ..Default::default() };
+    let mut chosen = Vec::new();
+    for _ in 0..3 {
+        let node = rig.replace(&request).unwrap().node;
+        let spare = spares.iter().find(|it| it.node == node).unwrap();
+        rig.beat(HeartbeatRequest { broken_paths: vec![path.clone()], ..heartbeat(spare) }).unwrap();
+        chosen.push(node);
+    }
+    assert_ne!(chosen[0], chosen[1]);
+}

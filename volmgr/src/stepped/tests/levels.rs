@@ -148,3 +148,20 @@ fn an_older_volume_manager_is_not_added_while_a_volume_has_async_dirs() {
     let refusal = rig.call(VolmgrRequest::ChangeVolmgrs(request)).unwrap_err();
     assert!(refusal.detail.ends_with("at host99:1 has level 1; upgrade it first"), "{refusal}");
 }
+
+#[test]
+fn a_new_volume_does_not_wait_for_the_feature_level_of_an_offline_metanode() {
+    let mut rig = Rig::new(Sabotage::None);
+    let nodes = rig.populate();
+    let volmgr = rig.register(Role::Volmgr, 99, 1, 1).unwrap();
+    rig.crash();
+    rig.create();
+    let mut told = |ms| {
+        rig.pass(ms);
+        rig.beat(heartbeat(&volmgr)).unwrap();
+        let mut beat = |node| rig.beat(HeartbeatRequest { feature_level: 20, ..heartbeat(node) }).unwrap();
+        beat(&nodes[1]);
+        beat(&nodes[0]).tables[0].feature_level
+    };
+    assert_eq!([0, 2_000, 2_000, 2_000].map(&mut told).map(|level| level == 20), [false, false, true, true]);
+}

@@ -194,8 +194,31 @@ fn a_new_holder_of_a_volume_ends_the_suspended_one() {
 }
 
 #[test]
-fn a_command_is_not_suspended_and_an_older_client_does_not_resume() {
+fn a_command_is_suspended_for_a_minute_or_until_another_job_looks_for_it() {
     let mut pair = Pair::of(SessionKind::Command, None);
+    pair.pass(70);
+    assert!(pair.resumes());
+    pair.pass(76);
+    assert!(!pair.is_kept());
+
+    let mut pair = Pair::of(SessionKind::Command, None);
+    let list = |pair: &mut Pair, session| {
+        let request = crate::core::testing::question(session, read_request::Op::ListSessions(Default::default()));
+        reading::attempt(&mut pair.rig.view(), &request, Default::default(), Ok(()), Waited::default())
+            .map(|it| it.sessions.len())
+    };
+    pair.pass(12);
+    assert_eq!(list(&mut pair, 0), Some(2));
+    pair.pass(1);
+    let other = pair.other;
+    assert!(pair.is_kept() && list(&mut pair, other).is_none());
+    pair.pass(1);
+    assert_eq!(list(&mut pair, other), Some(1));
+}
+
+#[test]
+fn an_s3_gateway_is_not_suspended_and_an_older_client_does_not_resume() {
+    let mut pair = Pair::of(SessionKind::S3, None);
     pair.pass(12);
     assert!(!pair.is_kept());
     let mut pair = Pair::new();

@@ -39,6 +39,26 @@ pub(crate) struct Records {
     count: AtomicUsize,
 }
 
+/// Inodes that concurrent lookups note. When it is full, it counts as holding every inode.
+#[derive(Debug, Default)]
+pub(crate) struct NotedInodes(Mutex<OrderedSet<InodeId>>);
+
+impl NotedInodes {
+    const COUNT_MAX: usize = 1 << 20;
+
+    pub(crate) fn note(&self, inode: InodeId) {
+        let mut noted = self.0.lock();
+        if noted.len() < Self::COUNT_MAX {
+            noted.insert(inode);
+        }
+    }
+
+    pub(crate) fn may_contain(&self, inode: InodeId) -> bool {
+        let noted = self.0.lock();
+        noted.len() >= Self::COUNT_MAX || noted.contains(&inode)
+    }
+}
+
 fn keys(first: InodeId, last: InodeId) -> RangeInclusive<Key> {
     (first, SessionId(0))..=(last, SessionId(u64::MAX))
 }

@@ -150,6 +150,7 @@ impl Op {
             | Self::ExpireHolds(_)
             | Self::BindSession(_)
             | Self::ExpireSessions(_)
+            | Self::MarkSessions(_)
             | Self::ReapOrphans(_)
             | Self::AddGroups(_)
             | Self::VacateSlot(_)

@@ -6,6 +6,7 @@
 macro_rules! leader_only {
     () => {
         Op::ExpireSessions(_)
+            | Op::MarkSessions(_)
             | Op::ReapOrphans(_)
             | Op::AddGroups(_)
             | Op::VacateSlot(_)

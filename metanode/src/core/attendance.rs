@@ -258,6 +258,7 @@ impl Attendance {
         if gap > LOOK_GAP_MS_MAX {
             self.sessions.values_mut().for_each(|attendee| attendee.renewed_ms += gap);
         }
+        self.sessions.iter_mut().for_each(|(session, it)| it.ending |= self.leases.is_refuted(*session));
         let is_silent = |it: &Attendee| it.ending || self.silence_ms(it, now_ms) > SILENCE_MS_MAX;
         self.sessions.iter().filter(|(_, it)| is_silent(it)).map(|(session, _)| *session).collect()
     }

@@ -197,7 +197,7 @@ impl EntryDuties {
     pub(crate) fn proposing(&mut self, op: &Op) {
         self.proposed = match op {
             Op::ReapOrphans(_) | Op::FreeDead(_) => Some(FILE_DELETION),
-            Op::ExpireSessions(_) | Op::ExpireHolds(_) => Some(EXPIRY),
+            Op::ExpireSessions(_) | Op::MarkSessions(_) | Op::ExpireHolds(_) => Some(EXPIRY),
             Op::Maintain(it) => {
                 self.has_purged_all |= matches!(&it.change, Some(Change::Purge(it)) if it.ids.len() < PURGED_MAX);
                 it.change.as_ref().and_then(duty_of)

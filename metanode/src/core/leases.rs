@@ -5,6 +5,7 @@
 //! leaves nothing to clean up, and holds up no other (R17).
 
 mod barrier;
+mod bypass;
 mod claims;
 mod contests;
 mod deferring;
@@ -161,6 +162,7 @@ pub(crate) struct Leases {
     outage: barrier::Outage,
     scarcity: scarcity::Scarcity,
     suspensions: suspension::Suspensions,
+    bypass: bypass::Bypass,
     /// A bit for each lane.
     stirred: u128,
     /// The first inode in the way of the current request.
@@ -291,6 +293,7 @@ impl Lessor<'_> {
                 absent,
                 tidied_ms: self.now_ms,
                 first_new: self.table.next_inode(),
+                bypass: bypass::Bypass::of_new_term(self.table),
                 ..Leases::sabotaged(self.all.sabotage)
             };
         }
@@ -327,7 +330,7 @@ impl Lessor<'_> {
         let holders: Vec<_> = self.all.holders_of(SessionId(0), orphan, Rights::READ | Rights::DEFER).collect();
         holders.iter().for_each(|session| self.send_once(*session, orphan, RecallKind::Unused));
         let breaks = |rule| self.all.breaks(rule);
-        let is_known = !self.is_in_doubt(SessionId(0), orphan) || breaks(Sabotage::ReapedBeforeAttached);
+        let is_known = !self.may_be_held(SessionId(0), orphan) || breaks(Sabotage::ReapedBeforeAttached);
         (holders.is_empty() && is_known) || breaks(Sabotage::OpenFilesReaped)
     }
 
@@ -425,13 +428,18 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         self.all.is_suspended(session)
     }
 
-    /// As [`Self::is_in_doubt`], for a request that then waits.
+    /// Whether a request for an inode must wait for a session that has not attached.
     fn awaits_absent(&self, asker: SessionId, inode: InodeId) -> bool {
-        self.is_in_doubt(asker, inode).then(|| self.all.need_absent()).is_some()
+        (self.may_be_held(asker, inode) && !self.bypass(inode)).then(|| self.all.need_absent()).is_some()
+    }
+
+    /// Whether such a session may yet take back rights to an inode.
+    fn is_in_doubt(&self, asker: SessionId, inode: InodeId) -> bool {
+        self.may_be_held(asker, inode) && !self.is_bypassed(inode)
     }
 
     /// Whether another session that has not attached may have the file open (R19), or may have deferred changes of the inode (R21).
-    fn is_in_doubt(&self, asker: SessionId, inode: InodeId) -> bool {
+    fn may_be_held(&self, asker: SessionId, inode: InodeId) -> bool {
         let has_other = |sessions: &OrderedSet<SessionId>| sessions.iter().any(|session| *session != asker);
         let may_be_deferred = has_other(&self.all.absent_deferring) && !self.all.breaks(Sabotage::DeferringNotAwaited);
         inode < self.all.first_new

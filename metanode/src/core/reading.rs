@@ -328,6 +328,9 @@ impl<V: View> Reader<'_, V> {
             tracing::info!(volume = %self.view.volume(), %session, "a suspended session has resumed");
         }
         response.attach_needed = attach_needed.ok_or(Code::Unavailable)?;
+        if caches && self.view.leases(|leases| leases.is_unconfirmed(session, Term(term))) {
+            return Err(Code::Unavailable.into());
+        }
         response.term = term;
         if !caches && op.attach && op.attach_term.is_none_or(|asked| asked == term) {
             self.view.leases(|leases| leases.lead(Term(term)).then(|| leases.excuse(session)));

@@ -340,7 +340,11 @@ impl Upkeep {
     fn expire(&mut self, view: &mut impl View) -> Option<Step> {
         self.stage = Stage::ExpireHolds;
         let sessions = sessions::review(view, self.patience.session_limit_ms);
-        (!sessions.is_empty()).then_some(Step::Propose(Op::ExpireSessions(ExpireSessions { sessions })))
+        if !sessions.is_empty() {
+            return Some(Step::Propose(Op::ExpireSessions(ExpireSessions { sessions })));
+        }
+        let term = view.term();
+        view.leases(|leases| leases.lead(term).then(|| leases.due_marks()))?.map(Op::MarkSessions).map(Step::Propose)
     }
 
     /// Removes expired export holds, and frees the chunks that no hold needs any more.

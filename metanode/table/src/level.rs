@@ -82,7 +82,7 @@ pub(crate) const TRASH_LEVEL: u32 = 19;
 /// Allocations end at 2^63 bytes, and reservations and whiteouts at the last inode number. S3 records and ACLs are exempt from
 /// attribute limits. The feed reports recreated directories and overlong paths. An import splits a replica's settings into records.
 pub(crate) const LIMITS_LEVEL: u32 = 20;
-/// The settings for silent sessions.
+/// The settings for silent sessions, and their marks.
 pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
@@ -99,6 +99,12 @@ impl Table {
     /// Whether every replica stores the kinds of sessions and the reasons of refusals.
     pub(crate) fn stores_kinds(&self) -> bool {
         self.feature_level() >= KINDS_LEVEL
+    }
+
+    /// Whether every replica that may lead heeds the marks of sessions (decision 37).
+    #[must_use]
+    pub fn marks_sessions(&self) -> bool {
+        self.feature_level() >= SESSION_POLICY_LEVEL
     }
 
     /// Whether the feature level binds sessions to credentials.
@@ -140,6 +146,7 @@ impl Table {
             }
             Op::Transact(op) if !op.locked().is_empty() => LOCK_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
+            Op::MarkSessions(_) => SESSION_POLICY_LEVEL,
             Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if session_policy(it).is_some()) => {
                 SESSION_POLICY_LEVEL
             }

@@ -105,6 +105,7 @@ impl Table {
             Op::Refuse(op) if op.is_recalling && self.gives_leases() => Err(Code::Recalling.into()),
             Op::Refuse(_) => Err(Code::NoSpace.into()),
             Op::ExpireSessions(op) => self.expire_sessions(op),
+            Op::MarkSessions(op) => self.mark_sessions(op),
             Op::ReapOrphans(op) => self.reap_orphans(op, now_ns),
             Op::AddGroups(op) => self.chunks.groups_mut().add_groups(op, level),
             Op::VacateSlot(op) => self.chunks.groups_mut().vacate_slot(op, level),

@@ -192,6 +192,8 @@ pub(crate) struct Session {
     pub(crate) inodes: Range<u64>,
     /// `None` while it has been used only in plaintext.
     pub(crate) owner: Option<Arc<SessionOwner>>,
+    /// See [`crate::Table::marked_term`].
+    pub(crate) marked_term: u64,
 }
 
 /// Debt of a disk: shards of chunks that were forgotten before it confirmed their deletion.

@@ -21,6 +21,8 @@ holdfast_common::injected_bugs! {
         SuspendedWritersIgnored,
         /// Others may buffer a file that a suspended session caches, and it is not told when it resumes.
         SuspendedCachesKept,
+        /// A session that a new leader did not wait for takes back what others have used meanwhile.
+        BypassedConfirmed,
         /// Orphans are reaped that somebody has open.
         OpenFilesReaped,
         /// A new leader reaps orphans before every session has attached.

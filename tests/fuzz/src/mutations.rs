@@ -322,7 +322,12 @@ fn file(input: &mut Input<'_>) -> FileCommit {
 
 /// An entry of a leader, though too early, too late or of something else.
 pub(crate) fn of_leader(input: &mut Input<'_>) -> Op {
-    match input.byte() % 15 {
+    match input.byte() % 16 {
+        15 => Op::MarkSessions(holdfast_proto::meta::MarkSessions {
+            term: input.id(),
+            marked: input.list(3, Input::id),
+            unmarked: input.list(3, Input::id),
+        }),
         0 => Op::ExpireSessions(ExpireSessions { sessions: input.list(3, Input::id) }),
         1 => Op::ReapOrphans(ReapOrphans { inodes: input.list(5, Input::id), max_extents: input.id32() }),
         2 => Op::AddGroups(AddGroups { groups: input.list(2, group) }),

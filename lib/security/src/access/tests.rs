@@ -140,7 +140,7 @@ fn mutations() {
         Import | ChangeHold | Manage => ADMINS,
         Refuse | BindSession | ExpireSessions | ReapOrphans | AddGroups | VacateSlot | SetGroupState => "open",
         ForgetChunks | RaiseFloor | Configure | RaiseFeatureLevel | FreeDead | Swept | AssignSlot | FillSlot => "open",
-        TakeChunks | Repack | MoveDisk | ExpireHolds | Maintain => "open",
+        TakeChunks | Repack | MoveDisk | ExpireHolds | Maintain | MarkSessions => "open",
     }
 }
 

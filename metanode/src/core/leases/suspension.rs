@@ -58,10 +58,12 @@ impl Leases {
 
     /// Whether a silent session must make way. Just after another one has resumed, it gets a moment to do so too.
     pub(crate) fn is_needed(&self, session: SessionId, now_ms: u64) -> bool {
-        let Suspensions { needs, resumed_ms, .. } = &self.suspensions;
-        let is_recent = |at_ms: &u64| now_ms < at_ms + RETURN_SPREAD_MS;
-        needs.get(&session).is_some_and(|need| !is_recent(&need.first_ms) || !resumed_ms.values().any(is_recent))
-            && !self.breaks(Sabotage::SuspendedWritersIgnored)
+        let is_due = |need: &Need| now_ms >= need.first_ms + RETURN_SPREAD_MS || !self.is_any_returning(now_ms);
+        self.suspensions.needs.get(&session).is_some_and(is_due) && !self.breaks(Sabotage::SuspendedWritersIgnored)
+    }
+
+    pub(super) fn is_any_returning(&self, now_ms: u64) -> bool {
+        self.suspensions.resumed_ms.values().any(|at_ms| now_ms < at_ms + RETURN_SPREAD_MS)
     }
 
     /// The time for which a session could have answered what it was asked at `asked_ms`.
@@ -70,10 +72,14 @@ impl Leases {
         if self.is_suspended(session) { 0 } else { now_ms.saturating_sub(from_ms) }
     }
 
-    /// Whether others may act as if a session did not have its lease on an inode.
+    /// Whether others may act as if a session did not have its lease on an inode. Not if it has a lock: a later leader lets the
+    /// only user of a file lock it without waiting for absent sessions.
     pub(super) fn is_void(&self, session: SessionId, inode: InodeId) -> bool {
-        self.is_suspended(session)
-            && (READING.contains(self.rights(session, inode)) || self.breaks(Sabotage::SuspendedWritersIgnored))
+        let only_reads = || {
+            READING.contains(self.rights(session, inode))
+                && self.locks.on(inode.0).iter().all(|lock| lock.session != session.0)
+        };
+        self.is_suspended(session) && (only_reads() || self.breaks(Sabotage::SuspendedWritersIgnored))
     }
 
     pub(super) fn need_absent(&self) {
@@ -137,7 +143,9 @@ impl Lessor<'_> {
     }
 
     pub(super) fn tidy_suspensions(&mut self) {
-        if self.all.suspensions.are_absent_needed.swap(false, Ordering::Relaxed) {
+        let is_wanted = self.all.suspensions.are_absent_needed.swap(false, Ordering::Relaxed);
+        self.all.bypass.is_wanted = is_wanted && self.table.marks_sessions();
+        if is_wanted && !self.table.marks_sessions() {
             Vec::from_iter(self.all.absent.iter().copied()).into_iter().for_each(|session| self.need(session));
         }
         let (Suspensions { since_ms, resumed_ms, needs, .. }, table) = (&mut self.all.suspensions, self.table);

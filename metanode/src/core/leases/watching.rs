@@ -26,7 +26,7 @@ impl Lessor<'_> {
         }
         watch.barriers.into_iter().for_each(|barriers| self.note_barriers(session, barriers));
         if let Some(page) = watch.attach.as_ref().filter(|_| watch.term == watched.term && !self.is_attached(session)) {
-            self.attach(session, page);
+            self.may_reclaim(session, page).then(|| self.attach(session, page))?;
         }
         if watch.term != watched.term || !self.is_attached(session) {
             return Some(watched);
@@ -143,6 +143,9 @@ impl Lessor<'_> {
             if !rights.intersects(Rights::HOLD_BACK | Rights::DEFER) && !self.all.breaks(Sabotage::PagesKeptOverTerms) {
                 // The former leader may have died between a change and its recall.
                 self.send(session, recall_of(RecallKind::Pages, inode));
+            }
+            if rights & Rights::RECALLABLE == Rights::CACHE && self.table.marked_term(session) != 0 {
+                self.recall_cache(session, inode);
             }
         }
         let locks = page.locks.iter().filter(|lock| access.reaches(InodeId(lock.inode)));

@@ -9,7 +9,7 @@ use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    BindSession, Code, ExpireSessions, MutateResponse, OpenSession, ReserveChunks, SessionOwner,
+    BindSession, Code, ExpireSessions, MarkSessions, MutateResponse, OpenSession, ReserveChunks, SessionOwner,
 };
 use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshot::SessionRecord;
@@ -85,6 +85,23 @@ impl Table {
             }
         }
         Ok(MutateResponse::default())
+    }
+
+    /// A late entry does not undo the mark of a later term.
+    pub(super) fn mark_sessions(&mut self, op: &MarkSessions) -> Outcome<MutateResponse> {
+        let changes = op.marked.iter().map(|id| (*id, op.term)).chain(op.unmarked.iter().map(|id| (*id, 0)));
+        for (id, term) in changes {
+            if self.sessions.get(&SessionId(id)).is_some_and(|session| session.marked_term <= op.term) {
+                self.sessions.set_marked_term(SessionId(id), term)?;
+            }
+        }
+        Ok(MutateResponse::default())
+    }
+
+    /// The last term whose leader has stopped waiting for a session, unless that has attached since; or 0.
+    #[must_use]
+    pub fn marked_term(&self, session: SessionId) -> u64 {
+        self.sessions.get(&session).map_or(0, |session| session.marked_term)
     }
 
     pub(crate) fn end_session(&mut self, id: SessionId) -> Result<(), Broken> {

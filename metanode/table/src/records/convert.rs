@@ -70,6 +70,7 @@ pub(crate) fn session_record(id: SessionId, session: &Session) -> SessionRecord 
         inodes_start: session.inodes.start,
         inodes_end: session.inodes.end,
         owner: session.owner.as_deref().cloned(),
+        marked_term: session.marked_term,
     }
 }
 
@@ -90,6 +91,7 @@ pub(crate) fn session_of(record: &SessionRecord, owner: Option<Arc<SessionOwner>
         reserved_bytes: record.reserved_bytes,
         inodes: record.inodes_start..record.inodes_end,
         owner,
+        marked_term: record.marked_term,
     }
 }
 

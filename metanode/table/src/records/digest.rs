@@ -108,6 +108,7 @@ impl Digest for Session {
             reserved_bytes,
             inodes,
             owner,
+            marked_term,
         } = self;
         to.bytes(client_key);
         to.bytes(description.as_bytes());
@@ -121,6 +122,9 @@ impl Digest for Session {
         to.word(*reserved_bytes);
         if *kind != 0 {
             to.word(kind.cast_unsigned().into());
+        }
+        if *marked_term != 0 {
+            to.word(*marked_term);
         }
         if inodes.end != 0 {
             (inodes.start, inodes.end).feed(to);

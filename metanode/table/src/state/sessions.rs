@@ -102,6 +102,10 @@ impl Sessions {
         self.known_mut(id).map(|mut session| session.owner = owner)
     }
 
+    pub(crate) fn set_marked_term(&mut self, id: SessionId, term: u64) -> Result<(), Broken> {
+        self.known_mut(id).map(|mut session| session.marked_term = term)
+    }
+
     pub(crate) fn set_inodes(&mut self, id: SessionId, unused: Range<u64>) -> Result<(), Broken> {
         self.known_mut(id).map(|mut session| session.inodes = unused)
     }

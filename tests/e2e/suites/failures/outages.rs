@@ -9,6 +9,7 @@ use nix::sys::signal::Signal;
 const CLAIMS: &[Claim] = &claims![
     900 => programs_on_a_hard_mount_outlast_outages_and_changes_of_leader,
     300 => a_silent_mount_gives_way_only_where_it_is_needed,
+    300 => a_new_leader_ends_only_the_silent_sessions_whose_files_are_used,
     300 => reads_wait_for_datanodes_and_a_path_that_loses_large_packets_is_avoided,
     300 => followers_relay_to_a_leader_that_a_client_cannot_reach_and_status_names_each_broken_path,
 ];
@@ -27,6 +28,12 @@ fn isolate_client(hosts: &Hosts) {
     hosts.set_cuts(&Vec::from_iter((1..CLIENT).flat_map(|server| [(server, CLIENT), (CLIENT, server)])));
 }
 
+fn restart_leader(hosts: &mut Hosts) {
+    let leader = on(hosts, 1, "leader").trim().parse().unwrap();
+    hosts.host(leader).end(Signal::SIGTERM);
+    hosts.host(leader).start();
+}
+
 fn wait_for_suspensions(hosts: &mut Hosts, count: &str) {
     let query = "holdfast client list photos --json | jq 'map(select(.suspended_ms != null)) | length'";
     wait::for_state("so many sessions are suspended", seconds(60), || hosts.host(1).run(query).stdout.trim() == count);
@@ -38,9 +45,7 @@ fn programs_on_a_hard_mount_outlast_outages_and_changes_of_leader(_: &mut Room) 
     for (outage_s, changes_leader) in short_or_long(&[(14, true)][..], &[(7, false), (30, true), (300, false)]) {
         isolate_client(&hosts);
         if *changes_leader {
-            let leader = on(&mut hosts, 1, "leader").trim().parse().unwrap();
-            hosts.host(leader).end(Signal::SIGTERM);
-            hosts.host(leader).start();
+            restart_leader(&mut hosts);
         }
         // The time itself is the fault.
         std::thread::sleep(seconds(*outage_s));
@@ -81,6 +86,24 @@ fn a_silent_mount_gives_way_only_where_it_is_needed(_: &mut Room) {
         hosts.host(CLIENT).refuses("touch /mnt/strict/other", "Read-only file system");
         hosts.host(CLIENT).ok("holdfast upgrade-mount /mnt/strict");
     }
+}
+
+fn a_new_leader_ends_only_the_silent_sessions_whose_files_are_used(_: &mut Room) {
+    let mut hosts = Hosts::brought_up(CLIENT);
+    hosts.type_in(1, "holdfast credential create second --volume photos --out second.pem");
+    on(&mut hosts, 1, "mkdir /mnt/second; holdfast mount 10.0.0.1/photos /mnt/second -o credential=second.pem");
+    on(&mut hosts, 1, "cd /mnt/second; mkdir kept taken; echo old | tee kept/read > taken/read");
+    on(&mut hosts, CLIENT, "remount hard; hold_files /mnt/photos/kept");
+    on(&mut hosts, CLIENT, "mkdir /mnt/strict; holdfast mount 10.0.0.1/photos /mnt/strict -o strictlocks");
+    on(&mut hosts, CLIENT, "hold_files /mnt/strict/taken");
+    isolate_client(&hosts);
+    restart_leader(&mut hosts);
+    on(&mut hosts, 1, "cd /mnt/second; echo new > kept/read; flock -n taken/lock true");
+    hosts.set_cuts(&[]);
+    assert_eq!(on(&mut hosts, CLIENT, "resume_holder /mnt/photos/kept"), "new removed synced wrote\n");
+    assert_eq!(on(&mut hosts, 1, "flock -nE 9 /mnt/second/kept/lock true || echo $?"), "9\n");
+    on(&mut hosts, CLIENT, "ls /mnt/strict/taken; cat /mnt/strict/taken/read");
+    hosts.host(CLIENT).refuses("touch /mnt/strict/other", "Read-only file system");
 }
 
 fn reads_wait_for_datanodes_and_a_path_that_loses_large_packets_is_avoided(_: &mut Room) {
@@ -168,11 +191,8 @@ fn followers_relay_to_a_leader_that_a_client_cannot_reach_and_status_names_each_
     assert!(on(&mut hosts, CLIENT, "resume_holder /mnt/photos/held").ends_with("removed synced wrote\n"));
 
     // Every eighth request is lost, whatever its size.
-    on(
-        &mut hosts,
-        CLIENT,
-        &format!("drop ip daddr {host} tcp dport 7401 tcp flags '&' psh != 0 numgen inc mod 8 == 7"),
-    );
+    let requests = "ip saddr 10.0.0.4 tcp dport 7401 tcp flags '&' psh != 0";
+    hosts.host(leader).ok(&format!("nft add rule ip cuts coming {requests} numgen inc mod 8 == 7 drop"));
     assert_eq!(
         hosts.host(CLIENT).ok(&ping("map(select(.fault) | [.address, .loses_packets])")),
         format!("[[\"{host}:7401\",true]]\n")

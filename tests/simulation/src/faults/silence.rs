@@ -23,11 +23,18 @@ const PARTED_NS: u64 = SECOND;
 /// Leaders look at the silent twice a second.
 const PROPOSED_NS: u64 = 400 * MS;
 
+/// Longer than an election takes.
+const DEPOSED_NS: u64 = 2500 * MS;
+
 /// Takes a client away.
 pub(super) fn begin(world: &mut World) {
     let client = world.random.index(CLIENTS);
     let node = client_node(client);
     let duration = 14 * SECOND + world.random.below(8 * SECOND);
+    // In a third of the silences, the leader that ends them has never heard the client.
+    if let Some(leader) = world.leader().filter(|_| duration.is_multiple_of(3)) {
+        part(world, leader, DEPOSED_NS);
+    }
     if world.random.chance(50) {
         if world.truth.lock().demands.asks_before_silence {
             return world.pause_when_asking(node, duration);

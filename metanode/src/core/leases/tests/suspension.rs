@@ -46,6 +46,11 @@ impl Pair {
         seconds_until(&mut self.rig, [self.other, self.silent], false, has_ended)
     }
 
+    fn elect(&mut self, term: u64) {
+        self.rig.term = Term(term);
+        attach(&mut self.rig, self.other, Vec::new());
+    }
+
     fn is_kept(&self) -> bool {
         self.rig.table.has_session(SessionId(self.silent))
     }
@@ -142,20 +147,45 @@ fn a_writer_does_not_end_a_reader_which_hears_of_it_when_it_resumes() {
 }
 
 #[test]
-fn a_new_leader_keeps_a_session_that_has_not_attached_until_any_older_file_is_used() {
-    for is_used in [false, true] {
+fn a_new_leader_confirms_a_silent_session_unless_it_held_what_another_has_used() {
+    // The used file, and whether another leader follows. The session has written 0, locked 1, read 2, and never seen 3.
+    for (used, is_succeeded, is_confirmed) in
+        [(0, false, false), (1, false, false), (2, false, true), (3, false, true), (3, true, false)]
+    {
         let mut pair = Pair::new();
-        let (inode, other) = (pair.file(false), pair.other);
-        pair.rig.term = Term(2);
-        attach(&mut pair.rig, other, Vec::new());
+        let (silent, other) = (pair.silent, pair.other);
+        let files =
+            [b"0", b"1", b"2", b"3"].map(|name| pair.rig.mutate(other, create(name, false)).attr.unwrap().inode);
+        pair.elect(2);
+        assert_eq!(pair.seconds_until(|rig| look(rig, other, files[used]) == Some(true)), 11);
         pair.pass(100);
-        pair.rig.mutate(other, create(b"new", true));
-        assert!(!is_used || pair.seconds_until(|rig| look(rig, other, inode).is_some()) == 0);
+        if is_succeeded {
+            pair.elect(3);
+        }
+        assert!(pair.is_kept() && !pair.resumes(), "a keep-alive alone confirms nothing");
+
+        let kept =
+            |file: usize, rights: Rights| Kept { inode: files[file], rights: rights.bits(), stamp: 0, range: None };
+        let held = vec![kept(0, Rights::EXCLUSIVE), kept(1, Rights::READ), kept(2, Rights::READ)];
+        let locks = vec![Lock { inode: files[1], ..Lock::default() }];
+        let attach = Some(Attach { files: held, locks, is_last: true, ..Attach::default() });
+        let watch = Watch { term: pair.rig.term.0, attach, ..Watch::default() };
+        let answer = pair.rig.view().leases(|leases| leases.watch(SessionId(silent), &watch, Waited::default()));
+        assert_eq!((answer.is_some(), pair.resumes()), (is_confirmed, is_confirmed));
         pair.pass(1);
-        assert_eq!(pair.resumes(), !is_used);
-        pair.pass(5);
-        assert_eq!(pair.resumes(), !is_used, "it has time to attach");
+        assert_eq!((pair.is_kept(), pair.rig.table.marked_term(SessionId(silent))), (is_confirmed, 0));
     }
+}
+
+#[test]
+fn a_file_that_a_suspended_reader_has_locked_is_not_leased_exclusively() {
+    let mut pair = Pair::new();
+    let (inode, silent, other) = (pair.file(false), pair.silent, pair.other);
+    ask(&mut pair.rig, silent, read_request::Op::Open(Open { inode, writes: false }));
+    try_lock(&mut pair.rig, silent, 1, Lock { inode, ..Lock::default() });
+    pair.pass(20);
+    let opened = ask(&mut pair.rig, other, read_request::Op::Open(Open { inode, writes: true })).unwrap();
+    assert!(opened.grants[0].is_shared);
 }
 
 #[test]

@@ -22,6 +22,8 @@ volumeNamePrefix: pvc
 kubeletDir: /var/lib/kubelet
 # As in HOLDFAST_LOG.
 logLevel: ""
+# A ResourceQuota that admits the system-*-critical priority classes to the namespace. GKE requires it.
+priorityQuota: true
 
 storageClass:
   create: true

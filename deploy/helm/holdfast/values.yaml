@@ -10,6 +10,9 @@ global:
 
 # As in HOLDFAST_LOG. The driver has csi.logLevel.
 logLevel: ""
+# A ResourceQuota that admits the system-*-critical priority classes to the namespace. GKE requires it.
+# The driver has csi.priorityQuota.
+priorityQuota: true
 
 server:
   # Each pod adds its disks to the cluster. Drain a pod before you lower this.

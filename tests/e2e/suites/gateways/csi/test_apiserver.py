@@ -23,8 +23,21 @@ SERVERS = [
     f"""kube-apiserver --etcd-servers={ETCD} --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port=16443
         --endpoint-reconciler-type=none --service-cluster-ip-range=192.0.2.0/24 --cert-dir=. --token-auth-file=tokens
         --authorization-mode=RBAC --allow-privileged --service-account-issuer=https://127.0.0.1:16443
-        --service-account-key-file=key.pem --service-account-signing-key-file=key.pem""",
+        --service-account-key-file=key.pem --service-account-signing-key-file=key.pem
+        --admission-control-config-file=admission.yaml""",
 ]
+# As on GKE, the critical priority classes need a quota.
+CRITICAL = {
+    "scopeName": "PriorityClass",
+    "operator": "In",
+    "values": ["system-cluster-critical", "system-node-critical"],
+}
+API = {"apiVersion": "apiserver.config.k8s.io/v1"}
+QUOTAS = API | {
+    "kind": "ResourceQuotaConfiguration",
+    "limitedResources": [{"resource": "pods", "matchScopes": [CRITICAL]}],
+}
+ADMISSION = API | {"kind": "AdmissionConfiguration", "plugins": [{"name": "ResourceQuota", "configuration": QUOTAS}]}
 
 
 def succeeds(line):
@@ -53,6 +66,7 @@ def apiserver(tmp_path, monkeypatch):
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
     token = secrets.token_hex()
     (tmp_path / "tokens").write_text(f"{token},admin,admin,system:masters\n")
+    (tmp_path / "admission.yaml").write_text(yaml.safe_dump(ADMISSION))
     setup = f"""openssl genrsa -out key.pem 2048
         kubectl config set-cluster test --server=https://127.0.0.1:16443 --certificate-authority=apiserver.crt
         kubectl config set-credentials admin --token={token}
@@ -87,6 +101,11 @@ def test_the_chart_and_the_manual_are_accepted(apiserver):
 
     for account in ("default", "test-controller", "test-node"):
         run("kubectl", "create", "serviceaccount", account)
+    critical = 'kubectl run pod --image=none --dry-run=server --overrides={"spec":{"priorityClassName":"system-node-critical"}}'
+    assert not succeeds(critical)
+    (quota,) = [it for it in render(MINIMAL) if it["kind"] == "ResourceQuota"]
+    run("kubectl", "create", "-f-", input=yaml.safe_dump(quota | {"metadata": {"name": "priority"}}))
+    wait_for(lambda: succeeds(critical))
     for objects in map(render, (MINIMAL, FULL)):
         validate(objects)
         # Pods pass more checks than their templates.

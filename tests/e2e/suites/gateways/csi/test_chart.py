@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from chart import FULL, MINIMAL, helm, pods, render
+from chart import CLUSTER, CLUSTER_MINIMAL, FULL, MINIMAL, helm, pods, render
 from driver import SIZE, Cluster, Controller, Node, capability, wait_for
 
 
@@ -41,6 +41,19 @@ def test_the_rendered_commands_serve_a_volume(values):
         (target / "file").write_text("data")
         wait_for(lambda: node.stats(volume, target).usage[0].total == SIZE)
         node.unmount(volume, target)
+
+
+def test_a_quota_admits_the_critical_priority_classes_unless_it_is_turned_off():
+    def admitted(objects):
+        quotas = [it for it in objects if it["kind"] == "ResourceQuota" and it["metadata"]["namespace"] == "holdfast"]
+        assert len({it["metadata"]["name"] for it in quotas}) == len(quotas)
+        return {name for it in quotas for name in it["spec"]["scopeSelector"]["matchExpressions"][0]["values"]}
+
+    for objects in (render(MINIMAL), render(CLUSTER_MINIMAL | {"csi": {"enabled": False}}, CLUSTER)):
+        assert set() < {it.get("priorityClassName") for it in pods(objects).values()} - {None} <= admitted(objects)
+    off = {"priorityQuota": False}
+    assert admitted(render(CLUSTER_MINIMAL, CLUSTER))
+    assert not admitted(render(MINIMAL | off) + render(CLUSTER_MINIMAL | off | {"csi": off}, CLUSTER))
 
 
 @pytest.mark.parametrize(

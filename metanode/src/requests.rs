@@ -8,7 +8,7 @@ use crate::hosted::{Context, Hosted, Seat};
 use crate::platform::{Platform, Replica};
 use futures::future::join_all;
 use holdfast_common::{Incarnation, NodeId, SessionId, Term, VolumeId};
-use holdfast_consensus::{Advice, ProposeError};
+use holdfast_consensus::{Advice, ProposeError, ReadError};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, SessionKind, mutation};
 use holdfast_security::Peer;
@@ -115,8 +115,15 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
         }
         ownership::stamp(open, peer);
     }
-    let admit =
-        |seat: &mut Seat<'_, P>, barrier, waited| mutating::admit(seat, &mut request, barrier, waited).transpose();
+    let admit = |seat: &mut Seat<'_, P>, barrier: Result<(), ReadError>, waited| {
+        if peer.is_delegated()
+            && barrier.is_ok()
+            && let Err(denial) = seat.hosted.table(|table| ownership::check_initial_setting(table, &request))
+        {
+            return Some(Err(Box::new(denial.into())));
+        }
+        mutating::admit(seat, &mut request, barrier, waited).transpose()
+    };
     let (entry, proposed) = match Seat::new(context, &hosted, term).keep_trying(BLOCKED_LANE, admit).await {
         Ok(admitted) => admitted,
         Err(refusal) => return *refusal,

@@ -3,13 +3,13 @@
 //! The matches over requests have no wildcard, so a new method does not compile until it is decided here. What depends on a table's contents
 //! (sessions, directories, root squash) is decided in `metanode/table/src/guards/access.rs`.
 
-use holdfast_common::Rights;
+use holdfast_common::{InodeId, Rights};
 use holdfast_proto::control::Role;
 use holdfast_proto::meta::{MutateRequest, ReadRequest, mutation, read_request};
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{Claims, Limits};
-use holdfast_proto::volume::Manage;
 use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Manage, Policy};
 use holdfast_proto::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest, pattern_covers};
 
 use crate::peer::{Denied, Peer};
@@ -261,9 +261,24 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
                     | Change::DeleteSnapshot(_),
                 ),
         }) if who.0.is_delegated() => (who.writes(volume), "manage the snapshots of this volume"),
+        // Only while it creates the volume, which `metanode/src/core/ownership.rs` checks.
+        Op::Manage(Manage { change: Some(change) }) if who.0.is_delegated() && is_initial_setting(change) => {
+            (who.writes(volume), "set up this volume")
+        }
         Op::Manage(_) => (who.is_admin(), "manage modes, quotas, trash and snapshots"),
         // The table refuses these from open peers too.
         Op::Refuse(_) | holdfast_proto::leader_only!() => (who.is_open(), "send an internal operation"),
+    }
+}
+
+/// Whether a change only sets the trash or a schedule of the whole volume. A table accepts a policy of version 0 only as its first.
+fn is_initial_setting(change: &Change) -> bool {
+    match change {
+        Change::SetPolicy(it) => {
+            Policy { trash_s: 0, trash_limit_bytes: 0, trash_yields: false, ..it.clone() } == Policy::default()
+        }
+        Change::SetSchedule(it) => it.directory == InodeId::ROOT.0 && it.keep_count > 0,
+        _ => false,
     }
 }
 

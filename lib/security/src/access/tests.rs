@@ -145,7 +145,7 @@ fn mutations() {
 }
 
 #[test]
-fn a_service_manages_only_snapshots_and_only_in_its_volume() {
+fn a_service_manages_only_snapshots_and_initial_settings_and_only_in_its_volume() {
     let grant = Some(Grant::Client(ClientGrant { volume: VOLUME, is_delegated: true, ..ClientGrant::default() }));
     let service = Peer::Holder(Claims { grant, ..Claims::default() }.into());
     let check = |change: Change, is_allowed| {
@@ -160,7 +160,10 @@ fn a_service_manages_only_snapshots_and_only_in_its_volume() {
         ChargePurged => false,
         HoldSnapshot { is_lasting: true } | ReleaseSnapshot { is_lasting: true } | ReleaseSnapshot { session: 1 } => true,
         RaiseBarrier | PassBarrier | TakeSnapshot | DeleteSnapshot => true,
-        SetPolicy | SetQuota | RemoveQuota | SetSchedule | Restore | Purge | CountQuota | MergeHistory | Dedupe | Tick => false,
+        SetPolicy { trash_s: 1, trash_limit_bytes: 1, trash_yields: true } | SetSchedule { directory: 1, keep_count: 1 } => true,
+        SetPolicy { version: 1 } | SetPolicy { mode: 1 } | SetPolicy { has_feed: true } => false,
+        SetSchedule { directory: 1 } | SetSchedule { directory: 2, keep_count: 1 } => false,
+        SetQuota | RemoveQuota | Restore | Purge | CountQuota | MergeHistory | Dedupe | Tick => false,
         StoreSettings | RetireSnapshot | RemoveNames => false,
     }
 }

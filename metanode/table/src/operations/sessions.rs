@@ -4,12 +4,13 @@ use crate::sabotage::Sabotage;
 use crate::state::hold_owner;
 use crate::{Answer, Broken, Outcome, Table, refusal};
 use bytes::Bytes;
-use holdfast_common::SessionId;
 use holdfast_common::limits::SESSION_LEASE_MS;
+use holdfast_common::{Incarnation, SessionId};
 use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
-    BindSession, Code, ExpireSessions, MarkSessions, MutateResponse, OpenSession, ReserveChunks, SessionOwner,
+    BindSession, Code, ExpireSessions, MarkSessions, MutateResponse, OpenSession, ReserveChunks, SessionKind,
+    SessionOwner,
 };
 use holdfast_proto::record::TableCommand;
 use holdfast_proto::snapshot::SessionRecord;
@@ -59,6 +60,14 @@ impl Table {
         self.volume.record_tenure(op.tenure, id, former, &self.sessions);
         let number = op.tenure.map_or(0, |tenure| tenure.token);
         Ok(MutateResponse { session: id.0, number, session_lease_ms: SESSION_LEASE_MS, ..MutateResponse::default() })
+    }
+
+    /// Whether this is the open session in which the CSI controller creates the volume: the first that the table ever had.
+    #[must_use]
+    pub fn is_creating_session(&self, id: SessionId) -> bool {
+        id == SessionId(1)
+            && self.configuration().is_some_and(|it| it.incarnation == Incarnation::FIRST)
+            && self.sessions.get(&id).is_some_and(|it| it.kind == i32::from(SessionKind::Csi))
     }
 
     /// The first owner stays.

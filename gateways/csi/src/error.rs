@@ -37,6 +37,12 @@ pub enum Error {
     Held(String),
     #[error("the volume's metanodes cannot enforce ReadWriteOnce; upgrade the Holdfast servers")]
     NoTenures,
+    #[error(
+        "the metanodes refuse the class's trash or snapshot schedules: {0}; if this persists, upgrade the Holdfast servers"
+    )]
+    RetentionRefused(holdfast_client::Error),
+    #[error("invalid parameter 'snapshotSchedules': {0}")]
+    ScheduleLimit(holdfast_client::Error),
     #[error("the volume is not staged at {0}")]
     NotStaged(String),
     #[error("an operation on '{name}' is in progress{progress}")]
@@ -74,11 +80,20 @@ impl Error {
         move |cause| Self::Io(path.as_ref().to_owned(), cause)
     }
 
+    /// Explains a failure to set the trash or a schedule.
+    pub(crate) fn of_retention(cause: holdfast_client::Error) -> Self {
+        match cause.errno() {
+            libc::EACCES | libc::EPERM | libc::EOPNOTSUPP => Self::RetentionRefused(cause),
+            libc::E2BIG | libc::ENAMETOOLONG => Self::ScheduleLimit(cause),
+            _ => cause.into(),
+        }
+    }
+
     /// A failure with an unknown outcome must be `Unavailable` or `Aborted`. After other codes, the provisioner assumes that no volume exists.
     fn code(&self) -> Code {
         use holdfast_admin::Error::{Denied, Volmgr};
         match self {
-            Self::Missing(_) | Self::Invalid { .. } | Self::BlockMode => Code::InvalidArgument,
+            Self::Missing(_) | Self::Invalid { .. } | Self::BlockMode | Self::ScheduleLimit(_) => Code::InvalidArgument,
             Self::NoCredential | Self::Credential(_) | Self::Admin(Denied(_)) => Code::Unauthenticated,
             Self::NotFound(..) => Code::NotFound,
             Self::Conflict(..) => Code::AlreadyExists,
@@ -87,6 +102,7 @@ impl Error {
             | Self::InUse(_)
             | Self::Held(_)
             | Self::NoTenures
+            | Self::RetentionRefused(_)
             | Self::NotStaged(_)
             | Self::OtherRestrictions => Code::FailedPrecondition,
             Self::Pending { .. } | Self::Replaced | Self::BadToken => Code::Aborted,

@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 
 use holdfast_admin::volume::{compression_name, storage_of};
+use holdfast_common::InodeId;
 use holdfast_erasure::CodeMode;
+use holdfast_process::units::{parse_duration, parse_quota};
 use holdfast_proto::control::{CreateVolumeRequest, FailureDomain, Volume};
+use holdfast_proto::snapshots::check_name;
 use holdfast_proto::storage::Compression;
+use holdfast_proto::volume::{Policy, Schedule};
 
 use crate::capability::is_read_write_once;
 use crate::error::{Error, Result};
 use crate::wire::{CapacityRange, VolumeCapability};
 
-const NAMES: &str = "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs, hard, rootMode or enforceReadWriteOnce";
+const NAMES: &str = "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs, trash, trashSize, trashWhenFull, snapshotSchedules, hard, rootMode or enforceReadWriteOnce";
 /// Parameters that become attributes of the PersistentVolumes to which they apply.
 const ENFORCE: &str = "enforceReadWriteOnce";
 const HARD: &str = "hard";
@@ -49,12 +53,15 @@ pub(crate) struct Parameters {
     /// Lacks the name and the quota.
     pub(crate) creation: CreateVolumeRequest,
     pub(crate) root_mode: Option<u32>,
+    /// Has only the settings of the trash.
+    pub(crate) policy: Policy,
+    pub(crate) schedules: Vec<Schedule>,
 }
 
 impl Parameters {
     pub(crate) fn parse(parameters: &BTreeMap<String, String>) -> Result<Self> {
         let creation = CreateVolumeRequest { data_shards: 4, parity_shards: 2, ..Default::default() };
-        let mut parsed = Self { creation, root_mode: None };
+        let mut parsed = Self { creation, root_mode: None, policy: Policy::default(), schedules: Vec::new() };
         own(parameters)
             .filter(|(name, _)| *name != ENFORCE && *name != HARD)
             .try_for_each(|(name, value)| parsed.set(name, value.trim()))?;
@@ -71,6 +78,7 @@ impl Parameters {
                 (creation.data_shards, creation.parity_shards) = (code.k().into(), code.m().into());
             }
             "label" | "zones" if upper == "NONE" => {}
+            "trash" | "snapshotSchedules" if upper == "NONE" || upper == "OFF" => {}
             "label" => value.clone_into(&mut options.label),
             "zones" => options.zones_count = value.parse().map_err(|_| expected("2 or 3"))?,
             "replicas" => options.replicas_count = value.parse().map_err(|_| expected("3 or 5"))?,
@@ -84,6 +92,18 @@ impl Parameters {
             }
             "encrypt" => options.encrypt = boolean(&upper).ok_or_else(|| expected("true or false"))?,
             "asyncdirs" => creation.async_dirs = boolean(&upper).ok_or_else(|| expected("true or false"))?,
+            "trash" => {
+                self.policy.trash_s = parse_duration(value).map_err(|_| expected("a duration, such as 7d"))?.as_secs();
+            }
+            "trashSize" => {
+                self.policy.trash_limit_bytes = parse_quota(value).map_err(|_| expected("a size, such as 10G"))?;
+            }
+            "trashWhenFull" if upper == "KEEP" || upper == "PURGE" => self.policy.trash_yields = upper == "PURGE",
+            "trashWhenFull" => return Err(expected("keep or purge")),
+            "snapshotSchedules" => {
+                let form = "NAME=PERIOD:COUNT with distinct names, such as hourly=1h:24,daily=1d:30";
+                self.schedules = schedules(value).ok_or_else(|| expected(form))?;
+            }
             "rootMode" => {
                 let mode = u32::from_str_radix(value, 8).ok().filter(|mode| *mode <= 0o7777);
                 self.root_mode = Some(mode.ok_or_else(|| expected("an octal mode, such as 0777"))?);
@@ -108,6 +128,32 @@ impl Parameters {
         ];
         settings.into_iter().find(|(_, is_equal)| !is_equal).map(|(name, _)| name)
     }
+
+    /// Likewise, for the settings that its metanodes keep.
+    pub(crate) fn retention_difference(&self, policy: &Policy, schedules: &[Schedule]) -> Option<&'static str> {
+        let trash = |it: &Policy| (it.trash_s, it.trash_limit_bytes, it.trash_yields);
+        let has_same_schedules =
+            schedules.len() == self.schedules.len() && schedules.iter().all(|it| self.schedules.contains(it));
+        (trash(policy) != trash(&self.policy))
+            .then_some("trash")
+            .or((!has_same_schedules).then_some("snapshot schedule"))
+    }
+}
+
+fn schedules(list: &str) -> Option<Vec<Schedule>> {
+    let mut all = Vec::<Schedule>::new();
+    for item in list.split(',') {
+        let (name, rest) = item.split_once('=')?;
+        let (period, count) = rest.split_once(':')?;
+        let name = check_name(name.trim()).ok().filter(|name| all.iter().all(|it| it.name != *name))?;
+        all.push(Schedule {
+            directory: InodeId::ROOT.0,
+            name: name.to_owned(),
+            period_s: parse_duration(period.trim()).ok().filter(|it| !it.is_zero())?.as_secs(),
+            keep_count: count.trim().parse().ok().filter(|it| *it > 0)?,
+        });
+    }
+    Some(all)
 }
 
 fn boolean(upper: &str) -> Option<bool> {
@@ -147,4 +193,42 @@ impl Capacity {
 /// CSI's sizes are signed.
 pub(crate) fn signed(count: u64) -> i64 {
     count.try_into().unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(name: &str, value: &str) -> Result<Parameters> {
+        Parameters::parse(&[(name.to_owned(), value.to_owned())].into())
+    }
+
+    #[test]
+    fn the_trash_and_schedules_are_compared_by_their_values() {
+        let schedule =
+            |name: &str, period_s, keep_count| Schedule { directory: 1, name: name.into(), period_s, keep_count };
+        let (unset, both) = (Policy::default(), vec![schedule("daily", 86_400, 30), schedule("hourly", 3600, 24)]);
+        for (name, value, policy, schedules) in [
+            ("trash", "2h", Policy { trash_s: 7200, ..Policy::default() }, Vec::new()),
+            ("trashSize", "1Gi", Policy { trash_limit_bytes: 1 << 30, ..Policy::default() }, Vec::new()),
+            ("trashWhenFull", "purge", Policy { trash_yields: true, ..Policy::default() }, Vec::new()),
+            ("snapshotSchedules", "hourly=60min:24, daily=1d:30", Policy::default(), both),
+        ] {
+            let parsed = parse(name, value).unwrap();
+            assert_eq!(parsed.retention_difference(&policy, &schedules), None, "{name}");
+            assert!(parsed.retention_difference(&unset, &[]).is_some(), "{name}");
+            assert!(parse("trash", "off").unwrap().retention_difference(&policy, &schedules).is_some(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_bad_trash_or_schedule_is_an_invalid_argument_that_names_the_parameter() {
+        let trash = [("trash", "7"), ("trash", "30M"), ("trashSize", "big"), ("trashWhenFull", "true")];
+        let schedules = ["", "a", "a=1h", "=1h:1", "a/b=1h:1", "a=0:1", "a=1h:0", "a=1h:-1", "a=1h:1,a=1d:1"];
+        for (name, value) in trash.into_iter().chain(schedules.map(|it| ("snapshotSchedules", it))) {
+            let status = tonic::Status::from(parse(name, value).err().expect(value));
+            assert_eq!(status.code(), tonic::Code::InvalidArgument);
+            assert!(status.message().contains(&format!("'{name}: {value}'")), "{status}");
+        }
+    }
 }

@@ -11,7 +11,9 @@ use holdfast_common::{InodeFlags, InodeId};
 use holdfast_control::EVENT_TARGET;
 use holdfast_mirror::{Job, Totals};
 use holdfast_proto::control::{CreateVolumeRequest, SetVolumeRequest, Volume};
-use holdfast_proto::volume::Snapshot;
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{Policy, Schedule, Snapshot};
 use tokio::sync::Semaphore;
 
 use super::snapshots;
@@ -94,8 +96,11 @@ impl Order {
 
     /// Fails unless an existing volume is the result of this request.
     async fn compare(&self, cluster: &Cluster, volume: &Volume) -> Result<()> {
-        let source = optional(cluster.open(volume).await?.get_xattr(InodeId::ROOT, SOURCE_XATTR).await)?;
+        let fs = cluster.open(volume).await?;
+        let source = optional(fs.get_xattr(InodeId::ROOT, SOURCE_XATTR).await)?;
+        let (policy, schedules) = retention_of(&fs).await?;
         let difference = (self.parameters.difference(volume))
+            .or(self.parameters.retention_difference(&policy, &schedules))
             .or((!self.capacity.admits(volume.quota_bytes)).then_some("size"))
             .or((source != self.source.as_ref().map(|it| it.id().into())).then_some("source"));
         difference.map_or(Ok(()), |what| Err(Error::Conflict(self.name.clone(), what)))
@@ -114,6 +119,27 @@ impl Order {
         }
         Ok(fs.protect(InodeId::ROOT, protection).await?)
     }
+
+    /// The metanodes allow this only in the volume's first session. It comes last, so that no snapshot has an unfinished copy.
+    async fn set_retention(&self, fs: &FileSystem) -> Result<()> {
+        let Parameters { policy, schedules, .. } = &self.parameters;
+        if *policy != Policy::default() {
+            fs.manage(Change::SetPolicy(policy.clone())).await.map_err(Error::of_retention)?;
+        }
+        for schedule in schedules {
+            fs.manage(Change::SetSchedule(schedule.clone())).await.map_err(Error::of_retention)?;
+        }
+        Ok(())
+    }
+}
+
+async fn retention_of(fs: &FileSystem) -> Result<(Policy, Vec<Schedule>)> {
+    let policy = match fs.summary().await {
+        // Its feature level has neither.
+        Err(error) if error.errno() == libc::EOPNOTSUPP => return Ok(Default::default()),
+        summary => summary?.policy.unwrap_or_default(),
+    };
+    Ok((policy, fs.query_all(Subject::Schedules(true), |page| page.schedules).await?))
 }
 
 pub(super) struct Provisioner {
@@ -135,6 +161,8 @@ impl Provisioner {
             return order.compare(cluster, &volume).boxed().await.map(|()| volume);
         }
         let partial = self.build(cluster, &order).boxed().await?;
+        // The first session may add a trash and schedules, so it must not outlive a crash after the rename.
+        cluster.close_sessions().await;
         let request = SetVolumeRequest {
             name: partial.name,
             volume: partial.volume,
@@ -175,7 +203,8 @@ impl Provisioner {
             }
             copied?;
         }
-        order.prepare_root(&to).boxed().await
+        order.prepare_root(&to).boxed().await?;
+        order.set_retention(&to).boxed().await
     }
 
     async fn copy(&self, name: &str, from: &FileSystem, snapshot: &Snapshot, to: &FileSystem) -> Result<()> {

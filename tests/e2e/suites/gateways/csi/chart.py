@@ -15,7 +15,11 @@ FULL = MINIMAL | {
     "secretName": "holdfast",
     "secretNamespaces": ["default"],
     "imagePullSecrets": [{"name": "pull"}],
-    "storageClass": {"name": "second", "parameters": {"code": "2+1", "asyncdirs": True, "rootMode": "0777"}},
+    "storageClass": {
+        "name": "second",
+        "parameters": {"code": "2+1", "asyncdirs": True, "rootMode": "0777", "hard": True}
+        | {"trash": "7d", "trashSize": "1Gi", "trashWhenFull": "purge", "snapshotSchedules": "a=1h:24,b=1d:30"},
+    },
     "snapshots": {"enabled": True},
     "node": {"upgradeMounts": False, "fsGroup": "Always"},
     "mounter": {"cacheDir": "/var/cache/holdfast"},

@@ -2,12 +2,13 @@
 
 import contextlib
 import os
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
 
-from driver import MIB, SIZE, fails, frozen, run, wait_for
+from driver import BINARY, MIB, SIZE, fails, frozen, run, wait_for
 
 
 def test_snapshots_have_unique_names_and_are_listed_in_pages(cluster, controller):
@@ -30,6 +31,41 @@ def test_snapshots_have_unique_names_and_are_listed_in_pages(cluster, controller
     for snapshot in taken:
         controller.call("DeleteSnapshot", id=snapshot)
     assert controller.snapshots() == [*before, reused]
+
+
+def test_a_class_sets_the_trash_and_schedules_and_the_driver_cannot_change_them(cluster, controller, node, tmp_path):
+    def settings(name):
+        schedules = [(it["name"], it["period_s"], it["keep"]) for it in cluster.admin("snapshot", "schedule", name)]
+        return cluster.admin("volume", "show", name)["trash_s"], schedules
+
+    parameters = {"trash": "1h", "snapshotSchedules": "daily=1d:7"}
+    volume = controller.create("pvc-kept", parameters=parameters)
+    assert controller.create("pvc-kept", parameters=parameters) == volume
+    with fails("ALREADY_EXISTS", "trash"):
+        controller.create("pvc-kept", parameters=parameters | {"trash": "off"})
+    with fails("INVALID_ARGUMENT", "16,383"):
+        controller.create(parameters={"snapshotSchedules": "daily=1d:99999"})
+    target = node.mount(volume)
+    run("sh", "-ec", "echo a > kept; echo b > deleted; sync deleted; rm deleted", cwd=target)
+    node.unmount(volume, target)
+    controller.create("pvc-plain", source={"volume": {"id": volume}})
+    clone = controller.create("pvc-clone", source={"volume": {"id": volume}}, parameters=parameters)
+    snapshots = node.mount(clone) / ".snapshots"
+    wait_for(lambda: cluster.admin("snapshot", "list", "pvc-clone") and cluster.admin("snapshot", "list", "pvc-kept"))
+    assert {(it / "kept").read_text() for it in snapshots.iterdir()} == {"a\n"}
+
+    credential = tmp_path / "driver.pem"
+    credential.touch(0o600)
+    credential.write_text(cluster.secrets["credential"])
+    for name in ("pvc-kept", "pvc-plain"):
+        for line in (f"volume set {name} --trash 1s", f"snapshot schedule {name} daily --every 1w --keep 1"):
+            command = [BINARY, *line.split(), "--yes", "--volmgr", cluster.volmgr, "--credential", credential]
+            assert "access denied" in subprocess.run(command, capture_output=True, text=True, check=False).stderr
+    assert settings("pvc-kept") == settings("pvc-clone") == (3600, [("daily", 86400, 7)])
+    assert settings("pvc-plain") == (0, [])
+    assert cluster.admin("trash", "list", "pvc-kept")
+    controller.call("DeleteVolume", id=volume)
+    assert volume not in cluster.volumes()
 
 
 def test_a_failed_copy_is_removed(cluster, controller, node):

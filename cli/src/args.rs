@@ -284,7 +284,7 @@ fn words_by_name(mut words: Vec<OsString>) -> Vec<OsString> {
     let role = match called.file_name().and_then(|name| name.to_str()) {
         Some(role @ ("volmgr" | "metanode" | "datanode")) => role,
         Some("mount.fuse.holdfast" | "mount.holdfast") => "mount",
-        Some("umount.fuse.holdfast" | "umount.holdfast") => "umount",
+        Some("umount.fuse.holdfast" | "umount.fuseblk.holdfast" | "umount.holdfast") => "umount",
         _ if is_from_mount_fuse(&words) => {
             // The program is named as in the source.
             let is_in_source = called.is_absolute() && called.ends_with("holdfast");

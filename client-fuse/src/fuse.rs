@@ -1,17 +1,22 @@
 //! The adapter: the kernel's requests as calls of [`FileSystem`].
 //!
-//! Assumptions: inode numbers are the volume's own and never reused, so that lookups need not be counted;
+//! Assumptions: inode numbers are the volume's own and never reused;
 //! the kernel checks permissions and ACLs; it believes names and attributes for as long as the client lends them (D5).
 
 mod access;
 mod activity;
+mod attributes;
 mod caches;
+mod caller;
 mod capabilities;
 mod chattr;
 mod convert;
+mod copy_up;
 mod data;
 mod directory;
+mod entries;
 mod handover;
+mod nodes;
 mod ownership;
 mod page_cache;
 mod pages;
@@ -37,9 +42,8 @@ use bytes::Bytes;
 use caches::Caches;
 use convert::{errno, handle};
 use directory::Directories;
-use holdfast_client::{Attributes, FileHandle, FileSystem, NodeKind, SetAttributes};
-use holdfast_common::mode::SUID_SGID;
-use holdfast_common::{AclKind, InodeFlags, InodeId};
+use holdfast_client::{FileSystem, RenameMode};
+use holdfast_common::InodeId;
 use holdfast_fuse::answer::{self, Entry, Listing, Opened, Space, Xattr};
 use holdfast_fuse::request::{
     self, Allocate, Control, CopyRange, Create, Flush, Fsync, GetXattr, Link, Locking, MakeNode, Open, Read,
@@ -53,7 +57,17 @@ use squash::{READ, SEARCH, WRITE};
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::runtime;
+
+/// The mount options that the adapter applies.
+#[derive(Clone, Copy)]
+pub(crate) struct Policy {
+    pub(crate) sync_writes: bool,
+    /// `None`: allowed unless root is squashed.
+    pub(crate) id_mapping: Option<bool>,
+    pub(crate) access: AccessPolicy,
+}
 
 /// A volume as the file system of a FUSE session.
 pub(crate) struct Adapter {
@@ -63,6 +77,7 @@ pub(crate) struct Adapter {
     runtime: runtime::Handle,
     /// Every file is as if opened with O_SYNC.
     sync_writes: bool,
+    allows_id_mapping: bool,
     /// Those that the kernel offers.
     capabilities: Capabilities,
     access_times: Arc<AccessTimes>,
@@ -74,25 +89,24 @@ pub(crate) struct Adapter {
     removers: removing::Removers,
     tickets: questions::Tickets,
     activity: Arc<Activity>,
+    copy_ups: Mutex<copy_up::CopyUps>,
+    /// The mount's own process that is having mappings written back, or 0.
+    pub(crate) write_back: Arc<AtomicU32>,
 }
 
 impl Adapter {
     /// Serves a directory of a file system by tasks on `runtime`.
-    pub(crate) fn new(
-        (file_system, root): (FileSystem, InodeId),
-        runtime: runtime::Handle,
-        sync_writes: bool,
-        policy: AccessPolicy,
-    ) -> Self {
-        let access_times = AccessTimes::new(file_system.clone(), policy);
-        let (directories, with_acl, resizing, removers, tickets, activity) = Default::default();
+    pub(crate) fn new((file_system, root): (FileSystem, InodeId), runtime: runtime::Handle, policy: Policy) -> Self {
+        let access_times = AccessTimes::new(file_system.clone(), policy.access);
+        let (directories, with_acl, resizing, removers, tickets, activity, copy_ups, write_back) = Default::default();
         let caches = Arc::new(Caches::new(root));
         file_system.set_kernel(Arc::<Caches>::downgrade(&caches));
         Self {
+            allows_id_mapping: policy.id_mapping.unwrap_or(!file_system.squashes_root()),
             file_system,
             root,
             runtime,
-            sync_writes,
+            sync_writes: policy.sync_writes,
             capabilities: Capabilities::empty(),
             access_times,
             directories,
@@ -102,6 +116,8 @@ impl Adapter {
             removers,
             tickets,
             activity,
+            copy_ups,
+            write_back,
         }
     }
 
@@ -110,49 +126,13 @@ impl Adapter {
         if node == NodeId::ROOT { self.root } else { InodeId(node.0) }
     }
 
-    fn shown(&self, attributes: &Attributes) -> answer::Attributes {
-        let inode = InodeId(attributes.inode.0 & crate::snapshot::shown_bits(self.root));
-        convert::attributes(&Attributes { inode, atime_ns: self.access_times.of(attributes), ..*attributes })
+    /// Whether a shared mapping may have pages that are not written back.
+    pub(crate) fn may_have_dirty_pages(&self) -> bool {
+        self.caches.pages.may_have_dirty()
     }
 
-    fn entry(&self, attributes: &Attributes) -> Entry {
-        // A restored table gives numbers again, of which NFS clients may still have handles. The kernel keeps 32 bits.
-        let generation = attributes.btime_ns.cast_unsigned() & u64::from(u32::MAX);
-        let (node, generation) =
-            (self.caches.node(attributes.inode), if attributes.inode == self.root { 0 } else { generation });
-        Entry { node, generation, attributes: self.shown(attributes), ..Entry::default() }
-    }
-
-    /// An entry with attributes that the kernel may keep. Not for the answer to a change: the kernel takes that one even behind a recall.
-    fn lend(&self, inode: InodeId) -> Option<Entry> {
-        let (attributes, validity) =
-            self.resizing.unless_under_way(inode, || self.file_system.lend_attributes(inode))?;
-        if !self.caches.pages.admits_size(self.caches.node(inode), attributes.size_bytes) {
-            return None;
-        }
-        let mut entry = self.entry(&attributes);
-        // A write takes these bits away, and the kernel does not notice.
-        let is_privileged = attributes.kind == NodeKind::File && attributes.mode & SUID_SGID != 0;
-        let has_acl = attributes.flags.intersects(InodeFlags::ACCESS_ACL | InodeFlags::DEFAULT_ACL);
-        if !is_privileged && !has_acl && !self.with_acl.lock().contains(&inode) {
-            entry.attributes.validity = validity;
-        }
-        Some(entry)
-    }
-
-    /// The entry for attributes that were just fetched, as soon as the kernel may learn their size.
-    async fn show(&self, found: &Attributes) -> Entry {
-        if let Some(lent) = self.lend(found.inode) {
-            return lent;
-        }
-        self.caches.pages.await_size(self.caches.node(found.inode), found.size_bytes).await;
-        self.entry(found)
-    }
-
-    /// The entry, valid for as long as its name is lent.
-    fn named(&self, call: &Call, name: &[u8], entry: Entry) -> Entry {
-        let inode = (entry.node != NodeId(0)).then(|| self.inode(entry.node));
-        Entry { validity: self.file_system.lend_name(self.inode(call.node()), name, inode), ..entry }
+    fn is_write_back(&self, call: &Call) -> bool {
+        call.thread() != 0 && call.thread() == self.write_back.load(Ordering::Acquire)
     }
 
     /// The outcome of a change of the call's inode.
@@ -175,36 +155,6 @@ impl Adapter {
         (self.resize(inode), self.caches.pages.begin_growth(self.caches.node(inode), size_bytes))
     }
 
-    /// "." and "..", by which the kernel finds the inode of a file handle and its place. It has the inodes of open files itself.
-    async fn find_exported(&self, inode: InodeId, name: &[u8]) -> Result<Attributes> {
-        let found = match name {
-            b".." if inode != self.root => self.file_system.lookup(inode, name).await,
-            _ => self.file_system.get_attributes(inode).await,
-        };
-        let found = found.map_err(errno)?;
-        // The root above a mounted subdirectory has no number that the kernel could be told.
-        let is_outside = found.inode == InodeId::ROOT && self.root != InodeId::ROOT;
-        if found.nlink == 0 || is_outside { Err(Errno::ESTALE) } else { Ok(found) }
-    }
-
-    /// The kernel takes a created file for new and will not truncate it. Another mount may have made and filled it since the kernel looked.
-    async fn truncate_created(
-        &self,
-        call: &Call,
-        inode: InodeId,
-        file: FileHandle,
-        Open { kill_suid_sgid, .. }: Open,
-    ) -> Result<Attributes> {
-        let set = SetAttributes { size_bytes: Some(0), kill_suid_sgid, ..SetAttributes::default() };
-        let _resize = self.resize(inode);
-        let truncated = self.set_attributes(call, inode, set).await;
-        if truncated.is_err() {
-            // The kernel will never release what it was not told of.
-            self.file_system.release(file).await.map_err(errno)?;
-        }
-        truncated
-    }
-
     /// A handover withdraws the wait from the leader. The process that serves afterwards waits again.
     async fn wait_for_lock(&self, call: &Call, lock: holdfast_client::Lock) -> Result<()> {
         loop {
@@ -220,15 +170,6 @@ impl Adapter {
             }
         }
     }
-
-    async fn set_attributes(&self, call: &Call, inode: InodeId, set: SetAttributes) -> Result<Attributes> {
-        let is_told_to_kill = self.capabilities.contains(Capabilities::HANDLE_KILLPRIV_V2);
-        let changed = ownership::set_attributes(&self.file_system, call, inode, set, is_told_to_kill).await?;
-        if set.kill_suid_sgid && set.size_bytes.is_some() {
-            return ownership::clear_foreign_sgid(&self.file_system, call, changed).await;
-        }
-        Ok(changed)
-    }
 }
 
 impl Operations for Adapter {
@@ -237,7 +178,11 @@ impl Operations for Adapter {
         capabilities::warn_of_limitations(self.capabilities);
         self.caches.agree(self.capabilities);
         let wanted = capabilities::settings();
-        Ok(Settings { capabilities: wanted.capabilities & self.capabilities, ..wanted })
+        let mut capabilities = wanted.capabilities & self.capabilities;
+        if !self.allows_id_mapping {
+            capabilities -= Capabilities::ALLOW_IDMAP;
+        }
+        Ok(Settings { capabilities, ..wanted })
     }
 
     fn spawn(&self, call: Call, work: Work) {
@@ -253,42 +198,43 @@ impl Operations for Adapter {
         }
     }
 
-    fn forget(&self, node: NodeId, _: u64) {
+    fn forget(&self, node: NodeId, lookups: u64) {
+        self.copy_ups.lock().cancel(node);
         self.with_acl.lock().remove(&self.inode(node));
         self.resizing.forget(self.inode(node));
-        self.caches.forget(node);
+        self.caches.forget(node, lookups);
     }
 
     async fn lookup(&self, call: &Call, name: Bytes) -> Result<Entry> {
         let parent = self.inode(call.node());
         if name == "." || name == ".." {
-            return Ok(self.entry(&self.find_exported(parent, &name).await?));
+            let entry = self.entry(&self.find_exported(parent, &name).await?);
+            self.count(call.node(), b"", &entry);
+            return Ok(entry);
+        }
+        if crate::questions::ticket_in(&name).is_some() {
+            return Ok(Entry::default());
         }
         self.check_squashed(call, SEARCH).await?;
         let entry = match self.file_system.lookup(parent, &name).await.map_err(errno) {
             Ok(found) => self.show(&found).await,
             Err(Errno::ENOENT) => Entry::default(),
-            Err(error) => return self.unless_vanished(call, Err(error)).await,
+            Err(error) => return self.unless_vanished(call, Err(error), Errno::ENOENT).await,
         };
         Ok(self.named(call, &name, entry))
     }
 
     async fn getattr(&self, call: &Call, _: Option<Handle>) -> Result<answer::Attributes> {
-        match self.file_system.get_attributes(self.inode(call.node())).await.map_err(errno) {
-            Ok(found) => Ok(self.show(&found).await.attributes),
-            Err(error) => Ok(self.shown(&self.vanished(call, error).await?)),
-        }
+        let shown = match self.file_system.get_attributes(self.inode(call.node())).await.map_err(errno) {
+            Ok(found) => self.show(&found).await.attributes,
+            Err(error) => self.vanished(call, error).await?,
+        };
+        self.caches.nodes.lock().tell(call.node(), &shown, false);
+        Ok(shown)
     }
 
     async fn setattr(&self, call: &Call, set: request::SetAttributes) -> Result<answer::Attributes> {
-        let inode = self.inode(call.node());
-        if set.atime.is_some() {
-            self.access_times.forget(inode).await;
-        }
-        let changes = convert::changes(&set);
-        self.check_squashed_change(call, &changes).await?;
-        let _resize = changes.size_bytes.map(|size_bytes| self.resize_to(inode, size_bytes));
-        Ok(self.shown(&self.set_attributes(call, inode, changes).await?))
+        self.serve_setattr(call, set).await
     }
 
     async fn readlink(&self, call: &Call, (): ()) -> Result<Bytes> {
@@ -296,6 +242,10 @@ impl Operations for Adapter {
     }
 
     async fn mknod(&self, call: &Call, request: MakeNode) -> Result<Entry> {
+        if let Some(ticket) = crate::questions::ticket_in(&request.name) {
+            self.tickets.identify(ticket, call);
+            return Err(Errno::ENAMETOOLONG);
+        }
         self.check_squashed(call, WRITE | SEARCH).await?;
         let (parent, node) = (self.inode(call.node()), convert::new_node(&request)?);
         let mode = convert::new_mode(request.mode, request.umask);
@@ -317,8 +267,12 @@ impl Operations for Adapter {
         self.check_squashed_removal(call, self.inode(new_parent), &new_name).await?;
         self.check_replaceable(self.inode(new_parent), &new_name).await?;
         let mode = convert::rename_mode(flags, self.owner(call))?;
+        let exchanges = matches!(mode, RenameMode::Exchange);
         let moved =
             self.file_system.rename(self.inode(call.node()), &name, self.inode(new_parent), &new_name, mode).await;
+        if moved.is_ok() {
+            self.caches.nodes.lock().rename((call.node(), &name), (new_parent, &new_name), exchanges);
+        }
         if new_parent != call.node() {
             self.caches.changed(new_parent);
         }
@@ -333,7 +287,12 @@ impl Operations for Adapter {
 
     async fn open(&self, call: &Call, Open { flags, .. }: Open) -> Result<Opened> {
         self.check_squashed(call, squash::to_open(flags)).await?;
-        let file = self.file_system.open(self.inode(call.node()), convert::open_mode(flags, self.sync_writes)).await;
+        let inode = self.inode(call.node());
+        let file = if flags & convert::OPEN_TO_EXECUTE == 0 {
+            self.file_system.open(inode, convert::open_mode(flags, self.sync_writes)).await
+        } else {
+            Box::pin(self.file_system.open_program(inode)).await
+        };
         self.opened(call, file.map_err(errno)?, flags)
     }
 
@@ -414,7 +373,7 @@ impl Operations for Adapter {
         if request.command as libc::Ioctl == crate::questions::COMMAND {
             return Box::pin(self.answer_question(call, request)).await;
         }
-        match chattr::serve(&self.file_system, self.is_privileged(call), self.inode(call.node()), request).await {
+        match chattr::serve(&self.file_system, || self.may_protect(call), self.inode(call.node()), request).await {
             // Only those that set something have no answer.
             Ok(answer) if answer.is_empty() => self.changed(call, Ok(answer)),
             other => other,
@@ -437,7 +396,9 @@ impl Operations for Adapter {
     }
 
     async fn opendir(&self, call: &Call, _: Open) -> Result<Opened> {
-        self.check_squashed(call, READ).await?;
+        if !self.is_write_back(call) {
+            self.check_squashed(call, READ).await?;
+        }
         Ok(Opened { handle: self.directories.open(), ..Opened::default() })
     }
 
@@ -448,8 +409,10 @@ impl Operations for Adapter {
             let validity = self.file_system.lend_name(self.inode(call.node()), name, Some(inode));
             if validity.is_zero() { None } else { Some(Entry { validity, ..self.lend(inode)? }) }
         };
-        let listed = self.directories.list(&self.file_system, self.inode(call.node()), &mut request, lend).await;
-        if let Some(listed) = self.unless_vanished(call, listed).await? {
+        let count = |name: &[u8], entry: &Entry| self.count(call.node(), name, entry);
+        let listed =
+            self.directories.list(&self.file_system, self.inode(call.node()), &mut request, (lend, count)).await;
+        if let Some(listed) = self.unless_vanished(call, listed, Errno::ENOENT).await? {
             self.access_times.note(&listed, request.flags);
         }
         Ok(request.listing)
@@ -470,26 +433,28 @@ impl Operations for Adapter {
             return self.tickets.register(call.node(), &request.value);
         }
         self.check_squashed_xattr(call, &request.name).await?;
-        self.changed(call, xattr::set(&self.file_system, call, self.inode(call.node()), request).await)
+        self.changed(call, self.set_xattr(call, request).await)
     }
 
     async fn getxattr(&self, call: &Call, GetXattr { name, room }: GetXattr) -> Result<Xattr> {
-        let inode = self.inode(call.node());
-        let value = xattr::get(&self.file_system, call, self.root, inode, &name).await;
-        let value = self.unless_vanished(call, value).await?;
-        if AclKind::of_xattr(&name).is_some() {
-            self.with_acl.lock().insert(inode);
-        }
-        room.fill(value)
+        room.fill(self.get_xattr(call, &name).await?)
     }
 
     async fn listxattr(&self, call: &Call, room: Room) -> Result<Xattr> {
-        room.fill(xattr::list(&self.file_system, self.is_privileged(call), self.inode(call.node())).await?)
+        room.fill(self.list_xattrs(call).await?)
     }
 
     async fn removexattr(&self, call: &Call, name: Bytes) -> Result<()> {
         self.check_squashed_xattr(call, &name).await?;
-        self.changed(call, xattr::remove(&self.file_system, call, self.inode(call.node()), &name).await)
+        self.changed(call, self.remove_xattr(call, &name).await)
+    }
+
+    async fn syncfs(&self, call: &Call, (): ()) -> Result<()> {
+        if self.is_write_back(call) {
+            return Ok(());
+        }
+        self.file_system.sync_all().await.map_err(errno)?;
+        self.check_sync(call, None)
     }
 
     async fn statfs(&self, call: &Call, (): ()) -> Result<Space> {

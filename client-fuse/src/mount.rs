@@ -6,6 +6,7 @@
 //! that last flush.
 
 mod beneath;
+mod block_device;
 mod control;
 mod error;
 mod handover;
@@ -15,6 +16,7 @@ mod options;
 mod patience;
 mod point;
 mod watchdog;
+mod write_back;
 
 use crate::mountinfo;
 pub(crate) use crate::mountinfo::FILE_SYSTEM_TYPE;
@@ -120,8 +122,10 @@ impl Mount {
         options: &MountOptions,
         runtime: Handle,
     ) -> Result<(Self, Handover), MountError> {
-        let adapter = Adapter::new(directory, runtime, options.sync_writes, options.access_policy());
-        Self::start_serving(adapter, Handover::of, source, point, options)
+        let adapter = Adapter::new(directory, runtime, options.policy());
+        let (mount, handover) = Self::start_serving(adapter, Handover::of, source, point, options)?;
+        handover.start_write_back(&mount.place);
+        Ok((mount, handover))
     }
 
     fn start_serving<F: Operations, T>(

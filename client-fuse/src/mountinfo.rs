@@ -11,12 +11,22 @@ const MOUNT_LIST: &str = "/proc/thread-self/mountinfo";
 const AUTOFS: &str = "autofs";
 /// Type of the mounts in the list, in `findmnt` and in fstab.
 pub(crate) const FILE_SYSTEM_TYPE: &str = "fuse.holdfast";
+/// The type with the option `syncfs`. Entries show it as the usual one.
+pub(crate) const BLOCK_FILE_SYSTEM_TYPE: &str = "fuseblk.holdfast";
 
 /// A file system instance's device number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 pub struct Device {
     pub(crate) major: u32,
     pub(crate) minor: u32,
+}
+
+impl Device {
+    /// The kernel's setting of a mount's read-ahead. The file exists as long as the file system does.
+    #[must_use]
+    pub fn read_ahead_file(self) -> String {
+        format!("/sys/class/bdi/{self}{}/read_ahead_kb", if self.major == 0 { "" } else { "-fuseblk" })
+    }
 }
 
 impl From<libc::dev_t> for Device {
@@ -97,6 +107,12 @@ pub(crate) fn covered_paths() -> io::Result<Vec<PathBuf>> {
     Ok(covered.collect())
 }
 
+/// Whether a thread sees an ID-mapped mount of any volume.
+pub(crate) fn has_mapped_volume(thread: u32) -> bool {
+    let volumes = only_volumes(parse(&std::fs::read(format!("/proc/{thread}/mountinfo")).unwrap_or_default()));
+    volumes.iter().any(|mount| mount.flags.split(',').any(|flag| flag == "idmapped"))
+}
+
 /// Whether an automounter watches this directory. Accesses from outside its process group wait until it has mounted there.
 #[must_use]
 pub fn is_automounted(path: &Path) -> bool {
@@ -132,6 +148,7 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
     let tags = Vec::from_iter(fields.by_ref().take_while(|field| *field != b"-"));
     let is_shared = tags.iter().any(|tag| tag.starts_with(b"shared:"));
     let kind = String::from_utf8(unescape(fields.next()?)).ok()?;
+    let kind = if kind == BLOCK_FILE_SYSTEM_TYPE { FILE_SYSTEM_TYPE.to_owned() } else { kind };
     let source = OsString::from_vec(unescape(fields.next()?));
     let options = String::from_utf8_lossy(fields.next().unwrap_or_default());
     let owner = options.split(',').find_map(|option| option.strip_prefix("user_id=")?.parse().ok()).unwrap_or(0);

@@ -5,20 +5,23 @@ mod trees;
 
 pub use trees::{Purpose, open_tree};
 
-use std::ffi::CStr;
+use std::ffi::{CStr, OsStr};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_common::{InodeId, random_bytes};
 use holdfast_proto::Wire as _;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
 use holdfast_proto::volume::{Query, Question, Report};
+use nix::sys::stat::Mode;
 
 /// The number of an ioctl has 14 bits for the size.
 const BUFFER_BYTES: usize = (1 << 14) - 1;
@@ -29,6 +32,20 @@ pub(crate) const TICKET_XATTR: &CStr = c"system.holdfast.ticket";
 
 /// Random bytes that allow changes for a few seconds.
 pub(crate) type Ticket = [u8; 16];
+
+/// A request to create this name, followed by a ticket in hexadecimal, tells the mount the ids of the ticket's bearer. No other request
+/// has them if ID-mapped mounts are allowed. The name is too long for any mount to create it.
+const PROOF_PREFIX: [u8; NAME_BYTES_MAX] = [b'#'; NAME_BYTES_MAX];
+
+pub(crate) fn ticket_in(name: &[u8]) -> Option<Ticket> {
+    hex::decode(name.strip_prefix(&PROOF_PREFIX)?).ok()?.try_into().ok()
+}
+
+/// The kernel sends the request only for a directory that the caller can write to.
+fn prove_ids(directory: &Path, ticket: &Ticket) -> bool {
+    let name = [&PROOF_PREFIX, hex::encode(ticket).as_bytes()].concat();
+    nix::unistd::mkfifo(&directory.join(OsStr::from_bytes(&name)), Mode::empty()) == Err(nix::Error::ENAMETOOLONG)
+}
 
 /// An open directory of a mount. Answers cover only the tree below it.
 #[derive(Clone)]
@@ -65,6 +82,7 @@ impl Channel {
         let highest = readable.take_while(|(_, file)| mount_id(file).is_ok_and(|it| it == mount)).last();
         let (top, file) = highest.ok_or(nix::Error::EACCES)?;
         let (found, ticket) = (file.metadata()?, random_bytes()?);
+        directory.ancestors().take_while(|path| path.starts_with(top)).any(|path| prove_ids(path, &ticket));
         Ok(Self { top: top.into(), inode: InodeId(found.ino()), device: found.dev(), directory: file.into(), ticket })
     }
 

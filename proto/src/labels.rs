@@ -16,6 +16,7 @@ impl Reason {
             Self::ReadOnly => "read-only: ",
             Self::Crossing => "cannot move or link: ",
             Self::Retained => "protected by Object Lock: ",
+            Self::TextBusy => "text file busy: ",
             Self::NoVolume => "there is no volume named ",
         }
     }
@@ -23,7 +24,7 @@ impl Reason {
     /// The reason whose label begins the text.
     #[must_use]
     pub fn of_text(text: &str) -> Self {
-        let all = [Self::Denied, Self::ReadOnly, Self::Crossing, Self::NoVolume, Self::Retained];
+        let all = [Self::Denied, Self::ReadOnly, Self::Crossing, Self::NoVolume, Self::Retained, Self::TextBusy];
         all.into_iter().find(|reason| text.starts_with(reason.label())).unwrap_or_default()
     }
 

@@ -13,7 +13,7 @@ use crate::common::admin::print;
 
 const INSTALL_HELP: &str = "\
 Also installs the links volmgr, metanode and datanode, which run those commands, and the helpers
-/sbin/mount.holdfast, /sbin/mount.fuse.holdfast and /sbin/umount.fuse.holdfast. A systemd generator
+/sbin/mount.holdfast, /sbin/mount.fuse.holdfast and /sbin/umount.fuse*.holdfast. A systemd generator
 orders fstab mounts after holdfast.service and lets them wait for the cluster at boot.
 
 Examples:
@@ -44,7 +44,8 @@ pub(crate) struct InstallArgs {
 const ROLES: [&str; 3] = ["volmgr", "metanode", "datanode"];
 
 /// Names by which mount(8) and umount(8) find it. They look nowhere else.
-const HELPERS: [&str; 3] = ["sbin/mount.fuse.holdfast", "sbin/mount.holdfast", "sbin/umount.fuse.holdfast"];
+const HELPERS: [&str; 4] =
+    ["sbin/mount.fuse.holdfast", "sbin/mount.holdfast", "sbin/umount.fuse.holdfast", "sbin/umount.fuseblk.holdfast"];
 
 /// The systemd generator, below the prefix. systemd looks below /usr and /usr/local.
 const GENERATOR: &str = "lib/systemd/system-generators/holdfast-generator";

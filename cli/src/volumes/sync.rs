@@ -7,7 +7,9 @@ use clap::Args;
 use serde_json::json;
 
 #[derive(Args, Debug)]
-#[command(after_help = "sync(1) does not flush a FUSE mount.\n\nExamples:\n  holdfast sync /mnt/photos")]
+#[command(
+    after_help = "sync(1) flushes only a mount with the option syncfs.\n\nExamples:\n  holdfast sync /mnt/photos"
+)]
 pub(crate) struct SyncArgs {
     /// Any directory in the mount
     #[arg(value_name = "DIR")]

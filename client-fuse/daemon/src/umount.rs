@@ -37,7 +37,7 @@ struct Superblock {
 
 impl Superblock {
     fn of(device: Device) -> Self {
-        Self { attribute: File::open(format!("/sys/class/bdi/{device}/read_ahead_kb")).ok(), device }
+        Self { attribute: File::open(device.read_ahead_file()).ok(), device }
     }
 
     fn exists(&self) -> bool {

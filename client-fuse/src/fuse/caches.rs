@@ -1,5 +1,6 @@
 //! The kernel's caches, taken back by notifications (decision 21).
 
+use super::nodes::Nodes;
 use super::page_cache::PageCache;
 use holdfast_client::kernel::{Invalidation, Kernel};
 use holdfast_common::InodeId;
@@ -11,10 +12,13 @@ use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// First pause before attributes are dropped again. It doubles.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
+
+/// Longest wait for the kernel to drop the names of orphans. A call in their directory can block that.
+const PRUNE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Threads that have used the page cache of a file since its pages were dropped.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,11 +85,14 @@ pub(crate) struct Caches {
     capabilities: OnceLock<Capabilities>,
     pub(super) pages: Arc<PageCache>,
     paged: Arc<Mutex<Paged>>,
+    pub(super) nodes: Mutex<Nodes>,
+    can_prune: OnceLock<bool>,
 }
 
 impl Caches {
     pub(super) fn new(root: InodeId) -> Self {
-        Self { root, capabilities: OnceLock::new(), pages: Arc::new(PageCache::new()), paged: Arc::default() }
+        let (capabilities, paged, nodes, can_prune) = Default::default();
+        Self { root, capabilities, pages: Arc::new(PageCache::new()), paged, nodes, can_prune }
     }
 
     pub(super) fn agree(&self, capabilities: Capabilities) {
@@ -93,6 +100,9 @@ impl Caches {
     }
 
     pub(crate) fn connect(&self, notifier: Notifier) {
+        if !self.can_prune.get_or_init(|| notifier.can_prune() && super::capabilities::may_prune()) {
+            self.nodes.lock().track_names();
+        }
         self.pages.notifier.get_or_init(|| notifier);
     }
 
@@ -106,7 +116,8 @@ impl Caches {
         self.paged.lock().note(call.node(), call.thread(), is_direct);
     }
 
-    pub(super) fn forget(&self, node: NodeId) {
+    pub(super) fn forget(&self, node: NodeId, lookups: u64) {
+        self.nodes.lock().forget(node, lookups);
         self.paged.lock().files.remove(&node);
         self.pages.forget(node);
     }
@@ -120,6 +131,36 @@ impl Caches {
 impl Kernel for Caches {
     fn is_notifying(&self) -> bool {
         self.pages.is_notifying()
+    }
+
+    /// Drops the orphans from the cache of names, and reports those that the kernel has even then.
+    fn referenced(&self, orphans: Vec<InodeId>) -> Pin<Box<dyn Future<Output = Vec<InodeId>> + Send>> {
+        let (pages, can_prune) = (Arc::clone(&self.pages), self.can_prune.get() == Some(&true));
+        let (mut held, mut names) = (Vec::new(), Vec::new());
+        for node in orphans.into_iter().map(|orphan| self.node(orphan)) {
+            // Without pruning, a file that only an earlier process has named could not be told from a cached one.
+            let own = self.nodes.lock().orphan(node);
+            held.extend((can_prune || own.is_some()).then_some(node));
+            names.extend(own.into_iter().flatten());
+        }
+        Box::pin(async move {
+            let Some(notifier) = pages.notifier.get() else {
+                return held.into_iter().map(|it| InodeId(it.0)).collect();
+            };
+            let is_held = |node: &NodeId| notifier.drop_attributes(*node).is_ok();
+            held.retain(is_held);
+            let entries = names.into_iter().map(|(parent, name)| Notification::Entry(parent, name));
+            let pruning = (can_prune && !held.is_empty()).then(|| Notification::Prune(held.clone()));
+            let dropped = async {
+                for notification in entries.chain(pruning) {
+                    // It fails if the kernel has no such name.
+                    let _ = pages.notify(notification).await;
+                }
+            };
+            // The leader asks again about what is left.
+            let _ = timeout(PRUNE_WAIT_MAX, dropped).await;
+            held.into_iter().filter(is_held).map(|node| InodeId(node.0)).collect()
+        })
     }
 
     fn invalidate(&self, what: Invalidation) -> Pin<Box<dyn Future<Output = bool> + Send>> {

@@ -7,6 +7,9 @@ use std::io;
 /// Largest write and read request. 256 pages are what the kernel allows without being tuned.
 pub(crate) const REQUEST_BYTES_MAX: u32 = 1 << 20;
 
+/// It can be disabled like a capability.
+const PRUNE: &str = "NOTIFY_PRUNE";
+
 /// Capabilities without which programs notice a difference, each with the warning that the mount gives.
 const LIMITATIONS: [(Capabilities, &str); 2] = [
     (
@@ -31,7 +34,7 @@ pub(crate) fn settings() -> Settings {
     let locks = Capabilities::POSIX_LOCKS | Capabilities::FLOCK_LOCKS;
     // A symlink's target never changes and its number is never reused, so that a cached one is never stale.
     let caches = Capabilities::CACHE_SYMLINKS | Capabilities::DO_READDIRPLUS | Capabilities::DIRECT_IO_ALLOW_MMAP;
-    let others = Capabilities::HANDLE_KILLPRIV_V2 | Capabilities::EXPORT_SUPPORT;
+    let others = Capabilities::HANDLE_KILLPRIV_V2 | Capabilities::EXPORT_SUPPORT | Capabilities::ALLOW_IDMAP;
     // The kernel only announces these. A successor is offered nothing but what was agreed.
     let announced = Capabilities::HAS_EXPIRE_ONLY | Capabilities::HAS_RESEND;
     Settings {
@@ -47,10 +50,15 @@ pub(super) fn warn_of_limitations(offered: Capabilities) {
     }
 }
 
+/// Whether the environment allows [`holdfast_fuse::Notification::Prune`].
+pub(super) fn may_prune() -> bool {
+    FUSE_DISABLE.value().is_none_or(|names| names.split(',').all(|name| name.trim() != PRUNE))
+}
+
 /// Capabilities that the environment disables.
 pub(super) fn disabled() -> io::Result<Capabilities> {
     let names = FUSE_DISABLE.value().unwrap_or_default();
     let unknown = |name: &str| io::Error::other(format!("{}: unknown FUSE capability '{name}'", FUSE_DISABLE.name));
-    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty() && *name != PRUNE);
     names.map(|name| Capabilities::from_name(name).ok_or_else(|| unknown(name))).collect()
 }

@@ -17,7 +17,12 @@ type Bits = [(InodeFlags, u32); 2];
 const PLAIN: Bits = [(InodeFlags::IMMUTABLE, 0x10), (InodeFlags::APPEND_ONLY, 0x20)];
 const EXTENDED: Bits = [(InodeFlags::IMMUTABLE, 0x08), (InodeFlags::APPEND_ONLY, 0x10)];
 
-pub(super) async fn serve(file_system: &FileSystem, is_root: bool, inode: InodeId, request: Control) -> Result<Bytes> {
+pub(super) async fn serve(
+    file_system: &FileSystem,
+    is_allowed: impl FnOnce() -> bool,
+    inode: InodeId,
+    request: Control,
+) -> Result<Bytes> {
     // The type is unsigned with glibc, and signed with musl.
     let (bits, sets) = match request.command as libc::Ioctl {
         libc::FS_IOC_GETFLAGS => (PLAIN, false),
@@ -30,9 +35,10 @@ pub(super) async fn serve(file_system: &FileSystem, is_root: bool, inode: InodeI
     if sets {
         return match flags_of(&request.input, bits)? {
             wanted if wanted == flags => Ok(Bytes::new()),
-            wanted if is_root => file_system.protect(inode, wanted).await.map(|()| Bytes::new()).map_err(errno),
-            // The kernel checks the caller only from Linux 5.13 on.
-            _ => Err(Errno::EPERM),
+            wanted => {
+                is_allowed().then_some(()).ok_or(Errno::EPERM)?;
+                file_system.protect(inode, wanted).await.map(|()| Bytes::new()).map_err(errno)
+            }
         };
     }
     let mut answer = word_of(flags, bits).to_ne_bytes().to_vec();

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// Permission bits with suid, sgid and sticky.
 const PERMISSIONS: u32 = 0o7777;
+/// `__FMODE_EXEC` in the flags of an open: the file is about to be executed.
+pub(super) const OPEN_TO_EXECUTE: i32 = 0x20;
 /// Unit in which stat(2) counts blocks.
 const STAT_BLOCK_BYTES: u64 = 512;
 /// st_blksize: what stdio and coreutils write and read at once. Each of their calls is one request here, so larger than a

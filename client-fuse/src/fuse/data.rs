@@ -47,7 +47,7 @@ impl Adapter {
         };
         let (node, keeps_pages) = (self.caches.node(known.inode), opened.flags.contains(OpenFlags::KEEP_CACHE));
         self.caches.pages.open(node, opened.handle, access, known.size_bytes, keeps_pages);
-        self.file_system.label_handle(file, Label::new(call.number(), access).0);
+        self.file_system.label_handle(file, Label::new(call.number(), access).opened_with(flags).0);
         Ok(opened)
     }
 
@@ -173,8 +173,9 @@ impl Adapter {
 
     pub(super) async fn allocate(&self, call: &Call, request: Allocate) -> Result<()> {
         let mode = convert::fallocate_mode(request.mode).ok_or(Errno::EOPNOTSUPP)?;
-        let (file, kills) = (handle(request.handle), !self.is_privileged(call));
+        let file = handle(request.handle);
         let (_, known) = self.file_system.open_file(file).map_err(errno)?;
+        let kills = self.kills_suid_sgid(call, &known);
         let may_extend = request.mode & libc::FALLOC_FL_KEEP_SIZE == 0;
         let _extending = may_extend.then(|| self.extend(&known, request.offset.saturating_add(request.length_bytes)));
         self.file_system.fallocate(file, request.offset, request.length_bytes, mode, kills).await.map_err(errno)?;
@@ -183,8 +184,9 @@ impl Adapter {
 
     pub(super) async fn copy(&self, call: &Call, CopyRange { from, to, length_bytes, .. }: CopyRange) -> Result<u64> {
         self.note_read(from.0, 0);
-        let (target, kills) = (handle(to.0), !self.is_privileged(call));
+        let target = handle(to.0);
         let (_, known) = self.file_system.open_file(target).map_err(errno)?;
+        let kills = self.kills_suid_sgid(call, &known);
         let _extending = self.extend(&known, to.1.saturating_add(length_bytes));
         let copied = self.file_system.copy_range((handle(from.0), from.1), (target, to.1), length_bytes, kills);
         match copied.await.map_err(errno) {

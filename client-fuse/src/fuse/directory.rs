@@ -48,8 +48,6 @@ struct OpenDirectory {
     end: Option<u64>,
     /// Fetches the next page.
     ahead: Option<JoinHandle<()>>,
-    /// The directory's attributes at its last listing.
-    listed: Option<Attributes>,
 }
 
 impl Directories {
@@ -63,11 +61,6 @@ impl Directories {
         self.open.lock().remove(&handle);
     }
 
-    /// The attributes with which a directory was listed, if it is still open. Visits all open directories.
-    pub(super) fn listed(&self, inode: InodeId) -> Option<Attributes> {
-        self.open.lock().values().filter_map(|open| open.listed).find(|listed| listed.inode == inode)
-    }
-
     /// The ends of the listings that have begun, by handle.
     pub(super) fn save(&self) -> BTreeMap<u64, u64> {
         self.open.lock().iter().filter_map(|(handle, open)| Some((handle.0, open.end?))).collect()
@@ -76,7 +69,7 @@ impl Directories {
     /// A handle that is missing begins its listing at its next request.
     pub(super) fn restore(&self, ends: BTreeMap<u64, u64>, generation: u32) {
         self.next_handle.store(u64::from(generation) << HANDLE_BITS, Ordering::Relaxed);
-        let restored = |(handle, end)| (Handle(handle), OpenDirectory { end: Some(end), ..OpenDirectory::default() });
+        let restored = |(handle, end)| (Handle(handle), OpenDirectory { end: Some(end), ahead: None });
         self.open.lock().extend(ends.into_iter().map(restored));
     }
 
@@ -86,7 +79,7 @@ impl Directories {
         file_system: &FileSystem,
         inode: InodeId,
         request: &mut ReadDirectory,
-        lend: impl Fn(&[u8], InodeId) -> Option<Entry>,
+        (lend, on_listed): (impl Fn(&[u8], InodeId) -> Option<Entry>, impl Fn(&[u8], &Entry)),
     ) -> Result<Option<Attributes>> {
         let ReadDirectory { handle, offset, flags, ref mut listing } = *request;
         if flags == NAME_SEARCH_FLAGS && offset == 0 && Box::pin(list_snapshots(file_system, inode, listing)).await {
@@ -108,7 +101,7 @@ impl Directories {
             fill_from_cache(listing, &directory, offset, end, lends).then_some((directory.attributes, end))
         });
         if let Some((attributes, end)) = filled {
-            self.open.lock().entry(handle).and_modify(|open| (open.end, open.listed) = (Some(end), Some(attributes)));
+            self.open.lock().entry(handle).and_modify(|open| open.end = Some(end));
             return Ok(Some(attributes));
         }
         let count = u32::try_from(listing.room_for(NAME_BYTES_GUESS)).unwrap_or(u32::MAX);
@@ -125,14 +118,12 @@ impl Directories {
             entry: (lends && !is_lent).then(|| lend(&entry.name, entry.inode)).flatten(),
             ..listed(&entry.name, entry.inode, entry.kind, entry.cookie)
         });
-        fill(listing, dots(inode, parent).chain(names), offset, end);
+        fill(listing, dots(inode, parent).chain(names), (offset, end), on_listed);
         let ahead = (last < end && file_system.lacks_page(inode, last)).then(|| {
             let file_system = file_system.clone();
             tokio::spawn(async move { drop(file_system.read_directory(inode, last, count, false).await) })
         });
-        self.open.lock().entry(handle).and_modify(|open| {
-            *open = OpenDirectory { end: Some(end), ahead, listed: page.attributes.or(open.listed) }
-        });
+        self.open.lock().entry(handle).and_modify(|open| *open = OpenDirectory { end: Some(end), ahead });
         Ok(page.attributes)
     }
 }
@@ -154,16 +145,22 @@ fn fill_from_cache(listing: &mut Listing, directory: &CachedDirectory<'_>, offse
         return false;
     }
     let names = entries.filter_map(|entry| Some(listed(entry.name, entry.inode, entry.kind?, entry.cookie)));
-    fill(listing, dots(directory.attributes.inode, directory.parent).chain(names), offset, end);
+    fill(listing, dots(directory.attributes.inode, directory.parent).chain(names), (offset, end), |_, _| ());
     true
 }
 
 /// Lists the names behind `offset` and up to `end`, as many as fit.
-fn fill<'a>(listing: &mut Listing, names: impl Iterator<Item = Listed<'a>>, offset: u64, end: u64) {
+fn fill<'a>(
+    listing: &mut Listing,
+    names: impl Iterator<Item = Listed<'a>>,
+    (offset, end): (u64, u64),
+    on_listed: impl Fn(&[u8], &Entry),
+) {
     for name in names.filter(|name| name.offset > offset) {
         if name.offset > end || !listing.push(name) {
             break;
         }
+        name.entry.iter().for_each(|entry| on_listed(name.name, entry));
     }
 }
 

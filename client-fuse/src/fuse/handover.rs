@@ -26,6 +26,9 @@ pub(crate) struct AdapterState {
     /// By node. A file that is missing may have any pages.
     pages: BTreeMap<u64, SavedPages>,
     with_acl: Vec<u64>,
+    /// Deleted files to which the kernel refers.
+    #[serde(default)]
+    orphans: Vec<u64>,
 }
 
 impl Adapter {
@@ -82,6 +85,7 @@ impl Adapter {
             listing_ends: self.directories.save(),
             pages: self.caches.pages.save(),
             with_acl: self.with_acl.lock().iter().map(|inode| inode.0).collect(),
+            orphans: self.caches.nodes.lock().orphans(),
         }
     }
 
@@ -89,6 +93,7 @@ impl Adapter {
     pub(crate) fn restore(&self, state: AdapterState, generation: u32) {
         self.directories.restore(state.listing_ends, generation);
         self.with_acl.lock().extend(state.with_acl.into_iter().map(InodeId));
+        state.orphans.into_iter().for_each(|node| self.caches.nodes.lock().adopt_orphan(NodeId(node)));
         // A path walk renews the ACLs of all other inodes.
         self.caches.changed(NodeId::ROOT);
         for (file, label) in self.file_system.handles() {
@@ -97,6 +102,9 @@ impl Adapter {
                 (Some(access), Ok((_, known))) => {
                     let node = self.caches.node(known.inode);
                     self.caches.pages.adopt(node, Handle(file.0), access, state.pages.get(&node.0));
+                    if Label(label).is_program() {
+                        self.file_system.mark_program(file);
+                    }
                 }
                 // A revoked handle transfers no data.
                 (Some(_), Err(_)) => {}

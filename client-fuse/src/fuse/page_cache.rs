@@ -73,6 +73,10 @@ impl PageCache {
         self.pages.lock().may_be_dirty(node) || self.has_unawaited_drops()
     }
 
+    pub(super) fn may_have_dirty(&self) -> bool {
+        self.pages.lock().may_have_dirty()
+    }
+
     fn drop_refused(self: Arc<Self>, node: NodeId, range: Range<u64>) -> impl Future<Output = ()> {
         let pending = Arc::clone(&self.unawaited);
         async move {

@@ -138,6 +138,15 @@ impl Pages {
         self.files.get(&node).is_some_and(|file| file.handles.iter().any(|(_, access)| *access != Access::Cached))
     }
 
+    /// The same for any file. A direct handle is mapped only if pages were read since.
+    pub(super) fn may_have_dirty(&self) -> bool {
+        self.files.values().any(|file| {
+            let is_mapped =
+                |access| access == Access::Mappable || (access == Access::Direct && file.last_used != Tick(0));
+            file.handles.iter().any(|(_, access)| is_mapped(*access))
+        })
+    }
+
     /// A late FORGET may arrive after the file was opened again.
     pub(super) fn forget(&mut self, node: NodeId) {
         if self.files.get(&node).is_some_and(|file| file.handles.is_empty()) {

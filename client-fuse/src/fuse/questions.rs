@@ -1,7 +1,8 @@
 //! Answers the [questions](crate::questions) of users. The mount says who asks, and the table decides what they may do.
 
+use super::Adapter;
+use super::caller::{self, Caller};
 use super::convert::errno;
-use super::{Adapter, ownership};
 use crate::questions::Ticket;
 use bytes::Bytes;
 use holdfast_common::InodeId;
@@ -22,28 +23,43 @@ const TICKETS_MAX: usize = 1024;
 /// A restore stops this soon after its mount has become read-only.
 const TICKET_VALIDITY: Duration = Duration::from_secs(5);
 
-/// Proofs that a caller has a directory on a writable mount, newest first.
+/// What the bearers of tickets have proved, newest first.
 #[derive(Default)]
-pub(super) struct Tickets(Mutex<VecDeque<(NodeId, Ticket, Instant)>>);
+pub(super) struct Tickets {
+    /// That they have a directory on a writable mount.
+    writable: Mutex<VecDeque<(NodeId, Ticket, Instant)>>,
+    /// Their user and group on the volume.
+    ids: Mutex<VecDeque<(Ticket, (u32, u32))>>,
+}
 
 impl Tickets {
     pub(super) fn register(&self, node: NodeId, value: &[u8]) -> Result<()> {
         let ticket = value.try_into().map_err(|_| Errno::EINVAL)?;
-        let mut all = self.0.lock();
+        let mut all = self.writable.lock();
         all.truncate(TICKETS_MAX - 1);
         all.push_front((node, ticket, Instant::now()));
         Ok(())
     }
 
+    pub(super) fn identify(&self, ticket: Ticket, call: &Call) {
+        let mut all = self.ids.lock();
+        all.truncate(TICKETS_MAX - 1);
+        call.ids().into_iter().for_each(|ids| all.push_front((ticket, ids)));
+    }
+
+    fn ids_of(&self, ticket: &[u8]) -> Option<(u32, u32)> {
+        self.ids.lock().iter().find(|it| it.0 == *ticket).map(|it| it.1)
+    }
+
     fn admit(&self, node: NodeId, value: &[u8]) -> bool {
-        self.0.lock().iter().any(|it| it.0 == node && it.1[..] == *value && it.2.elapsed() < TICKET_VALIDITY)
+        self.writable.lock().iter().any(|it| it.0 == node && it.1[..] == *value && it.2.elapsed() < TICKET_VALIDITY)
     }
 }
 
 impl Adapter {
     pub(super) async fn answer_question(&self, call: &Call, control: Control) -> Result<Bytes> {
         let question = Question::decode_length_delimited(&mut control.input.clone()).map_err(|_| Errno::EINVAL)?;
-        let requester = Some(self.requester(call));
+        let requester = Some(self.requester(call, &question.ticket)?);
         let report = match question.request {
             Some(Request::Query(query)) if query.subject.is_some_and(Subject::is_tree) => {
                 Box::pin(self.list_tree(call, Query { requester, ..query })).await?
@@ -69,12 +85,14 @@ impl Adapter {
         if answer.len() > control.output_bytes_max as usize { Err(Errno::E2BIG) } else { Ok(answer.into()) }
     }
 
-    fn requester(&self, call: &Call) -> Requester {
-        let (owner, groups) = (self.owner(call), ownership::groups_of(call));
+    fn requester(&self, call: &Call, ticket: &[u8]) -> Result<Requester> {
+        let ids =
+            call.ids().or_else(|| self.tickets.ids_of(ticket)).or_else(|| caller::ids(call)).ok_or(Errno::EPERM)?;
+        let (owner, groups) = (self.squashed(ids), Caller::of(call).filter(|it| it.uid == ids.0).map(|it| it.groups));
         let has_unknown_groups = groups.as_ref().is_none_or(|it| it.len() > GROUPS_MAX);
         let others = groups.into_iter().flatten().filter(|gid| *gid != 0 || !self.file_system.squashes_root());
         let gids = [owner.gid].into_iter().chain(others.take(GROUPS_MAX)).collect();
-        Requester { uid: owner.uid, gids, has_unknown_groups, top: self.inode(call.node()).0 }
+        Ok(Requester { uid: owner.uid, gids, has_unknown_groups, top: self.inode(call.node()).0 })
     }
 
     async fn restore_entry(&self, restore: Restore) -> Result<()> {

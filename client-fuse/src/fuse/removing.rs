@@ -65,6 +65,9 @@ impl Adapter {
         let parent = self.inode(call.node());
         self.check_squashed_removal(call, parent, name).await?;
         let removed = self.file_system.remove_by(parent, name, is_directory, self.removers.of(call.thread())).await;
-        self.changed(call, self.unless_vanished(call, removed.map_err(errno)).await)
+        if removed.is_ok() {
+            self.caches.nodes.lock().bind(call.node(), name, None);
+        }
+        self.changed(call, self.unless_vanished(call, removed.map_err(errno), Errno::ENOENT).await)
     }
 }

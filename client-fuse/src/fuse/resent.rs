@@ -1,7 +1,7 @@
 //! Requests that a crashed process had read. It may have executed any part of them (decision 25).
 
 use super::Adapter;
-use super::convert::errno;
+use super::convert::{OPEN_TO_EXECUTE, errno};
 use super::pages::Access;
 use holdfast_client::FileHandle;
 use holdfast_common::limits::CACHE_VALIDITY_MS;
@@ -12,30 +12,40 @@ use std::time::Duration;
 pub(super) fn is_repeatable(operation: &str) -> bool {
     let only_reads = ["lookup", "getattr", "readlink", "read", "lseek", "readdir", "getxattr", "listxattr", "statfs"];
     let on_handles =
-        ["open", "opendir", "release", "releasedir", "getlk", "setlk", "flush", "fsync", "fsyncdir", "write"];
+        ["open", "opendir", "release", "releasedir", "getlk", "setlk", "flush", "fsync", "fsyncdir", "syncfs", "write"];
     only_reads.contains(&operation) || on_handles.contains(&operation)
 }
 
-/// The word that the client's ledger keeps for a handle: the number of the request that opened it, and its [`Access`].
+/// The word that the client's ledger keeps for a handle: the number of the request that opened it, its [`Access`], and whether
+/// it is executed.
 #[derive(Clone, Copy)]
 pub(super) struct Label(pub(super) u64);
 
 impl Label {
     const ACCESS_BITS: u32 = 2;
+    const PROGRAM: u64 = 1 << 63;
 
     pub(super) fn new(request: u64, access: Access) -> Self {
         Self(request << Self::ACCESS_BITS | access as u64)
     }
 
     pub(super) fn request(self) -> u64 {
-        self.0 >> Self::ACCESS_BITS
+        (self.0 & !Self::PROGRAM) >> Self::ACCESS_BITS
+    }
+
+    pub(super) fn opened_with(self, flags: i32) -> Self {
+        if flags & OPEN_TO_EXECUTE == 0 { self } else { Self(self.0 | Self::PROGRAM) }
+    }
+
+    pub(super) fn is_program(self) -> bool {
+        self.0 & Self::PROGRAM != 0
     }
 
     /// `None` if no label was set: the kernel has not learned of the handle.
     pub(super) fn access(self) -> Option<Access> {
         [Access::Direct, Access::Cached, Access::Mappable]
             .into_iter()
-            .find(|it| Self::new(self.request(), *it).0 == self.0)
+            .find(|it| Self::new(self.request(), *it).0 == self.0 & !Self::PROGRAM)
     }
 }
 
@@ -86,5 +96,7 @@ mod tests {
         assert_eq!(labels.map(|(label, _)| label.0), [25, 26, 27]);
         assert!(labels.iter().all(|(label, access)| (label.request(), label.access()) == (6, Some(*access))));
         assert_eq!(Label(0).access(), None);
+        let program = labels[1].0.opened_with(OPEN_TO_EXECUTE);
+        assert_eq!((program.request(), program.access(), program.is_program()), (6, Some(Access::Cached), true));
     }
 }

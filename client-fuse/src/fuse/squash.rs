@@ -3,9 +3,10 @@
 //! The metanodes protect only root's own files, because they cannot tell which user makes a request. Only mode bits count here, not ACLs.
 
 use super::Adapter;
-use super::convert::errno;
-use super::ownership::is_root;
+use super::caller::{self, Caller};
+use super::convert::{OPEN_TO_EXECUTE, errno};
 use holdfast_client::{Attributes, SetAttributes, SetTime};
+use holdfast_common::mode::SUID_SGID;
 use holdfast_common::{AclKind, InodeId, Owner};
 use holdfast_fuse::{Call, Errno, Result};
 
@@ -14,8 +15,6 @@ const NOBODY: u32 = 65534;
 pub(super) const READ: u32 = 4;
 pub(super) const WRITE: u32 = 2;
 pub(super) const SEARCH: u32 = 1;
-/// `__FMODE_EXEC` in the flags of an open: the file is about to be executed.
-const OPEN_TO_EXECUTE: i32 = 0x20;
 
 fn bits_of_nobody(inode: &Attributes) -> u32 {
     match (inode.uid, inode.gid) {
@@ -37,17 +36,31 @@ pub(super) fn to_open(flags: i32) -> u32 {
 
 impl Adapter {
     fn is_squashed(&self, call: &Call) -> bool {
-        is_root(call) && self.file_system.squashes_root()
+        // An ID-mapped mount makes a container's root the volume's.
+        let is_root = |it: Caller| it.uid == 0 || (it.is_container_root() && caller::may_be_mapped(call));
+        self.file_system.squashes_root()
+            && call.ids().map_or_else(|| Caller::of(call).is_some_and(is_root), |(uid, _)| uid == 0)
     }
 
-    pub(super) fn is_privileged(&self, call: &Call) -> bool {
-        is_root(call) && !self.file_system.squashes_root()
+    /// Whether a change of this file's contents clears suid and sgid.
+    pub(super) fn kills_suid_sgid(&self, call: &Call, file: &Attributes) -> bool {
+        let is_worth_asking = call.ids().is_some() || file.mode & SUID_SGID != 0;
+        self.file_system.squashes_root() || !(is_worth_asking && caller::is_root(call))
     }
 
-    /// The owner of what a call creates.
+    /// Whether the caller may change the flags of chattr(1). The kernel checks that from Linux 5.13 on, long before it omitted ids.
+    pub(super) fn may_protect(&self, call: &Call) -> bool {
+        !self.file_system.squashes_root() && call.ids().is_none_or(|(uid, _)| uid == 0)
+    }
+
+    /// The owner of what a call creates. Such calls always have ids.
     pub(super) fn owner(&self, call: &Call) -> Owner {
+        self.squashed(call.ids().unwrap_or((NOBODY, NOBODY)))
+    }
+
+    pub(super) fn squashed(&self, (uid, gid): (u32, u32)) -> Owner {
         let mapped = |id| if id == 0 && self.file_system.squashes_root() { NOBODY } else { id };
-        Owner { uid: mapped(call.uid()), gid: mapped(call.gid()) }
+        Owner { uid: mapped(uid), gid: mapped(gid) }
     }
 
     async fn check(

@@ -3,8 +3,9 @@
 //! They bypass the kernel, and the table knows only ids, modes and ACLs. So they are refused wherever the kernel may
 //! apply other rules, and the command then makes ordinary system calls.
 
+use super::Adapter;
+use super::caller::{self, Caller};
 use super::convert::errno;
-use super::{Adapter, ownership};
 use crate::mountinfo::covered_paths;
 use holdfast_fuse::{Call, Errno, NodeId, Result};
 use holdfast_proto::volume::query::Subject;
@@ -51,7 +52,9 @@ impl Adapter {
     }
 
     async fn check_bypass(&self, call: &Call, by: Option<&Requester>) -> Result<()> {
-        let is_known = by.is_some_and(|it| !it.has_unknown_groups) && ownership::has_usual_capabilities(call);
+        let is_known = by.is_some_and(|it| !it.has_unknown_groups)
+            && Caller::of(call).is_some_and(|it| it.has_usual_capabilities())
+            && !caller::may_be_mapped(call);
         if !is_known || !shares_confinement(call.thread()) {
             return Err(Errno::EPERM);
         }

@@ -1,13 +1,14 @@
 //! Extended attributes by their names: those that a volume keeps, ACLs, and those by which a mount tells of itself.
 
 use super::convert::errno;
-use super::ownership;
+use super::{Adapter, caller};
 use crate::losses::LossReport;
 use crate::measured::{
     MEASURED_XATTR, REQUESTS_XATTR, SYNC_REPORT_XATTR, SYNC_XATTR, TAG_XATTR, TIMELINE_XATTR, VOLUME_XATTR,
 };
 use bytes::Bytes;
 use holdfast_client::{FileSystem, XattrMode};
+use holdfast_common::limits::CAPABILITY_XATTR;
 use holdfast_common::{AclKind, InodeId};
 use holdfast_fuse::request::SetXattr;
 use holdfast_fuse::{Call, Errno, Result};
@@ -15,13 +16,7 @@ use holdfast_fuse::{Call, Errno, Result};
 /// Most requests that are told of: their lines must fit one value.
 const REQUESTS_MAX: usize = 1000;
 
-pub(super) async fn get(
-    file_system: &FileSystem,
-    call: &Call,
-    top: InodeId,
-    inode: InodeId,
-    name: &[u8],
-) -> Result<Bytes> {
+async fn get(file_system: &FileSystem, call: &Call, top: InodeId, inode: InodeId, name: &[u8]) -> Result<Bytes> {
     if name == MEASURED_XATTR.to_bytes() {
         return Ok(holdfast_metrics::sums().into());
     }
@@ -41,8 +36,8 @@ pub(super) async fn get(
         return Ok(call.others().iter().take(REQUESTS_MAX).map(line).collect::<String>().into());
     }
     if name == SYNC_XATTR.to_bytes() || name == SYNC_REPORT_XATTR.to_bytes() {
-        let report =
-            Box::pin(LossReport::after_sync(file_system, top, call.uid(), call.is_resent())).await.map_err(errno)?;
+        let uid = caller::ids(call).map_or(u32::MAX, |(uid, _)| uid);
+        let report = Box::pin(LossReport::after_sync(file_system, top, uid, call.is_resent())).await.map_err(errno)?;
         if name == SYNC_REPORT_XATTR.to_bytes() {
             return serde_json::to_vec(&report).map(Bytes::from).map_err(|_| Errno::EIO);
         }
@@ -53,36 +48,68 @@ pub(super) async fn get(
     file_system.get_xattr(inode, name).await.map_err(errno)
 }
 
-pub(super) async fn set(
-    file_system: &FileSystem,
-    call: &Call,
-    inode: InodeId,
-    SetXattr { name, value, flags, kill_sgid }: SetXattr,
-) -> Result<()> {
-    let mode = match flags {
-        0 => XattrMode::Any,
-        libc::XATTR_CREATE => XattrMode::Create,
-        libc::XATTR_REPLACE => XattrMode::Replace,
-        _ => return Err(Errno::EINVAL),
-    };
-    match acl_or_plain(&name)? {
-        Some(kind) => ownership::set_acl(file_system, call, inode, (kind, value), kill_sgid).await,
-        None => file_system.set_xattr(inode, &name, value, mode).await.map_err(errno),
+impl Adapter {
+    pub(super) async fn get_xattr(&self, call: &Call, name: &[u8]) -> Result<Bytes> {
+        let inode = self.inode(call.node());
+        if name == CAPABILITY_XATTR {
+            self.copy_ups.lock().cancel(call.node());
+        }
+        let value = get(&self.file_system, call, self.root, inode, name).await;
+        let is_acl = AclKind::of_xattr(name).is_some();
+        if is_acl && value.is_ok() {
+            self.with_acl.lock().insert(inode);
+        }
+        // Without its ACL, a removed inode would be open to its whole group.
+        let had_acl = is_acl && value.is_err() && self.with_acl.lock().contains(&inode);
+        self.unless_vanished(call, value, if had_acl { Errno::ENOENT } else { Errno::ENODATA }).await
     }
-}
 
-pub(super) async fn remove(file_system: &FileSystem, call: &Call, inode: InodeId, name: &[u8]) -> Result<()> {
-    match acl_or_plain(name)? {
-        Some(kind) => ownership::set_acl(file_system, call, inode, (kind, Bytes::new()), false).await,
-        None => file_system.remove_xattr(inode, name).await.map_err(errno),
+    pub(super) async fn set_xattr(
+        &self,
+        call: &Call,
+        SetXattr { name, value, flags, kill_sgid }: SetXattr,
+    ) -> Result<()> {
+        let mode = match flags {
+            0 => XattrMode::Any,
+            libc::XATTR_CREATE => XattrMode::Create,
+            libc::XATTR_REPLACE => XattrMode::Replace,
+            _ => return Err(Errno::EINVAL),
+        };
+        if let Some(kind) = acl_or_plain(&name)? {
+            return self.set_acl(call, (kind, value), kill_sgid).await;
+        }
+        let capabilities = (name == CAPABILITY_XATTR).then(|| Bytes::copy_from_slice(&value));
+        self.file_system.set_xattr(self.inode(call.node()), &name, value, mode).await.map_err(errno)?;
+        capabilities.into_iter().for_each(|it| self.copy_ups.lock().set_capabilities(call.node(), call.thread(), it));
+        Ok(())
     }
-}
 
-/// Each name ends with a zero byte. Trusted ones are for root alone.
-pub(super) async fn list(file_system: &FileSystem, is_root: bool, inode: InodeId) -> Result<Bytes> {
-    let names = file_system.list_xattr(inode).await.map_err(errno)?;
-    let shown = names.iter().filter(|name| is_root || !name.starts_with(b"trusted."));
-    Ok(shown.flat_map(|name| name.iter().copied().chain([0])).collect())
+    pub(super) async fn remove_xattr(&self, call: &Call, name: &[u8]) -> Result<()> {
+        if name == CAPABILITY_XATTR {
+            self.copy_ups.lock().cancel(call.node());
+        }
+        match acl_or_plain(name)? {
+            Some(kind) => self.set_acl(call, (kind, Bytes::new()), false).await,
+            None => self.file_system.remove_xattr(self.inode(call.node()), name).await.map_err(errno),
+        }
+    }
+
+    /// Each name ends with a zero byte. Trusted ones are for root, and for unknown callers, who may be root's backup. The kernel guards
+    /// their values.
+    pub(super) async fn list_xattrs(&self, call: &Call) -> Result<Bytes> {
+        let names = self.file_system.list_xattr(self.inode(call.node())).await.map_err(errno);
+        let mut names = match self.unless_vanished(call, names, Errno::ENODATA).await {
+            Err(Errno::ENODATA) => Vec::new(),
+            names => names?,
+        };
+        let is_trusted = |name: &Bytes| name.starts_with(b"trusted.");
+        if names.iter().any(is_trusted)
+            && (self.file_system.squashes_root() || caller::ids(call).is_some_and(|(uid, _)| uid != 0))
+        {
+            names.retain(|name| !is_trusted(name));
+        }
+        Ok(names.iter().flat_map(|name| name.iter().copied().chain([0])).collect())
+    }
 }
 
 /// Refuses names that a volume does not keep. Other `system.` ones are access lists that nobody would enforce, and a namespace alone is no name.

@@ -56,7 +56,7 @@ fn mount_control() -> io::Result<()> {
 
 /// Sets the kernel's read-ahead, which the handshake could only lower from 128 KiB. The mount works without it.
 pub(super) fn set_read_ahead(device: Device, bytes: u32) {
-    let file = format!("/sys/class/bdi/{device}/read_ahead_kb");
+    let file = device.read_ahead_file();
     if let Err(error) = std::fs::write(&file, (bytes / 1024).to_string()) {
         tracing::debug!(%error, file, "the kernel's read-ahead stays as it is");
     }

@@ -27,6 +27,9 @@ pub enum MountError {
         "the option allow_other requires 'user_allow_other' in /etc/fuse.conf; add that line as root, or mount without the option"
     )]
     OthersNotAllowed,
+    /// The option `syncfs` cannot be used.
+    #[error("the option syncfs requires a loop device: {0}")]
+    NoBlockDevice(#[source] io::Error),
     /// There is no such directory.
     #[error("the mount point {} does not exist", .0.display())]
     Missing(PathBuf),

@@ -126,6 +126,12 @@ impl Handover {
         Ok(Self { adapter, intake: session.intake(), settings: session.settings() })
     }
 
+    pub(super) fn start_write_back(&self, place: &Place) {
+        if let Err(error) = super::write_back::start(Arc::downgrade(&self.adapter), place.clone()) {
+            tracing::warn!(%error, "shared mappings are written back only when the kernel decides to");
+        }
+    }
+
     /// The directory that is mounted.
     pub fn root(&self) -> InodeId {
         self.adapter.root
@@ -204,7 +210,7 @@ impl Takeover {
         let parked = parked.map(|all| all.into_iter().map(decode).collect::<Result<_, _>>());
         let unanswered = parked.transpose().map_err(io::Error::other)?.map_or(Unanswered::Unknown, Unanswered::Known);
         let directory = (file_system, InodeId(connection.root));
-        let adapter = Adapter::new(directory, Handle::current(), options.sync_writes, options.access_policy());
+        let adapter = Adapter::new(directory, Handle::current(), options.policy());
         let device = devices.first().ok_or(io::ErrorKind::InvalidInput)?.try_clone()?;
         let session = Session::resume(adapter, devices, connection.settings(), unanswered)?;
         let handover = Handover::of(&session)?;
@@ -219,6 +225,7 @@ impl Takeover {
     pub fn serve(self) -> io::Result<(Mount, Handover)> {
         self.handover.proceed();
         let ended = self.place.clone().serve(self.session)?;
+        self.handover.start_write_back(&self.place);
         Ok((Mount { place: self.place, connection: Arc::new(self.device), ended }, self.handover))
     }
 }

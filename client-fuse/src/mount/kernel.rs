@@ -2,7 +2,8 @@
 
 use super::error::MountError;
 use super::options::MountOptions;
-use super::{FILE_SYSTEM_TYPE, FUSE_DEVICE};
+use super::{FILE_SYSTEM_TYPE, FUSE_DEVICE, block_device};
+use crate::mountinfo::BLOCK_FILE_SYSTEM_TYPE;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
@@ -25,6 +26,9 @@ pub(super) fn is_root() -> bool {
 pub(super) fn mount(source: &str, point: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
     // Also for other users: fusermount3 opens it with their rights, and says less clearly why it cannot.
     let device = open_device()?;
+    if !is_root() && options.passes_syncs {
+        return Err(MountError::NoBlockDevice(io::Error::other("only root can attach one")));
+    }
     if !is_root() {
         return mount_as_user(source, point, options);
     }
@@ -39,7 +43,13 @@ pub(super) fn mount_device(
     options: &MountOptions,
 ) -> Result<OwnedFd, MountError> {
     let data = options.data(device.as_raw_fd());
-    match nix::mount::mount(Some(source), point, Some(FILE_SYSTEM_TYPE), options.flags, Some(data.as_str())) {
+    let mount = |kind: &str| nix::mount::mount(Some(source), point, Some(kind), options.flags, Some(data.as_str()));
+    let mounted = if options.passes_syncs {
+        block_device::with_source(source, || mount(BLOCK_FILE_SYSTEM_TYPE)).map_err(MountError::NoBlockDevice)?
+    } else {
+        mount(FILE_SYSTEM_TYPE)
+    };
+    match mounted {
         Ok(()) => Ok(device),
         Err(Errno::EPERM) => Err(MountError::NotPermitted),
         Err(Errno::ENODEV) => Err(MountError::NoFuse),

@@ -1,6 +1,6 @@
 //! Mount options as `mount -o` and fstab have them. Pure.
 
-use crate::fuse::{AccessPolicy, REQUEST_BYTES_MAX};
+use crate::fuse::{AccessPolicy, Policy, REQUEST_BYTES_MAX};
 use holdfast_fuse::Transport;
 use nix::mount::{MsFlags, mount};
 use std::io;
@@ -19,7 +19,10 @@ const NO_SYMFOLLOW: MsFlags = MsFlags::from_bits_retain(libc::MS_NOSYMFOLLOW);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountOptions {
     pub(super) flags: MsFlags,
-    pub(super) sync_writes: bool,
+    sync_writes: bool,
+    /// `syncfs`.
+    pub(super) passes_syncs: bool,
+    id_mapping: Option<bool>,
     sync_directories: bool,
     /// `None`: the volume's setting.
     async_directories: Option<bool>,
@@ -36,7 +39,7 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]symfollow, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]asyncdirs, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]symfollow, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]syncfs, [no]asyncdirs, [no]idmap, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
     )]
     Unknown(String),
     /// The number of threads is out of range.
@@ -56,6 +59,8 @@ impl Default for MountOptions {
         Self {
             flags: MsFlags::empty(),
             sync_writes: false,
+            passes_syncs: false,
+            id_mapping: None,
             sync_directories: false,
             async_directories: None,
             allow_other: None,
@@ -127,6 +132,8 @@ impl MountOptions {
             "dirsync" => self.sync_directories = true,
             "asyncdirs" => self.async_directories = Some(true),
             "noasyncdirs" => self.async_directories = Some(false),
+            "syncfs" | "nosyncfs" => self.passes_syncs = option == "syncfs",
+            "idmap" | "noidmap" => self.id_mapping = Some(option == "idmap"),
             "allow_other" => self.allow_other = Some(true),
             "noallow_other" => self.allow_other = Some(false),
             "transport=auto" => self.transport = Transport::Auto,
@@ -184,10 +191,11 @@ impl MountOptions {
         listed.split(',').for_each(|flag| _ = self.apply(flag));
     }
 
-    pub(super) fn access_policy(&self) -> AccessPolicy {
+    pub(super) fn policy(&self) -> Policy {
         let of_files = !self.flags.intersects(MsFlags::MS_NOATIME | MsFlags::MS_RDONLY);
         let of_directories = of_files && !self.flags.contains(MsFlags::MS_NODIRATIME);
-        AccessPolicy { of_files, of_directories, is_strict: self.flags.contains(MsFlags::MS_STRICTATIME) }
+        let access = AccessPolicy { of_files, of_directories, is_strict: self.flags.contains(MsFlags::MS_STRICTATIME) };
+        Policy { sync_writes: self.sync_writes, id_mapping: self.id_mapping, access }
     }
 
     /// Options for fusermount3, which always adds nosuid and nodev.
@@ -209,7 +217,10 @@ impl MountOptions {
     pub(super) fn data(&self, device: RawFd) -> String {
         let max_read = self.max_read_bytes;
         let allow_other = if self.allow_other.unwrap_or(true) { ",allow_other" } else { "" };
-        format!("fd={device},rootmode=40000,user_id=0,group_id=0,default_permissions,max_read={max_read}{allow_other}")
+        let block = if self.passes_syncs { ",blksize=4096" } else { "" };
+        format!(
+            "fd={device},rootmode=40000,user_id=0,group_id=0,default_permissions,max_read={max_read}{allow_other}{block}"
+        )
     }
 }
 

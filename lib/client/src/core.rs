@@ -356,6 +356,8 @@ impl Core {
                 self.out.own_sends = self.out.sends.len();
             }
             Input::Invalidated(key) => self.invalidated(key),
+            Input::Referenced(census) => self.recalls.answer_census(census),
+            Input::Executes(handle) => self.begin_program(handle),
             Input::Packed { write, packed } => self.packed(write, packed),
             Input::Put { write, chunk, shard, elapsed, answer } => {
                 needs_tick = self.put_answered(write, chunk, shard, elapsed, &answer);

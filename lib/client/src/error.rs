@@ -187,6 +187,7 @@ fn errno_of(code: Code, reason: Reason) -> i32 {
         Code::NotPermitted => match reason {
             Reason::Denied => libc::EACCES,
             Reason::ReadOnly => libc::EROFS,
+            Reason::TextBusy => libc::ETXTBSY,
             Reason::Unspecified | Reason::Crossing | Reason::NoVolume | Reason::Retained => libc::EPERM,
         },
         Code::Ok

@@ -13,6 +13,7 @@ pub(crate) mod losses;
 mod manage;
 mod names;
 mod paths;
+mod programs;
 mod storage;
 mod subtrees;
 pub(crate) mod traversal;
@@ -230,6 +231,7 @@ impl FileSystem {
     /// Names the caches above this mount, once, before anything is lent to them.
     pub fn set_kernel(&self, kernel: Weak<dyn Kernel>) {
         self.mounted.shell.kernel.get_or_init(|| kernel);
+        self.mounted.shell.with(|core, _| core.take_part_in_censuses());
     }
 
     /// Attributes that the kernel may believe, and for how long. Asks nobody.

@@ -31,6 +31,11 @@ pub trait Kernel: Send + Sync + 'static {
     /// Ends when the cache is dropped; with false if that failed.
     fn invalidate(&self, what: Invalidation) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 
+    /// Those of these deleted files to which more than a cache refers, such as a bind mount. They are not reaped.
+    fn referenced(&self, _orphans: Vec<InodeId>) -> Pin<Box<dyn Future<Output = Vec<InodeId>> + Send>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
     /// Whether the kernel is being told to drop something. Reads then do not wait long for a rate limit, for they hold locks of pages.
     fn is_notifying(&self) -> bool {
         false

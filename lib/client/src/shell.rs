@@ -230,6 +230,7 @@ impl Shell {
         effects.probes.into_iter().for_each(|(node, to)| self.spawn(Box::pin(Arc::clone(self).probe(node, to))));
         effects.woken_locks.iter().for_each(|wait| self.lock_waits.wake(*wait));
         effects.invalidations.into_iter().for_each(|(key, what)| self.spawn_invalidation(key, what));
+        effects.census.into_iter().for_each(|census| self.spawn_census(census));
         if effects.ask_volmgr {
             let shell = Arc::clone(self);
             self.spawn(Box::pin(async move {

@@ -81,6 +81,7 @@ structures! {
     IoctlOut = 16 { result: i32, flags: u32, in_iovs: u32, out_iovs: u32 }
 
     InvalidateInode = 24 { node: u64, offset: i64, length: i64 }
+    Prune = 16 { count: u32, padding: u32, spare: u64 }
     InvalidateEntry = 16 { parent: u64, namelen: u32, flags: u32 }
 
     RingCommand = 24 { flags: u64, commit_id: u64, queue: u16, padding: [u8; 6] }
@@ -99,11 +100,11 @@ numbers! {
         LOOKUP = 1, FORGET = 2, GETATTR = 3, SETATTR = 4, READLINK = 5, SYMLINK = 6, MKNOD = 8, MKDIR = 9, UNLINK = 10, RMDIR = 11,
         RENAME = 12, LINK = 13, OPEN = 14, READ = 15, WRITE = 16, STATFS = 17, RELEASE = 18, FSYNC = 20, SETXATTR = 21, GETXATTR = 22,
         LISTXATTR = 23, REMOVEXATTR = 24, FLUSH = 25, INIT = 26, OPENDIR = 27, READDIR = 28, RELEASEDIR = 29, FSYNCDIR = 30,
-        GETLK = 31, SETLK = 32, SETLKW = 33, ACCESS = 34, CREATE = 35, INTERRUPT = 36, DESTROY = 38, IOCTL = 39, BATCH_FORGET = 42,
+        GETLK = 31, SETLK = 32, SETLKW = 33, ACCESS = 34, CREATE = 35, INTERRUPT = 36, IOCTL = 39, BATCH_FORGET = 42,
         FALLOCATE = 43, READDIRPLUS = 44, RENAME2 = 45, LSEEK = 46, COPY_FILE_RANGE = 47, SYNCFS = 50, TMPFILE = 51, STATX = 52,
         COPY_FILE_RANGE_64 = 53,
     }
-    notice: i32 { INVAL_INODE = 2, INVAL_ENTRY = 3, RESEND = 7 }
+    notice: i32 { INVAL_INODE = 2, INVAL_ENTRY = 3, RESEND = 7, PRUNE = 9 }
     valid: u32 {
         MODE = 1, UID = 1 << 1, GID = 1 << 2, SIZE = 1 << 3, ATIME = 1 << 4, MTIME = 1 << 5, FH = 1 << 6, ATIME_NOW = 1 << 7,
         MTIME_NOW = 1 << 8, CTIME = 1 << 10, KILL_SUIDGID = 1 << 11,

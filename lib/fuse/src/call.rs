@@ -45,16 +45,11 @@ impl Call {
         self.node
     }
 
-    /// The caller's user id for file access.
+    /// The caller's user and group ids for file access. See [`crate::Capabilities::ALLOW_IDMAP`] for their absence.
     #[must_use]
-    pub fn uid(&self) -> u32 {
-        self.state.header.uid
-    }
-
-    /// The caller's group id for file access.
-    #[must_use]
-    pub fn gid(&self) -> u32 {
-        self.state.header.gid
+    pub fn ids(&self) -> Option<(u32, u32)> {
+        let InHeader { uid, gid, .. } = self.state.header;
+        (uid != u32::MAX).then_some((uid, gid))
     }
 
     /// See [`crate::Capabilities::CREATE_SUPP_GROUP`].

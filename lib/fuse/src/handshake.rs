@@ -60,6 +60,8 @@ bitflags::bitflags! {
         const DIRECT_IO_ALLOW_MMAP = 1 << 36;
         /// Unanswered requests can be sent again.
         const HAS_RESEND = 1 << 39;
+        /// ID-mapped mounts. Only requests that create an inode then name the caller's ids, on all mounts.
+        const ALLOW_IDMAP = 1 << 40;
         /// Requests come by io_uring. The session sets this, by its [`crate::Transport`].
         const OVER_IO_URING = 1 << 41;
     }

@@ -30,6 +30,8 @@ pub enum Notification {
     Entry(NodeId, Bytes),
     /// Has a name of a directory looked up again when it is used. Needs [`crate::Capabilities::HAS_EXPIRE_ONLY`].
     Expire(NodeId, Bytes),
+    /// Drops the unused names of these inodes, which the kernel then forgets unless something else holds them. Linux 6.18 and later.
+    Prune(Vec<NodeId>),
     /// Has all unanswered requests sent again, under new numbers. Needs [`crate::Capabilities::HAS_RESEND`].
     Resend,
 }
@@ -52,6 +54,10 @@ impl Notification {
             Self::Attributes(node) | Self::Pages(node, _) => inode(node, -1, 0),
             Self::Entry(parent, name) => entry(parent, name, 0),
             Self::Expire(parent, name) => entry(parent, name, flag::EXPIRE_ONLY),
+            Self::Prune(nodes) => {
+                let head = abi::Prune { count: abi::length(nodes.len()), ..abi::Prune::default() };
+                send(notice::PRUNE, &[head.as_bytes(), Vec::from_iter(nodes.iter().map(|node| node.0)).as_bytes()])
+            }
             Self::Resend => send(notice::RESEND, &[]),
         }
     }
@@ -122,6 +128,12 @@ impl Notifier {
         Notification::Attributes(node).send(&*self.queue)
     }
 
+    /// Whether the kernel knows [`Notification::Prune`], which no capability announces.
+    #[must_use]
+    pub fn can_prune(&self) -> bool {
+        Notification::Prune(Vec::new()).send(&*self.queue).is_ok()
+    }
+
     /// Whether a notification is pending that may wait for a request.
     #[must_use]
     pub fn is_busy(&self) -> bool {
@@ -133,7 +145,7 @@ impl Notifier {
     pub fn post(&self, notification: Notification, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         let lane = match notification {
             Notification::Entry(..) | Notification::Expire(..) => &self.names,
-            Notification::Pages(..) => &self.pages,
+            Notification::Pages(..) | Notification::Prune(_) => &self.pages,
             Notification::Attributes(_) | Notification::Resend => &self.others,
         };
         // Without a further thread it waits for one of those that there are.

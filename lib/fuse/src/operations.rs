@@ -146,8 +146,8 @@ operations! {
 
     /// Sizes of the whole file system.
     STATFS => statfs(nothing: ()) -> Space;
-    /// syncfs(2), and the unmount. The kernel sends them only to some kinds of mounts, such as virtiofs.
-    SYNCFS | DESTROY => syncfs(nothing: ()) -> ();
+    /// sync(2) and syncfs(2). The kernel sends them only to virtiofs, and from Linux 6.18 on to `fuseblk` mounts.
+    SYNCFS => syncfs(nothing: ()) -> ();
 }
 
 /// The kernel will never release or forget what it was not told of.

@@ -6,6 +6,7 @@
 
 mod barrier;
 mod bypass;
+mod census;
 mod claims;
 mod contests;
 mod deferring;
@@ -13,6 +14,7 @@ mod directories;
 mod grants;
 mod lanes;
 mod limit;
+mod programs;
 mod ranges;
 mod rates;
 mod scarcity;
@@ -93,6 +95,8 @@ struct Holder {
     rates: rates::Reported,
     /// Its host is shutting down.
     is_leaving: bool,
+    /// See [`holdfast_proto::lease::Watch::programs`].
+    programs: Vec<u64>,
 }
 
 /// A recall that is not acknowledged.
@@ -163,6 +167,7 @@ pub(crate) struct Leases {
     scarcity: scarcity::Scarcity,
     suspensions: suspension::Suspensions,
     bypass: bypass::Bypass,
+    census: census::Census,
     /// A bit for each lane.
     stirred: u128,
     /// The first inode in the way of the current request.
@@ -325,13 +330,19 @@ impl Lessor<'_> {
         overdue.map(|pending| pending.session).chain(absent.copied()).collect()
     }
 
-    /// Whether no session can have opened an orphan under a lease. Holders are asked to give it up.
+    /// Whether no session can have opened an orphan under a lease, and no kernel refers to it. Holders are asked to give it up.
     pub(crate) fn may_reap(&mut self, orphan: InodeId) -> bool {
         let holders: Vec<_> = self.all.holders_of(SessionId(0), orphan, Rights::READ | Rights::DEFER).collect();
         holders.iter().for_each(|session| self.send_once(*session, orphan, RecallKind::Unused));
         let breaks = |rule| self.all.breaks(rule);
         let is_known = !self.may_be_held(SessionId(0), orphan) || breaks(Sabotage::ReapedBeforeAttached);
-        (holders.is_empty() && is_known) || breaks(Sabotage::OpenFilesReaped)
+        if breaks(Sabotage::OpenFilesReaped) {
+            return true;
+        }
+        // The census need not wait for the holders: one that has the file open reports it.
+        let is_unreferenced =
+            is_known && (self.reaping.contains(&orphan) || self.all.census.clears(orphan, self.now_ms));
+        holders.is_empty() && (is_unreferenced || (is_known && self.all.breaks(Sabotage::ReferencesIgnored)))
     }
 
     /// The same for all files in a range of inodes.

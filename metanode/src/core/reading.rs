@@ -1,19 +1,22 @@
 //! Reads: the leader only, behind a read barrier, from the state as it then is.
 
+mod scans;
+
+pub(crate) use scans::{reads_all, scan};
+
 use super::NotLed;
 use super::attendance::OpenList;
 use super::known::Known;
 use super::leases::{BLOCKED_LANE, LeaseAccess, Lessor, Waited, lane_of, lane_of_inode, listed_max};
-use super::repack::FULL_PERCENT;
 use super::view::View;
 use super::{reclaiming, replica};
 use holdfast_chunk::open_inline;
-use holdfast_common::{ChunkId, FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
+use holdfast_common::{FileOffset, GroupId, Incarnation, InodeId, NodeId, SessionId, Term};
 use holdfast_consensus::ReadError;
 use holdfast_proto::Wire as _;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    Code, FileMap, FsStat, Inline, KeepAlive, KeyPage, Kind, ReadRequest, ReadResponse, SessionKind, StatFs,
+    Code, FileMap, FsStat, Inline, KeepAlive, KeyPage, Kind, Open, ReadRequest, ReadResponse, SessionKind, StatFs,
 };
 use holdfast_proto::security::Limits;
 use holdfast_table::{Denial, Table};
@@ -92,33 +95,6 @@ pub(crate) fn lane(request: &ReadRequest) -> usize {
         Some(Op::Watch(_)) => lane_of(SessionId(request.session)),
         Some(Op::Settle(op)) => lane_of_inode(InodeId(op.inode)),
         _ => BLOCKED_LANE,
-    }
-}
-
-/// Whether the answer takes a look at the whole table: seconds, if that is large.
-pub(crate) fn reads_all(request: &ReadRequest) -> bool {
-    matches!(request.op, Some(Op::CheckTable(_) | Op::FindFiles(_) | Op::ListHolds(_) | Op::ListChunks(_)))
-}
-
-/// Answers a request for which [`reads_all`] holds.
-pub(crate) fn scan(table: &Table, op: &Op, progress: &holdfast_table::CheckProgress, response: &mut ReadResponse) {
-    match op {
-        Op::CheckTable(_) => {
-            response.detail = table.check_with(progress).err().map_or_else(String::new, |it| it.to_string());
-            response.inline_files_count = u32::try_from(table.chunks().inline_files_count()).ok();
-        }
-        Op::FindFiles(op) => {
-            let chunks = op.chunks.iter().copied().map(ChunkId).collect();
-            response.files = table.files_of(&chunks, (ChunkId(op.after_chunk), InodeId(op.after_inode)));
-        }
-        Op::ListHolds(_) => response.holds = Some(table.chunks().hold_list(FULL_PERCENT)),
-        // One page may skip any number of freed chunks.
-        Op::ListChunks(op) => {
-            let max_count = usize::try_from(op.max_count).unwrap_or(usize::MAX);
-            (response.chunks, response.more_chunks) = table.chunks().live_chunks(ChunkId(op.after_chunk), max_count);
-            response.chunks_count = table.live_count();
-        }
-        _ => response.set_code(Code::Invalid),
     }
 }
 
@@ -243,7 +219,8 @@ impl<V: View> Reader<'_, V> {
     /// Registers first and looks then: an inode that is found after it was registered cannot be reaped any more.
     fn open(&mut self, inode: InodeId, request: &ReadRequest, response: &mut ReadResponse) -> Outcome {
         let session = self.session;
-        let registered = session != SessionId(0);
+        // An open that `executes` is only a question, and precedes the real one.
+        let registered = session != SessionId(0) && !matches!(request.op, Some(Op::Open(op)) if op.executes);
         if matches!(request.op, Some(Op::Open(op)) if op.writes) {
             self.view.table(|table| table.check_open_for_writing(session, inode.0))?;
         }
@@ -256,7 +233,7 @@ impl<V: View> Reader<'_, V> {
             }
         }
         let opened = self.leased(request, response);
-        if opened.is_err_and(|denial| denial.code == Code::Stale) && registered {
+        if opened.is_err_and(|denial| denial.code == Code::Stale || denial == Denial::TEXT_BUSY) && registered {
             self.view.attendance(|attendance| attendance.close(session, inode));
         }
         opened
@@ -267,7 +244,7 @@ impl<V: View> Reader<'_, V> {
         match request.op.as_ref()? {
             Op::Lookup(_) | Op::GetAttr(_) | Op::Walk(_) | Op::ReadDirectory(_) | Op::ReadMap(_) => {}
             Op::Resolve(_) | Op::ListKeys(_) | Op::Query(_) => {}
-            Op::Open(op) if !op.writes => {}
+            Op::Open(op) if !op.writes && !op.executes => {}
             _ => return None,
         }
         self.view.shared_leases(|leases| {
@@ -285,6 +262,11 @@ impl<V: View> Reader<'_, V> {
         let (session, term, limits, waited) = (self.session, self.view.term(), self.limits, self.waited);
         self.view.leases(|leases| -> Outcome {
             let op = admit(leases, request, term, limits)?;
+            if let Op::Open(open @ (Open { writes: true, .. } | Open { executes: true, .. })) = op
+                && leases.is_text_busy(session, open, waited).ok_or(NOT_YET)?
+            {
+                return Err(Denial::TEXT_BUSY);
+            }
             match op {
                 Op::Watch(_) if !leases.table.gives_leases() => return Err(Code::NotSupported.into()),
                 Op::Watch(op) => response.watched = Some(leases.watch(session, op, waited).ok_or(NOT_YET)?),

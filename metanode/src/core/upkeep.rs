@@ -369,6 +369,10 @@ impl Upkeep {
             Some(last) if self.orphans.len() == ORPHANS_PER_ROUND_MAX => *last,
             Some(_) | None => InodeId(0),
         };
+        // The last census may have been about another page.
+        let page = self.orphans.front().zip(self.orphans.back()).map(|(first, last)| *first..=*last);
+        let unreferenced = view.leases(|leases| leases.conclude_census()).into_iter();
+        self.orphans.extend(unreferenced.filter(|orphan| page.as_ref().is_none_or(|page| !page.contains(orphan))));
         None
     }
 
@@ -386,6 +390,7 @@ impl Upkeep {
                 return Some(Step::Propose(Op::ReapOrphans(op)));
             }
         }
+        view.leases(|leases| leases.begin_census());
         self.stage = Stage::FreeDead;
         None
     }

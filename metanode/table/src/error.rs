@@ -55,6 +55,10 @@ impl Denial {
     pub(crate) const OUTSIDE: Self = Self::new(Code::Stale, "the inode is outside the credential's directory");
     pub(crate) const SQUASHED: Self = Self::new(Code::NotPermitted, "the credential has no root privileges");
 
+    /// One session would write a program that another runs.
+    pub const TEXT_BUSY: Self =
+        Self { code: Code::NotPermitted, reason: Reason::TextBusy, text: "another mount runs or writes the file" };
+
     /// A refusal for lack of permission.
     pub const fn new(code: Code, text: &'static str) -> Self {
         Self { code, reason: Reason::Denied, text }

@@ -25,6 +25,8 @@ holdfast_common::injected_bugs! {
         BypassedConfirmed,
         /// Orphans are reaped that somebody has open.
         OpenFilesReaped,
+        /// Orphans are reaped to which a kernel refers.
+        ReferencesIgnored,
         /// A new leader reaps orphans before every session has attached.
         ReapedBeforeAttached,
         /// An orphan is reaped while a create may be about to register it as open.

@@ -117,7 +117,7 @@ async fn an_unlinked_file_lives_until_its_last_opener_lets_go() {
     let mut writer = MetaClient::open_session(&cluster, b"writer").await;
     let mut reader = MetaClient::open_session(&cluster, b"reader").await;
     let inode = writer.mutate(&cluster, create(b"file", true)).await.attr.unwrap().inode;
-    let opened = reader.read(&cluster, read_request::Op::Open(Open { writes: false, inode })).await;
+    let opened = reader.read(&cluster, read_request::Op::Open(Open { writes: false, executes: false, inode })).await;
     assert_eq!((opened.attr.unwrap().inode, opened.map.unwrap().extents.len()), (inode, 0));
     let gone = writer.mutate(&cluster, create(b"gone", false)).await.attr.unwrap().inode;
     assert_eq!(writer.mutate(&cluster, unlink(b"file")).await.code(), Code::Ok);
@@ -138,7 +138,10 @@ async fn an_unlinked_file_lives_until_its_last_opener_lets_go() {
         assert!(std::time::Instant::now() < deadline);
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    assert_eq!(reader.read(&cluster, read_request::Op::Open(Open { writes: false, inode })).await.code(), Code::Stale);
+    assert_eq!(
+        reader.read(&cluster, read_request::Op::Open(Open { writes: false, executes: false, inode })).await.code(),
+        Code::Stale
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

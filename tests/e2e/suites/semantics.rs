@@ -2,6 +2,7 @@
 
 mod appends;
 mod asyncdirs;
+mod containers;
 mod like_ext4;
 mod limits;
 mod page_cache;
@@ -16,6 +17,7 @@ use holdfast_tests::room::Suite;
 pub(crate) const SUITES: &[Suite] = &[
     ("appends", appends::claims),
     ("asyncdirs", asyncdirs::claims),
+    ("containers", containers::claims),
     ("like_ext4", like_ext4::claims),
     ("limits", limits::claims),
     ("page_cache", page_cache::claims),

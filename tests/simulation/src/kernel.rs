@@ -5,7 +5,7 @@
 
 mod directories;
 
-use holdfast_common::{InodeId, OrderedMap, Owner, Random};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet, Owner, Random};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +64,8 @@ struct State {
     /// Files that are open for reading through pages, each with the session of its open and the time from which on they are
     /// [excused](Model::change). One process uses a file at a time.
     readable: OrderedMap<InodeId, (Opening, Duration)>,
+    /// Files that it holds without an open, as for a bind mount.
+    bound: OrderedSet<InodeId>,
     /// Of pages; a directory has that of page 0.
     locks: OrderedMap<(InodeId, u64), Arc<tokio::sync::Mutex<()>>>,
 }
@@ -100,7 +102,7 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn above(fs: &Mount, runtime: &Arc<dyn Runtime>, random: Random) -> Arc<Self> {
-        let (names, attributes, versions, pages, readable, locks) = Default::default();
+        let (names, attributes, versions, pages, readable, bound, locks) = Default::default();
         let state = Arc::new(Mutex::new(State {
             random,
             digestion_us_max: DIGESTION_US_MAX,
@@ -111,6 +113,7 @@ impl Model {
             versions,
             pages,
             readable,
+            bound,
             locks,
         }));
         let model = Arc::new(Self { fs: fs.clone(), runtime: Arc::clone(runtime), state });
@@ -134,6 +137,15 @@ impl Model {
             cached.extend(open.map(|&(opened_under, _)| Cached::Page { cell, value, opened_under }));
         }
         cached
+    }
+
+    pub(crate) fn set_bound(&self, inode: InodeId, is_bound: bool) {
+        let bound = &mut self.state.lock().bound;
+        if is_bound {
+            bound.insert(inode)
+        } else {
+            bound.remove(&inode)
+        };
     }
 
     async fn lock(&self, inode: InodeId, page: u64) -> OwnedMutexGuard<()> {
@@ -308,6 +320,15 @@ pub(crate) fn session_of(fs: &Mount) -> u64 {
 }
 
 impl Kernel for Model {
+    fn referenced(&self, mut orphans: Vec<InodeId>) -> Pin<Box<dyn Future<Output = Vec<InodeId>> + Send>> {
+        let model = self.clone();
+        Box::pin(async move {
+            model.digest(Duration::ZERO).await;
+            orphans.retain(|orphan| model.state.lock().bound.contains(orphan));
+            orphans
+        })
+    }
+
     fn invalidate(&self, what: Invalidation) -> Pin<Box<dyn Future<Output = bool> + Send>> {
         let model = self.clone();
         Box::pin(async move {

@@ -18,7 +18,7 @@ use holdfast_common::{ChunkId, DiskId, FileOffset, InodeId, NodeId, SessionId};
 use holdfast_erasure::Geometry;
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::data::{DiskGrant, DiskReservation, PutShardResponse};
-use holdfast_proto::lease::{LockAnswer, LockRequest};
+use holdfast_proto::lease::{Census, LockAnswer, LockRequest};
 use holdfast_proto::meta::{
     Attr, ChunkRecord, CreateNode, MutateRequest, MutateResponse, ReadRequest, ReadResponse, mutation, read_request,
 };
@@ -207,6 +207,10 @@ pub(crate) enum Input {
     Outrun { disk: DiskId },
     /// The kernel has dropped a cache.
     Invalidated((InodeId, u64)),
+    /// The orphans of a census to which the kernel refers.
+    Referenced(Census),
+    /// The kernel executes the file of this handle.
+    Executes(FileHandle),
     /// Groups and addresses are out of date.
     DoubtGroups,
     /// This process serves the mount from now on.
@@ -282,6 +286,8 @@ pub(crate) struct Effects {
     pub(crate) outcomes: SmallVec<[(OpId, Result<Answer, Error>); 1]>,
     /// Each is answered by [`Input::Invalidated`] with its key, unless it fails.
     pub(crate) invalidations: Vec<((InodeId, u64), Invalidation)>,
+    /// Answered by [`Input::Referenced`].
+    pub(crate) census: Option<Census>,
     /// Waits for locks that may ask again.
     pub(crate) woken_locks: Vec<u64>,
     /// Changes of the ledger. Unlike other effects, they are performed in order and under the lock.

@@ -49,6 +49,8 @@ const LOSSES_REMEMBERED_MAX: usize = 1024;
 pub(crate) struct Files {
     handles: OrderedMap<u64, OpenFile>,
     next_handle: u64,
+    /// The handles whose files the kernel executes.
+    pub(crate) programs: OrderedMap<u64, InodeId>,
     pub(crate) looked_up: LookedUp,
     inodes: OrderedMap<InodeId, Inode>,
     maps: MapBudget,

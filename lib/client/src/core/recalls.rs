@@ -2,13 +2,14 @@
 
 mod handover;
 mod mappings;
+mod uses;
 
 use super::namespace::Loan;
 use super::{Asker, Core, Moment, OpId, ReadResult, RequestId, Sabotage, State, Then};
 use crate::kernel::Invalidation;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, OrderedMap, OrderedSet, Rights};
-use holdfast_proto::lease::{Attach, Kept, Recall, RecallKind, Settle, Watch};
+use holdfast_proto::lease::{Attach, Kept, Recall, RecallKind, References, Settle, Watch};
 use holdfast_proto::meta::{Grants, ReadResponse, read_request};
 use mappings::Conflicts;
 use std::collections::VecDeque;
@@ -66,6 +67,8 @@ pub(crate) struct Recalls {
     settling: OrderedMap<(InodeId, u64), Vec<OpId>>,
     next_number: u64,
     conflicts: Conflicts,
+    /// `None` without a kernel.
+    references: Option<References>,
 }
 
 impl Recalls {
@@ -116,6 +119,7 @@ impl Core {
         let (number, attach) = (self.recalls.number(), self.recalls.attach.front().cloned());
         let mut watch =
             Watch { term, number, heard, attach, barriers: Some(self.rules.barriers()), ..Watch::default() };
+        (watch.references, watch.programs) = (self.recalls.references.clone(), self.uncached_programs());
         if self.recalls.is_attached() {
             watch.rates = self.rate_limiter.report(self.now);
             watch.is_leaving = self.rules.is_leaving();
@@ -146,6 +150,7 @@ impl Core {
             return self.enter_term(watched.term);
         }
         self.recalls.attach.pop_front();
+        self.out.census = self.recalls.hear_census(watched.census);
         watched.recalled_payers.iter().for_each(|payer| self.admission.quotas.recall(payer, self.now));
         watched.recalls.into_iter().for_each(|recall| self.begin_recall(recall));
         let from = if self.settings.sabotage == Sabotage::ValidityFromAnswer { self.now } else { sent };
@@ -188,9 +193,11 @@ impl Core {
             ..attach.pop_back().unwrap_or_default()
         };
         attach.push_back(last);
-        let Recalls { is_on, settling, next_number, mut conflicts, .. } = std::mem::take(&mut self.recalls);
+        let Recalls { is_on, settling, next_number, mut conflicts, references, .. } = std::mem::take(&mut self.recalls);
         conflicts.attach(&files);
-        self.recalls = Recalls { is_on, term, attach, settling, next_number, conflicts, ..Recalls::default() };
+        let references = references.map(|_| References::default());
+        self.recalls =
+            Recalls { is_on, term, attach, settling, next_number, conflicts, references, ..Recalls::default() };
     }
 
     /// Enters the grants that came with a reply. It precedes the handling of the reply itself.

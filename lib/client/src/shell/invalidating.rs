@@ -5,6 +5,7 @@ use crate::core::effects::Input;
 use crate::kernel::Invalidation;
 use crate::runtime::Work;
 use holdfast_common::{InodeId, OrderedMap};
+use holdfast_proto::lease::Census;
 use std::sync::{Arc, Weak};
 
 #[derive(Default)]
@@ -51,6 +52,17 @@ impl Shell {
             if shell.unblocked(&what, shell.notify_kernel(what.clone())).await {
                 shell.put_in(Input::Invalidated(key));
             }
+        }));
+    }
+
+    pub(super) fn spawn_census(self: &Arc<Self>, Census { number, orphans }: Census) {
+        let Some(kernel) = self.kernel.get().and_then(Weak::upgrade) else {
+            return self.put_in(Input::Referenced(Census { number, orphans: Vec::new() }));
+        };
+        let (shell, referenced) = (Arc::clone(self), kernel.referenced(orphans.into_iter().map(InodeId).collect()));
+        self.spawn(Box::pin(async move {
+            let orphans = referenced.await.into_iter().map(|orphan| orphan.0).collect();
+            shell.put_in(Input::Referenced(Census { number, orphans }));
         }));
     }
 

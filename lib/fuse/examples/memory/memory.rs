@@ -131,9 +131,8 @@ impl Operations for Memory {
     }
 
     async fn mknod(&self, call: &Call, MakeNode { name, mode, rdev, target, .. }: MakeNode) -> Result<Entry> {
-        let size_bytes = target.len() as u64;
-        let entry =
-            self.add(Attributes { mode, rdev, size_bytes, uid: call.uid(), gid: call.gid(), ..Attributes::default() });
+        let (size_bytes, (uid, gid)) = (target.len() as u64, call.ids().unwrap_or_default());
+        let entry = self.add(Attributes { mode, rdev, size_bytes, uid, gid, ..Attributes::default() });
         self.inode(entry.node)?.data = target.into();
         self.give_name(call.node(), name, entry.node).map(|()| entry)
     }

@@ -89,7 +89,8 @@ impl Operations for Probe {
     async fn lookup(&self, call: &Call, name: Bytes) -> Result<Entry> {
         assert!(name != "panic", "as a bug would");
         let others: Vec<_> = call.others().iter().map(Call::operation).collect();
-        self.tell(format!("{name:?} {} {} {} {} {others:?}", call.node().0, call.uid(), call.gid(), call.thread()))?;
+        let (uid, gid) = call.ids().unwrap();
+        self.tell(format!("{name:?} {} {uid} {gid} {} {others:?}", call.node().0, call.thread()))?;
         Ok(entry())
     }
 

@@ -68,7 +68,10 @@ impl Lessor<'_> {
         if !keepers.is_empty() && keepers.iter().all(|it| self.all.is_suspended(*it)) {
             return true;
         }
-        let is_held = is_open || self.all.others(SessionId(0), orphan, Rights::READ | Rights::DEFER).next().is_some();
+        let is_referenced = self.all.census.referrers(orphan).next().is_some();
+        let is_held = is_open
+            || is_referenced
+            || self.all.others(SessionId(0), orphan, Rights::READ | Rights::DEFER).next().is_some();
         !is_held || self.now_ms < *self.all.scarcity.open_orphans.entry(orphan).or_insert(self.now_ms) + CLOSING_MS
     }
 

@@ -122,7 +122,7 @@ impl Lessor<'_> {
     /// The sessions that may have an orphan open.
     pub(super) fn keepers_of(&self, orphan: InodeId) -> Vec<SessionId> {
         let holders = self.all.holders_of(SessionId(0), orphan, Rights::READ | Rights::DEFER);
-        holders.chain(self.all.absent.iter().copied()).collect()
+        holders.chain(self.all.absent.iter().copied()).chain(self.all.census.referrers(orphan)).collect()
     }
 
     /// Replaces a lease. Suspended sessions, whose caches were ignored for a right to buffer, drop them when they resume.

@@ -5,6 +5,7 @@ mod replicas;
 mod scarcity;
 mod sharing;
 mod suspension;
+mod uses;
 
 use super::grants::FIRST_LISTED_MAX;
 use super::*;
@@ -194,7 +195,7 @@ fn the_lock_and_the_pages_of_a_silent_session_are_waited_for_11_s() {
 
     let (mut rig, [waiter, holder]) = with_sessions();
     let inode = rig.mutate(holder, create(b"f", false)).attr.unwrap().inode;
-    ask(&mut rig, holder, read_request::Op::Open(Open { inode, writes: false }));
+    ask(&mut rig, holder, read_request::Op::Open(Open { inode, writes: false, executes: false }));
     let truncate = mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(1), ..SetAttr::default() });
     let changed_s =
         seconds_until(&mut rig, [waiter, holder], false, |rig| rig.try_mutate(waiter, truncate.clone()).is_some());
@@ -241,7 +242,7 @@ fn a_session_at_its_bound_gets_a_lease_only_for_what_it_opens() {
     }
     assert_eq!(look(&mut rig, session, file), Some(false));
     assert_eq!(rig.attendance.leases.rights(SessionId(session), InodeId(file)), Rights::empty());
-    ask(&mut rig, session, read_request::Op::Open(Open { inode: file, writes: false }));
+    ask(&mut rig, session, read_request::Op::Open(Open { inode: file, writes: false, executes: false }));
     assert!(rig.attendance.leases.rights(SessionId(session), InodeId(file)).contains(Rights::READ));
 }
 
@@ -307,8 +308,9 @@ fn a_lock_that_may_have_become_shared_in_a_former_term_is_asked_for_again_before
 fn a_release_does_not_take_what_was_granted_after_it() {
     let (mut rig, [session]) = with_sessions();
     let inode = rig.mutate(session, create(b"f", false)).attr.unwrap().inode;
-    let stamps =
-        [(); 2].map(|()| ask(&mut rig, session, read_request::Op::Open(Open { inode, writes: true })).unwrap().stamp);
+    let stamps = [(); 2].map(|()| {
+        ask(&mut rig, session, read_request::Op::Open(Open { inode, writes: true, executes: false })).unwrap().stamp
+    });
     let left = stamps.map(|stamp| {
         watch(
             &mut rig,

@@ -33,11 +33,13 @@ impl Lessor<'_> {
         }
         watch.done.iter().for_each(|stamp| _ = self.acknowledge(session, *stamp));
         watch.kept.iter().for_each(|kept| self.keep(session, kept));
+        watched.census = watch.references.as_ref().and_then(|references| self.survey(session, references));
         let holder = self.all.holders.get_mut(&session)?;
         if watch.number < holder.last_watch.0 {
             // Given up by its client, whose connection has only so many places.
             return Some(watched);
         }
+        holder.programs.clone_from(&watch.programs);
         if watch.number > holder.last_watch.0 && holder.last_watch.1 {
             self.all.stirred |= 1 << lane_of(session);
         }
@@ -51,7 +53,7 @@ impl Lessor<'_> {
         {
             recall.name = "?".into();
         }
-        let has_heard = watch.barriers.is_none_or(|it| it.heard == self.table.barrier());
+        let has_heard = watch.barriers.is_none_or(|it| it.heard == self.table.barrier()) && watched.census.is_none();
         let is_kept = has_heard && watched.recalls.is_empty() && watch.may_wait && waited.ms() < RENEWAL_MS;
         holder.last_watch = (watch.number, is_kept);
         holder.is_leaving = watch.is_leaving;

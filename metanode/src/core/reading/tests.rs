@@ -23,7 +23,7 @@ fn read(rig: &mut Rig, session: u64, op: Op) -> ReadResponse {
 }
 
 fn open(inode: u64) -> Op {
-    Op::Open(Open { writes: false, inode })
+    Op::Open(Open { writes: false, executes: false, inode })
 }
 
 #[test]

@@ -19,7 +19,7 @@ const GUESTS: &[Claim] = &claims![
 /// The variable by which a mount does without capabilities.
 const DISABLE: &str = "HOLDFAST_FUSE_DISABLE";
 /// Those that the mount uses, and that are younger than Linux 5.14.
-const AFTER_5_14: &str = "HAS_EXPIRE_ONLY,DIRECT_IO_ALLOW_MMAP,HAS_RESEND";
+const AFTER_5_14: &str = "HAS_EXPIRE_ONLY,DIRECT_IO_ALLOW_MMAP,HAS_RESEND,ALLOW_IDMAP,NOTIFY_PRUNE";
 /// It stops the processes of the metanodes, and so needs a full cluster.
 const NEEDS_PROCESSES: &str = "a_call_that_waits_for_the_cluster";
 /// POSIX tests that cannot pass before Linux 6.6.
@@ -47,7 +47,9 @@ pub(crate) fn prepare() {
 }
 
 fn the_mount_works_without_the_capabilities_that_linux_5_14_lacks(_: &mut Room) {
-    for suite in [&["page_cache"][..], &["recalls", "a_bind_mount_and_an_overlay_stay"]] {
+    for suite in
+        [&["page_cache"][..], &["recalls", "a_bind_mount_and_an_overlay_stay"], &["containers", "a_bound_file"]]
+    {
         let run = Run::new(std::env::current_exe().unwrap()).args(suite).env(DISABLE, AFTER_5_14);
         // The filter that selected this test must not apply to them.
         let results = run.env("HOLDFAST_TEST_FILTER", "").limit(seconds(420)).ok();
@@ -78,7 +80,14 @@ fn run_long_suites(room: &Room, series: &'static str, skipped: &[&str]) {
         [&[NEEDS_PROCESSES][..], skipped].concat().join(" --skip ")
     );
     let on_full_cluster = format!("HOLDFAST_TEST_SMALL= e2e posix {NEEDS_PROCESSES}");
-    let lines = ["e2e page_cache", &posix, &on_full_cluster, "HOLDFAST_TEST_WHOLE=1 e2e two_mounts", "e2e torture fsx"];
+    let lines = [
+        "e2e page_cache",
+        "e2e containers",
+        &posix,
+        &on_full_cluster,
+        "HOLDFAST_TEST_WHOLE=1 e2e two_mounts",
+        "e2e torture fsx",
+    ];
     Guest { series, processor: "max" }.run(&lines, &room.local_directory(), seconds(7200));
 }
 

@@ -118,6 +118,7 @@ pub const FOUND: &[Bug<'static>] = &[
     bug("metanode-SharedChunksFreed", &[], "contents after entry"),
     bug("metanode-SilenceConfirms", &[], "is forgotten, and disk"),
     bug("metanode-StaleChoicesTaken", &[Moves, Joins, Twins, ShortGrace, TwoOpenSlots, Brief], "are on one host"),
+    bug("metanode-ReferencesIgnored", &[Sharing, Brief], "while a kernel refers to it"),
     bug("metanode-BypassedConfirmed", &[Sharing, Silence, Brief], "stale "),
     bug("metanode-SuspendedCachesKept", &[Sharing, OnlyCaches, Silence, Brief], "stale attributes"),
     bug("metanode-SuspendedWritersIgnored", &[Sharing, Silence, Brief], "stale page"),

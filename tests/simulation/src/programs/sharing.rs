@@ -2,6 +2,7 @@
 
 use holdfast_common::{InodeId, OrderedSet, Owner};
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_client::{Error, FileHandle, Lock, NewNode, OpenMode, WriteAt};
 
@@ -16,6 +17,9 @@ const CHANGE_PAUSE_MS: u64 = 4_000;
 const LOOK_PAUSE_MS: u64 = 300;
 /// So many that some are first changed while the other client is suspended.
 const CACHED_INODES: usize = 32;
+
+/// A mount that was just renewed has at least this long to report a reference.
+const REPORT_TIME: Duration = Duration::from_secs(7);
 
 /// Runs until the programs are to stop.
 pub(crate) async fn share(mut desk: Desk) {
@@ -41,6 +45,7 @@ pub(crate) async fn share(mut desk: Desk) {
         write_regions(process(), kernel, top, "regions0"),
         write_regions(process(), kernel, top, "regions1"),
         write_regions(process(), kernel, top, "regions2"),
+        bind_and_remove(process(), kernel, stage),
     );
     hear_losses(&desk, file).await;
 }
@@ -130,6 +135,29 @@ async fn stat(desk: &Desk, kernel: &Model, inode: InodeId) {
 }
 
 /// In pressed runs each client extends a file of its own, and looks at the sizes of all.
+/// A file outlives its name while the kernel refers to it. The final checks find it if it stays afterwards.
+async fn bind_and_remove(mut desk: Desk, kernel: &Model, directory: InodeId) {
+    while desk.goes_on() {
+        let name = format!("bound{}", desk.truth().sharing.number());
+        let inode = make(&desk, directory, &name, NewNode::File).await;
+        desk.runtime.sleep(Duration::from_secs(2)).await;
+        let (began, session, crashes_count) = (desk.runtime.now(), session_of(&desk.fs), desk.fs.crashes_count());
+        let is_renewed = desk.fs.current().lend_attributes(inode).is_some();
+        kernel.set_bound(inode, true);
+        let _ = desk.fs.unlink(directory, name.as_bytes()).await;
+        desk.pause(CHANGE_PAUSE_MS).await;
+        let is_heard =
+            is_renewed && desk.runtime.now() < began + REPORT_TIME && desk.fs.crashes_count() == crashes_count;
+        let truth = desk.truth();
+        let is_excused = !is_heard || !truth.is_unbroken(session) || !truth.is_coherent();
+        assert!(
+            is_excused || truth.log.table().get_attr(inode).is_ok(),
+            "inode {inode} was reaped while a kernel refers to it"
+        );
+        kernel.set_bound(inode, false);
+    }
+}
+
 async fn use_sizes(mut desk: Desk, kernel: &Model, top: InodeId) {
     if !desk.truth().sharing.is_pressed {
         return;

@@ -62,7 +62,7 @@ impl Core {
         let opening = self.session.inodes.begin_opening();
         let name = self.files.looked_up.name_of(inode).cloned();
         self.operations.set(op, State::Opening(mode, name));
-        let question = read_request::Op::Open(Open { inode: inode.0, writes: mode.write });
+        let question = read_request::Op::Open(Open { inode: inode.0, writes: mode.write, executes: false });
         match self.cache.answer(&question, self.rules.is_frozen(), self.now) {
             Some(answer) => self.open_answered(op, opening, answer),
             None => _ = self.ask(question, Asker::Open(op, opening)),
@@ -127,6 +127,7 @@ impl Core {
     pub(in crate::core) fn release_handle(&mut self, handle: FileHandle) -> Result<InodeId, Error> {
         let was_writer = self.files.file(handle)?.mode.write;
         let inode = self.files.close(handle)?;
+        self.end_program(handle);
         if was_writer {
             self.asyncdirs.note_close(inode);
         }

@@ -31,8 +31,9 @@ impl Core {
     /// Files, leases and loans must have been restored, because the recalls start again.
     pub(in crate::core) fn restore_watch(&mut self, saved: SavedWatch) {
         let SavedWatch { term, attach, heard, done, recalls, settling, next_number, .. } = saved;
-        let is_on = self.recalls.is_on;
-        self.recalls = Recalls { is_on, term, attach: attach.into(), done, next_number, ..Recalls::default() };
+        let (is_on, references) = (self.recalls.is_on, self.recalls.references.take());
+        self.recalls =
+            Recalls { is_on, term, attach: attach.into(), done, next_number, references, ..Recalls::default() };
 
         recalls.into_iter().for_each(|recall| self.begin_recall(recall));
         self.recalls.heard = heard;

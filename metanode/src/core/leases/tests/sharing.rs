@@ -62,7 +62,7 @@ fn shared_file() -> (Rig, [u64; 2], u64) {
     let (mut rig, [first, second]) = with_fine_sessions();
     let inode = rig.mutate(first, create(b"f", true)).attr.unwrap().inode;
     rig.mutate(first, mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(SIZE_BYTES), ..SetAttr::default() }));
-    while ask(&mut rig, second, read_request::Op::Open(Open { inode, writes: true })).is_none() {
+    while ask(&mut rig, second, read_request::Op::Open(Open { inode, writes: true, executes: false })).is_none() {
         obey(&mut rig, first);
     }
     (rig, [first, second], inode)

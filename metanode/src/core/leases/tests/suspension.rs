@@ -131,13 +131,14 @@ fn a_writer_does_not_end_a_reader_which_hears_of_it_when_it_resumes() {
     let mut pair = Pair::new();
     let (inode, Pair { silent, other, .. }) = (pair.file(false), &pair);
     let (silent, other) = (*silent, *other);
-    ask(&mut pair.rig, silent, read_request::Op::Open(Open { inode, writes: false }));
+    ask(&mut pair.rig, silent, read_request::Op::Open(Open { inode, writes: false, executes: false }));
     let truncate = mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(1), ..SetAttr::default() });
     let is_settled = |rig: &mut Rig| rig.view().leases(|it| it.is_settled(SessionId(other), InodeId(inode), u64::MAX));
     let changed_s = pair.seconds_until(|rig| rig.try_mutate(other, truncate.clone()).is_some());
     assert_eq!(changed_s + pair.seconds_until(is_settled), 11);
     (0..3).for_each(|_| drop(pair.rig.mutate(other, truncate.clone())));
-    let opened = ask(&mut pair.rig, other, read_request::Op::Open(Open { inode, writes: true })).unwrap();
+    let opened =
+        ask(&mut pair.rig, other, read_request::Op::Open(Open { inode, writes: true, executes: false })).unwrap();
     assert!(!opened.grants[0].is_shared && Rights::from_bits_truncate(opened.grants[0].rights) == Rights::EXCLUSIVE);
     pair.pass(300);
     assert!(pair.resumes());
@@ -181,10 +182,11 @@ fn a_new_leader_confirms_a_silent_session_unless_it_held_what_another_has_used()
 fn a_file_that_a_suspended_reader_has_locked_is_not_leased_exclusively() {
     let mut pair = Pair::new();
     let (inode, silent, other) = (pair.file(false), pair.silent, pair.other);
-    ask(&mut pair.rig, silent, read_request::Op::Open(Open { inode, writes: false }));
+    ask(&mut pair.rig, silent, read_request::Op::Open(Open { inode, writes: false, executes: false }));
     try_lock(&mut pair.rig, silent, 1, Lock { inode, ..Lock::default() });
     pair.pass(20);
-    let opened = ask(&mut pair.rig, other, read_request::Op::Open(Open { inode, writes: true })).unwrap();
+    let opened =
+        ask(&mut pair.rig, other, read_request::Op::Open(Open { inode, writes: true, executes: false })).unwrap();
     assert!(opened.grants[0].is_shared);
 }
 

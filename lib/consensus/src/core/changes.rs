@@ -58,10 +58,14 @@ impl<P, R> GroupCore<P, R> {
         }
     }
 
-    /// Hands over as soon as a silent successor would have been noticed.
+    /// Hands over as soon as a silent successor would have been noticed. A voter with more of the log is preferred to `to`, because
+    /// this leader may be unable to send the rest.
     pub(crate) fn yield_to(&mut self, now: u64, to: NodeId, out: &mut Effects<P, R>) {
         if self.leads() && self.is_course_settled() {
-            self.hand_over_to(now, to, out);
+            let matched = |voter: &ReplicaId| self.raw.raft.prs().get(voter.0).map_or(0, |progress| progress.matched);
+            let others = self.members.voters.iter().filter(|voter| **voter != self.id);
+            let best = others.max_by_key(|voter| (matched(voter), voter.node() == to));
+            self.hand_over_to(now, best.map_or(to, |voter| voter.node()), out);
             let pace = || Pace { silent_ticks: 0, steady_ticks: STEADY_TICKS - SILENT_TICKS };
             self.course.others.extend(self.course.successor.map(|(voter, _)| (voter, pace())));
         }

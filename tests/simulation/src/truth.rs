@@ -409,6 +409,7 @@ impl Truth {
                     assert!(!told, "inode {inode} was reaped while the create that opens it is being answered");
                 }
             }
+            Some(Op::MarkSessions(marks)) => self.check_confirmed(&marks.unmarked),
             Some(Op::ExpireSessions(expire)) => {
                 for session in &expire.sessions {
                     let counted = self.leases.expired(*session, self.now, self.names.has_session(*session));

@@ -119,7 +119,7 @@ pub const FOUND: &[Bug<'static>] = &[
     bug("metanode-SilenceConfirms", &[], "is forgotten, and disk"),
     bug("metanode-StaleChoicesTaken", &[Moves, Joins, Twins, ShortGrace, TwoOpenSlots, Brief], "are on one host"),
     bug("metanode-ReferencesIgnored", &[Sharing, Brief], "while a kernel refers to it"),
-    bug("metanode-BypassedConfirmed", &[Sharing, Silence, Brief], "stale "),
+    bug("metanode-BypassedConfirmed", &[Sharing, Silence, Brief], "was confirmed after"),
     bug("metanode-SuspendedCachesKept", &[Sharing, OnlyCaches, Silence, Brief], "stale attributes"),
     bug("metanode-SuspendedWritersIgnored", &[Sharing, Silence, Brief], "stale page"),
     bug("metanode-SweptClearsAll", &[Files, DatanodeFaults], "contents after entry"),

@@ -307,7 +307,7 @@ async fn hold(desk: &mut Desk, session: u64) {
         let mut truth = desk.truth();
         let other = std::mem::replace(&mut truth.sharing.locker, session);
         assert!(
-            !truth.names.has_session(other) || !truth.is_coherent(),
+            !truth.names.has_session(other) || !truth.is_coherent() || truth.passes_over(other),
             "sessions {other} and {session} hold the same lock"
         );
         truth.sharing.locks_count += 1;

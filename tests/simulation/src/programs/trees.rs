@@ -210,12 +210,14 @@ async fn look(desk: &mut Desk, number: u32) -> Option<()> {
     let (places, returned) = desk.truth().trees.live.get(&number).map(|tree| (tree.places.clone(), tree.returned))?;
     let place = &places[desk.random.index(places.len())];
     let seen = find(desk, place).await.ok()?.map(|found| found.uid);
-    let truth = desk.truth();
-    let states = &truth.trees.live.get(&number).filter(|_| truth.is_coherent())?.states[returned..];
+    let mut truth = desk.truth();
+    let tree = truth.trees.live.get(&number).filter(|_| truth.is_coherent())?;
+    let (session, states) = (tree.session, tree.states[returned..].to_vec());
     // As in stat(2), the attributes may be from after the name was resolved.
     let mut owners = std::iter::successors(Some(seen), |owner| truth.trees.replaced.get(&(*owner)?).copied().map(Some));
+    let is_seen = owners.any(|owner| states.iter().any(|state| state.get(place) == owner.as_ref()));
     assert!(
-        owners.any(|owner| states.iter().any(|state| state.get(place) == owner.as_ref())),
+        is_seen || truth.passes_over(session),
         "client {}: a change that has returned is not seen: {place:?} has {seen:?} in {states:?}",
         desk.client
     );

@@ -38,6 +38,8 @@ pub(crate) struct Sharing {
     pub(crate) heirs: OrderedMap<u64, u64>,
     /// The last time at which a leader had each session suspended.
     pub(crate) suspended_at: OrderedMap<u64, u64>,
+    /// Marked sessions whose locks or unflushed changes others have passed over. They must never be confirmed.
+    passed_over: OrderedSet<u64>,
     /// Session that holds the lock.
     pub(crate) locker: u64,
     /// Records that were appended and synced.
@@ -117,13 +119,27 @@ impl Truth {
         let least = if may_be_lost { before.shown } else { before.returned };
         let what = if matches!(cell, Cell::Page(..)) { "page" } else { "attributes" };
         assert!(
-            value >= least || !self.is_coherent(),
+            value >= least
+                || !self.is_coherent()
+                || (is_data && value >= before.shown && self.passes_over(before.session)),
             "client {client}: stale {what}: {cell:?} has {value}, after {before:?}"
         );
         if client != before.writer && !self.sharing.written.contains(&(cell, value, client)) && value <= before.returned
         {
             self.sharing.registers.entry(cell).and_modify(|register| register.shown = register.shown.max(value));
         }
+    }
+
+    /// Another client has acted as if a session had ended. That is right only if the table has marked it (decision 37).
+    pub(crate) fn passes_over(&mut self, session: u64) -> bool {
+        let is_marked = self.log.table().marked_term(holdfast_common::SessionId(session)) != 0;
+        self.sharing.passed_over.extend(is_marked.then_some(session));
+        is_marked
+    }
+
+    pub(super) fn check_confirmed(&self, sessions: &[u64]) {
+        let wrong = sessions.iter().find(|it| self.sharing.passed_over.contains(it) && self.names.has_session(**it));
+        assert!(wrong.is_none(), "session {wrong:?} was confirmed after others had passed over what it held");
     }
 
     /// A leader has these sessions suspended.

@@ -45,6 +45,21 @@ def test_each_pod_chooses_whether_its_group_gets_existing_files():
     assert Pod(name).run("stat -c %a /data/key") == "660\n"
 
 
+def test_a_pod_with_a_user_namespace_shares_a_claim():
+    handlers = get("node", "node")["status"].get("runtimeHandlers", [])
+    if KERNEL < (6, 12) or not any(it["features"].get("userNamespaces") for it in handlers):
+        pytest.skip("needs Linux 6.12, containerd 2.0 and runc 1.2")
+    name = claim("mapped")
+    root = Pod(name, host_users=False, runAsUser=0, runAsGroup=0)
+    assert root.run("cat /proc/self/uid_map").split()[1] != "0"
+    root.run("cd /data; echo secret > root; chmod 600 root; echo given > given; chown 7:7 given; chmod 4755 given")
+    for pod in Pod(name, host_users=False, fsGroup=None), Pod(name, fsGroup=None):
+        assert pod.run("cd /data; stat -c '%u %a' root given; cat given; ! cat root") == "0 600\n7 4755\ngiven\n"
+    root.run("install -d -o 65534 /data/own")
+    Pod(name, host_users=False, fsGroup=None).run("echo written > /data/own/file; sync /data/own/file")
+    assert Pod(name).run("cd /data/own; stat -c %u file; cat file") == "65534\nwritten\n"
+
+
 def test_a_pod_uses_s3_with_the_key_of_the_chart(data):
     pod = Pod()
     pod.s3(f"{data.bucket}/greeting", "-X PUT -H 'content-type: text/plain' -d hello")

@@ -46,7 +46,7 @@ def claim(name, mode="ReadWriteMany", **fields):
 class Pod:
     """An unprivileged pod, with the claim at /data and the chart's S3 key. It is never restarted."""
 
-    def __init__(self, claim=None, script="sleep infinity", **security):
+    def __init__(self, claim=None, script="sleep infinity", host_users=True, **security):
         self.name = f"pod-{uuid.uuid4().hex[:8]}"
         container = {
             "name": "main",
@@ -59,6 +59,7 @@ class Pod:
             "containers": [container],
             "volumes": [{"name": "data", "persistentVolumeClaim": claim and {"claimName": claim}}],
             "securityContext": {"runAsUser": NOBODY, "runAsGroup": NOBODY, "fsGroup": NOBODY} | security,
+            "hostUsers": host_users,
             "restartPolicy": "Never",
             "terminationGracePeriodSeconds": 1,
         }

@@ -453,8 +453,8 @@ impl Operations for Adapter {
         if self.is_write_back(call) {
             return Ok(());
         }
-        self.file_system.sync_all().await.map_err(errno)?;
-        self.check_sync(call, None)
+        let losses = Box::pin(self.file_system.sync_and_report(call.is_resent())).await.map_err(errno)?;
+        if losses.data.is_empty() && losses.operations.is_none() { Ok(()) } else { Err(Errno::EIO) }
     }
 
     async fn statfs(&self, call: &Call, (): ()) -> Result<Space> {

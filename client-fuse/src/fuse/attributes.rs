@@ -1,7 +1,7 @@
 //! Changes of attributes: chmod(2), chown(2), truncation and times.
 
 use super::convert::{self, errno};
-use super::{Adapter, ownership};
+use super::{Adapter, caller, ownership};
 use holdfast_client::{Attributes, FileHandle, SetAttributes, XattrMode};
 use holdfast_common::InodeId;
 use holdfast_common::limits::CAPABILITY_XATTR;
@@ -20,10 +20,12 @@ impl Adapter {
         self.check_squashed_change(call, &changes).await?;
         let kept = self.copy_ups.lock().change(node, call.thread(), &changes);
         changes.kill_suid_sgid &= kept.is_none();
-        if changes.size_bytes.is_some()
-            && self.caches.nodes.lock().told(node).is_none_or(|it| it.mode & EXECUTABLE != 0)
-        {
-            Box::pin(self.file_system.check_not_running(inode)).await.map_err(errno)?;
+        if changes.size_bytes.is_some() {
+            let mode = self.caches.nodes.lock().told(node).map_or(u32::MAX, |it| it.mode);
+            changes.kill_suid_sgid = changes.kill_suid_sgid || caller::must_clear_suid_sgid(call, mode);
+            if mode & EXECUTABLE != 0 {
+                Box::pin(self.file_system.check_not_running(inode)).await.map_err(errno)?;
+            }
         }
         let _resize = changes.size_bytes.map(|size_bytes| self.resize_to(inode, size_bytes));
         let changed = self.shown(&self.set_attributes(call, inode, changes).await?);

@@ -3,6 +3,7 @@
 //! Requests carry no groups and no capabilities. Once ID-mapped mounts are allowed, most carry no ids either.
 
 use crate::mountinfo;
+use holdfast_common::mode::SUID_SGID;
 use holdfast_fuse::Call;
 use std::fs;
 
@@ -26,6 +27,14 @@ pub(super) fn is_root(call: &Call) -> bool {
     ids(call).is_some_and(|(uid, _)| uid == 0)
 }
 
+/// Whether a file has suid or sgid, and the calling thread may not keep them while it changes the contents.
+///
+/// The kernel's flag is not enough: an overlay makes the change with the capabilities of whoever mounted it.
+pub(super) fn must_clear_suid_sgid(call: &Call, mode: u32) -> bool {
+    mode & SUID_SGID != 0
+        && Caller::of_thread(call).is_some_and(|it| it.is_contained() || !it.is_capable(Capability::Fsetid))
+}
+
 /// Whether the request may have come through an ID-mapped mount, so that the thread's ids may not be those on the volume.
 pub(super) fn may_be_mapped(call: &Call) -> bool {
     call.ids().is_none() && mountinfo::has_mapped_volume(call.thread())
@@ -44,14 +53,17 @@ pub(super) struct Caller {
 impl Caller {
     /// Nothing if the thread cannot be seen. The kernel's checks then stand.
     pub(super) fn of(call: &Call) -> Option<Self> {
+        // An overlay and the kernel's NFS server ask under other credentials than their thread's.
+        Self::of_thread(call).filter(|caller| call.ids().is_none_or(|(uid, _)| uid == caller.uid))
+    }
+
+    fn of_thread(call: &Call) -> Option<Self> {
         let read = |process: &str, file| {
             fs::read(format!("/proc/{process}/{file}")).ok().map(|text| String::from_utf8_lossy(&text).into_owned())
         };
         let thread = call.thread().to_string();
         let uid_map = read(&thread, "uid_map").filter(|map| Some(map) != read("self", "uid_map").as_ref());
-        // An overlay and the kernel's NFS server ask under other credentials than their thread's.
-        let caller = Self::parse(&read(&thread, "status")?, uid_map.as_deref())?;
-        call.ids().is_none_or(|(uid, _)| uid == caller.uid).then_some(caller)
+        Self::parse(&read(&thread, "status")?, uid_map.as_deref())
     }
 
     fn parse(status: &str, uid_map: Option<&str>) -> Option<Self> {
@@ -82,6 +94,11 @@ impl Caller {
         // A rootless container maps its maker alone. An overlay acts with that one's capabilities, whatever the thread has left.
         let rules = map.iter().any(|[there, here, count]| *here == u64::from(self.uid) && (*there == 0 || *count == 1));
         (is_capable || rules) && map.iter().any(|[_, here, count]| (*here..here + count).contains(&owner.into()))
+    }
+
+    /// Whether it is in a user namespace other than ours.
+    pub(super) fn is_contained(&self) -> bool {
+        self.uid_map.is_some()
     }
 
     /// Whether it is root in a user namespace other than ours.

@@ -1,6 +1,7 @@
 //! Requests about the content of open files, and how each handle uses the kernel's page cache.
 
 use super::Adapter;
+use super::caller;
 use super::convert::{self, errno, handle};
 use super::ownership;
 use super::page_cache::Growth;
@@ -142,7 +143,8 @@ impl Adapter {
         let flags = if write.is_cached && !mode.append { InodeFlags::empty() } else { known.flags };
         let appends = matches!(at, WriteAt::End { .. });
         let end = write.offset.saturating_add(length_bytes as u64);
-        let (offset, kills) = (write.offset, write.kill_suid_sgid);
+        let offset = write.offset;
+        let kills = write.kill_suid_sgid || (!write.is_cached && caller::must_clear_suid_sgid(call, known.mode));
         if !flags.allow_write(appends) {
             return Err(Errno::EPERM);
         }

@@ -28,7 +28,7 @@ struct Node {
 enum Details {
     /// A regular file's directories and names, if those are tracked.
     Names(Vec<(NodeId, Bytes)>),
-    /// The table frees other inodes with their last name, so their attributes are kept.
+    /// The census covers only regular files, so the attributes of other inodes are kept.
     Attributes(Box<Attributes>),
 }
 

@@ -7,6 +7,7 @@
 use super::Adapter;
 use super::caller::{self, Caller, Capability};
 use super::convert::errno;
+use super::nodes::Told;
 use bytes::Bytes;
 use holdfast_client::{Attributes, Error, FileSystem, NewMode, NodeKind, SetAttributes, SetTime};
 use holdfast_common::mode::{SET_GID, SUID_SGID, without_suid_sgid};
@@ -26,13 +27,13 @@ impl Adapter {
         if !(gives_away || gives_time || set.mode.is_some()) {
             return file_system.set_attributes(inode, set).await.map_err(errno);
         }
-        let unjudged = |if_owner| file_system.set_attributes(inode, SetAttributes { if_owner, ..set });
-        if let Some(outcome) = self.change_unjudged(call, inode, gives_away, unjudged).await {
-            return outcome;
-        }
         // Otherwise the kernel takes suid and sgid away by a chmod in the name of whoever writes.
         let is_told_to_kill = self.capabilities.contains(Capabilities::HANDLE_KILLPRIV_V2);
         let may_kill = gives_away && (set.kill_suid_sgid || !is_told_to_kill);
+        let unjudged = |if_owner| file_system.set_attributes(inode, SetAttributes { if_owner, ..set });
+        if let Some(outcome) = self.change_unjudged(call, inode, may_kill, unjudged).await {
+            return outcome;
+        }
         let judge = |found: Attributes| {
             let left =
                 Some(without_suid_sgid(found.mode)).filter(|left| *left != found.mode && found.kind == NodeKind::File);
@@ -73,12 +74,11 @@ impl Adapter {
         &self,
         call: &Call,
         inode: InodeId,
-        gives_away: bool,
+        may_kill: bool,
         change: impl Fn(Option<Owner>) -> Change,
     ) -> Option<Result<T>> {
-        let told = call.ids().is_none().then(|| self.caches.nodes.lock().told(self.caches.node(inode))).flatten();
         // Whether a chown(2) keeps sgid depends on the caller's groups.
-        if let Some(told) = told.filter(|it| !it.is_doubtful && (!gives_away || it.mode & SET_GID == 0)) {
+        if let Some(told) = self.checked_by_kernel(call, inode).filter(|it| !may_kill || it.mode & SET_GID == 0) {
             match change(Some(told.owner)).await {
                 Err(error) if error.is_outdated() => {}
                 outcome => return Some(outcome.map_err(errno)),
@@ -87,12 +87,19 @@ impl Adapter {
         if caller::is_root(call) { Some(change(None).await.map_err(errno)) } else { None }
     }
 
+    /// The attributes against which the kernel has checked a request without ids, if that is certain.
+    fn checked_by_kernel(&self, call: &Call, inode: InodeId) -> Option<Told> {
+        let told = call.ids().is_none().then(|| self.caches.nodes.lock().told(self.caches.node(inode))).flatten();
+        told.filter(|it| !it.is_doubtful)
+    }
+
     fn check_owner(&self, call: &Call, found: &Attributes, instead: Capability) -> Result<()> {
         let may = |it: Caller| {
             it.uid == found.uid || it.has(instead, found.uid) || self.may_as_mapped(call, found, &it, instead)
         };
         let is_owner = call.ids().is_some_and(|(uid, _)| uid == found.uid);
-        if is_owner || Caller::of(call).is_none_or(may) { Ok(()) } else { Err(Errno::EPERM) }
+        let is_checked = self.checked_by_kernel(call, found.inode).is_some_and(|it| it.owner == owner_of(found));
+        if is_owner || is_checked || Caller::of(call).is_none_or(may) { Ok(()) } else { Err(Errno::EPERM) }
     }
 
     /// Only the kernel knows the map of a mount. Its verdict stands once it has been told the current owner.
@@ -155,10 +162,11 @@ fn owner_of(found: &Attributes) -> Owner {
 
 /// Sgid is for members of the group.
 fn loses_sgid(call: &Call, found: &Attributes, mode: u32) -> bool {
-    let is_stranger =
-        |it: Caller| it.gid != found.gid && !it.groups.contains(&found.gid) && !it.has(Capability::Fsetid, found.uid);
+    let is_stranger = |it: Caller| {
+        let may_keep = it.gid == found.gid || it.groups.contains(&found.gid) || it.has(Capability::Fsetid, found.uid);
+        !(may_keep || (it.is_contained() && caller::may_be_mapped(call)))
+    };
     mode & SET_GID != 0
         && call.ids().is_none_or(|(_, gid)| gid != found.gid)
         && Caller::of(call).is_some_and(is_stranger)
-        && !caller::may_be_mapped(call)
 }

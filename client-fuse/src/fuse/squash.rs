@@ -45,7 +45,8 @@ impl Adapter {
     /// Whether a change of this file's contents clears suid and sgid.
     pub(super) fn kills_suid_sgid(&self, call: &Call, file: &Attributes) -> bool {
         let is_worth_asking = call.ids().is_some() || file.mode & SUID_SGID != 0;
-        self.file_system.squashes_root() || !(is_worth_asking && caller::is_root(call))
+        let is_root = is_worth_asking && caller::is_root(call);
+        self.file_system.squashes_root() || !is_root || caller::must_clear_suid_sgid(call, file.mode)
     }
 
     /// Whether the caller may change the flags of chattr(1). The kernel checks that from Linux 5.13 on, long before it omitted ids.

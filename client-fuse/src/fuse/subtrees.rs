@@ -53,8 +53,8 @@ impl Adapter {
 
     async fn check_bypass(&self, call: &Call, by: Option<&Requester>) -> Result<()> {
         let is_known = by.is_some_and(|it| !it.has_unknown_groups)
-            && Caller::of(call).is_some_and(|it| it.has_usual_capabilities())
-            && !caller::may_be_mapped(call);
+            && Caller::of(call)
+                .is_some_and(|it| it.has_usual_capabilities() && (it.uid == 0 || !caller::may_be_mapped(call)));
         if !is_known || !shares_confinement(call.thread()) {
             return Err(Errno::EPERM);
         }

@@ -1,6 +1,6 @@
 //! Directories, FIFOs, sockets, devices and symbolic links that are removed while the kernel refers to them.
 //!
-//! The table frees them at once, and answers STALE. A local file system shows them without links, and a directory as empty.
+//! The leader frees them without asking the mounts, and then answers STALE. A local file system shows them without links, and a directory as empty.
 //! Programs such as `rm -f` ignore only ENOENT. Regular files stay in the table instead (decision 14).
 
 use super::Adapter;

@@ -39,4 +39,4 @@ pub mod workload;
 
 pub use cluster::{Cluster, Mounted};
 pub use command::Run;
-pub use room::{Claim, Room, needing};
+pub use room::{Claim, Room, is_linux, needing};

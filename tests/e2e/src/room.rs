@@ -41,6 +41,13 @@ pub fn needing(what: &'static str, is_present: bool, claims: &[Claim]) -> Vec<Cl
     claims.iter().map(|claim| Claim { lacks: claim.lacks.or((!is_present).then_some(what)), ..*claim }).collect()
 }
 
+/// Whether the kernel has at least this version.
+#[must_use]
+pub fn is_linux(major: u32, minor: u32) -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("/proc is mounted");
+    release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).ge([major, minor])
+}
+
 /// `claims![seconds => function, ...]`: the functions' names are the claims.
 #[macro_export]
 macro_rules! claims {

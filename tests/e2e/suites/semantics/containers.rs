@@ -4,7 +4,7 @@ mod id_mapping;
 
 use holdfast_tests::posix::Mapping;
 use holdfast_tests::wait::{for_state, seconds};
-use holdfast_tests::{Claim, Room, Run, claims, needing, suite_folder};
+use holdfast_tests::{Claim, Room, Run, claims, is_linux, needing, suite_folder};
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -22,11 +22,6 @@ pub(crate) fn claims() -> Vec<Claim> {
     let syncs =
         needing("Linux 6.18 and loop devices", is_linux(6, 18) && Path::new("/dev/loop-control").exists(), SYNCS);
     [CLAIMS, &syncs, &needing("Linux 6.12", is_linux(6, 12), id_mapping::CLAIMS)].concat()
-}
-
-fn is_linux(major: u32, minor: u32) -> bool {
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    Vec::from_iter(release.split(['.', '-']).take(2).flat_map(str::parse::<u32>)) >= vec![major, minor]
 }
 
 /// Runs a script of `containers/` in a local directory and a mount namespace of its own, with the two mounts in `A` and `B`.

@@ -3,7 +3,7 @@
 use super::{Kept, PATIENCE, locked, open, text, without_datanodes};
 use holdfast_tests::posix::{errno, space, try_flock, write_sharded, write_synced};
 use holdfast_tests::wait::for_state;
-use holdfast_tests::{Claim, Room, Run, claims, namespace, needing, processes};
+use holdfast_tests::{Claim, Room, Run, claims, is_linux, namespace, needing, processes};
 use nix::sys::signal::Signal;
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -32,12 +32,14 @@ pub(super) fn claims() -> Vec<Claim> {
         120 => a_worker_that_cannot_exit_is_replaced,
         120 => a_late_successor_leaves_the_next_mount_at_its_place_alone,
     ];
-    [&always[..], &needing("Linux 6.9", can_resend(), &resending)].concat()
+    let has_syncfs = is_linux(6, 18) && std::path::Path::new("/dev/loop-control").exists();
+    let syncing = claims![120 => with_syncfs_sync_fails_after_a_loss];
+    let syncing = needing("Linux 6.18 and loop devices", has_syncfs, &syncing);
+    [&always[..], &needing("Linux 6.9", can_resend(), &resending), &syncing].concat()
 }
 
 pub(super) fn can_resend() -> bool {
-    let release = text("/proc/sys/kernel/osrelease".as_ref());
-    release.split('.').map_while(|number| number.parse::<u32>().ok()).ge([6, 9])
+    is_linux(6, 9)
 }
 
 fn on_any_kernel_a_mount_that_cannot_resend_is_mounted_again(room: &mut Room) {
@@ -71,6 +73,17 @@ fn the_loss_of_a_closed_file_is_reported_after_mounting_again(room: &mut Room) {
         kept.crash();
     });
     assert_eq!(errno(open(&kept.point.join("closed")).sync_all()), libc::EIO);
+}
+
+fn with_syncfs_sync_fails_after_a_loss(room: &mut Room) {
+    let kept = Kept::new(room, "noinline,syncfs");
+    write_synced(&kept.point.join("reserves space"), b"x").unwrap();
+    without_datanodes(room.cluster(), || {
+        fs::write(kept.point.join("closed"), "lost").unwrap();
+        kept.crash();
+    });
+    kept.site.fails("LC_ALL=C sync -f m", "Input/output error");
+    kept.site.ok("echo again > m/closed; sync -f m");
 }
 
 fn open_files_survive_a_crash_and_every_loss_is_reported(room: &mut Room) {

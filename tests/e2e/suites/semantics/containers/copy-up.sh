@@ -14,6 +14,10 @@ for name in touched linked moved given; do
     install -o 7 /bin/true lower/$name
     grant lower/$name
 done
+install -d -o 65534 -m 2777 lower/shared
+for name in read written truncated allocated; do
+    install -m 6777 /bin/true lower/shared/$name
+done
 mount -t overlay -o "lowerdir=lower,upperdir=$A/upper,workdir=$A/work" overlay merged
 touch merged/touched
 ln merged/linked merged/second
@@ -23,6 +27,17 @@ for name in touched linked elsewhere; do
 done
 chown 7:0 merged/given
 [ "$(privileges "$B/upper/given")" = "755 7 0" ]
+
+# The overlay acts as root, and the calling thread is not.
+(
+    cd merged || exit
+    setpriv --reuid 7 --regid 7 --clear-groups bash -euc '
+        touch shared/read
+        echo >> shared/written
+        truncate -s 1 shared/truncated
+        fallocate -l 1M shared/allocated'
+)
+[ "$(cd "$B/upper/shared" && stat -c %a . read written truncated allocated | xargs)" = "2777 6777 777 777 777" ]
 
 # One process makes the same calls as a copy-up, with the same owner.
 touch "$A/plain"

@@ -126,8 +126,9 @@ pub(crate) async fn run(Administer { command, admin }: Administer<DedupeCommand>
 
 async fn begin(fs: &FileSystem) -> Result<()> {
     if unless(Code::Exists, fs.manage(Step::Begin(false).into()).await)?.is_none() {
-        // The barrier outlasts the session of a run that has just been killed.
+        // The barrier waits until the session of a killed run is suspended, and listing the sessions ends it.
         let _ = tokio::time::timeout(DEAD_RUN_WAIT, fs.flush_all_mounts()).await;
+        fs.sessions().await?;
         fs.manage(Step::Begin(false).into()).await?;
     }
     Ok(())

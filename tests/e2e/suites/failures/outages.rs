@@ -194,7 +194,7 @@ fn followers_relay_to_a_leader_that_a_client_cannot_reach_and_status_names_each_
     let requests = "ip saddr 10.0.0.4 tcp dport 7401 tcp flags '&' psh != 0";
     hosts.host(leader).ok(&format!("nft add rule ip cuts coming {requests} numgen inc mod 8 == 7 drop"));
     assert_eq!(
-        hosts.host(CLIENT).ok(&ping("map(select(.fault) | [.address, .loses_packets])")),
+        hosts.host(CLIENT).ok(&ping("map(select(.loses_packets) | [.address, .fault != null])")),
         format!("[[\"{host}:7401\",true]]\n")
     );
 }

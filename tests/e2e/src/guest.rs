@@ -18,8 +18,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Programs that the suites need in full. Busybox stands in for all others.
-const PROGRAMS: &str = "bash cat chattr chgrp chmod chown cmp cp dd df diff fallocate find findmnt fsx getfacl getfattr id ln ls lsattr \
-    mkdir mkfifo mount mv rm rsync setfacl setfattr setpriv sh sqlite3 stat sync tail tar timeout touch truncate umount unshare xargs";
+const PROGRAMS: &str = "bash cat chattr chgrp chmod chown cmp cp dd df diff fallocate find findmnt fsx getfacl getfattr id install ln ls \
+    lsattr mkdir mkfifo mount mv nsenter perl rm rsync setfacl setfattr setpriv sh sleep sqlite3 stat sync tail tar timeout touch true \
+    truncate umount unshare xargs";
 /// Modules that the suites need, unless they are built in.
 const MODULES: [&str; 2] = ["fuse", "overlay"];
 /// The locale in which the suites run programs.
@@ -78,8 +79,9 @@ impl Guest {
         PROGRAMS.split_whitespace().chain(["busybox"]).for_each(|name| image.add_installed(name));
         image.add_program(&holdfast_binary(), "holdfast");
         image.add_program(&std::env::current_exe().expect("a process knows its executable"), "e2e");
-        let scripts = crate::paths::suites().join("semantics/torture");
-        image.add(&scripts, &scripts);
+        for scripts in ["semantics/containers", "semantics/torture"].map(|name| crate::paths::suites().join(name)) {
+            image.add(&scripts, &scripts);
+        }
         image.add(&kernel.join("modules"), Path::new("/modules"));
         image.add(Path::new(LOCALE), Path::new(LOCALE));
         image.write("etc/passwd", "root:x:0:0::/:\ndaemon:x:1:1::/:\nnobody:x:65534:65534::/:\n");

@@ -10,7 +10,7 @@ for round in uncached cached; do
     "$A/program" 100 &
     eventually is_running $!
     refused 'Text file busy' cp /bin/true "$B/program"
-    refused 'Text file busy' python3 -c 'import os, sys; os.truncate(sys.argv[1], 1)' "$B/program"
+    refused 'Text file busy' perl -e 'truncate(shift, 1) or die $!' "$B/program"
     "$B/program" 0
     cmp /bin/sleep "$B/program"
     kill $!

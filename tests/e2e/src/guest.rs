@@ -104,6 +104,7 @@ mount -t devtmpfs devtmpfs /dev
 mount -t tmpfs -o size=64G tmpfs /tmp
 ln -s /bin /usr/bin
 ln -s /proc/self/fd /dev/fd
+ln -s fd/1 /dev/stdout
 ln -s /proc/mounts /etc/mtab
 for module in /modules/*.ko; do insmod "$module"; done
 hostname guest

@@ -62,6 +62,9 @@ confine() {
     for directory in tmp lib log; do mount --bind $directory /var/$directory; done
     mount --bind /dev/null /dev/kmsg
     mount -o remount,bind,ro /
+    # A user namespace may mount proc only while an uncovered one exists. Nothing uses this one.
+    mkdir -m 700 /run/uncovered
+    mount --mkdir -t proc proc /run/uncovered/proc
     for path in /proc/sys/*; do [ "$path" = /proc/sys/net ] || mount --bind -o ro "$path" "$path"; done
     # Some of these are common to all network namespaces.
     [ ! -d /proc/sys/net/netfilter ] || mount --bind -o ro /proc/sys/net/netfilter /proc/sys/net/netfilter

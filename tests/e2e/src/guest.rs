@@ -18,7 +18,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Programs that the suites need in full. Busybox stands in for all others.
-const PROGRAMS: &str = "bash cat chattr chgrp chmod chown cmp cp dd df diff fallocate find findmnt fsx getfacl getfattr id install ln ls \
+const PROGRAMS: &str = "bash cat chattr chgrp chmod chown cmp cp dd df diff fallocate find findmnt fsx getfacl getfattr head id install ln ls \
     lsattr mkdir mkfifo mount mv nsenter perl rm rsync setfacl setfattr setpriv sh sleep sqlite3 stat sync tail tar timeout touch true \
     truncate umount unshare xargs";
 /// Modules that the suites need, unless they are built in.

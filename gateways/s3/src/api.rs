@@ -26,7 +26,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_metrics::{Layer, Stopwatch};
 use hyper::header::HeaderValue;
-use hyper::{HeaderMap, Method};
+use hyper::{HeaderMap, Method, Uri};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::{S3, S3Request, S3Response, S3Result, dto, s3_error};
@@ -64,6 +64,7 @@ struct Admitted {
 struct Context<'a> {
     gateway: &'a Arc<Gateway>,
     admitted: Arc<Admitted>,
+    uri: Uri,
     headers: HeaderMap,
     trailers: Option<Trailers>,
     delivery: Option<Delivery>,
@@ -113,7 +114,7 @@ macro_rules! operations {
                 let _measuring = Stopwatch::start(Layer::S3, stringify!($method));
                 let admitted = request.extensions.remove().ok_or_else(|| s3_error!(AccessDenied))?;
                 let (headers, trailers, delivery) = (request.headers, request.extensions.remove(), request.extensions.remove());
-                let context = Context { gateway: &self.0, admitted, headers, trailers, delivery, reply_headers: Mutex::default() };
+                let context = Context { gateway: &self.0, admitted, uri: request.uri, headers, trailers, delivery, reply_headers: Mutex::default() };
                 let output = Box::pin($module::$handler(&context $(, request.$field)?)).await?;
                 Ok(S3Response::with_headers(output, context.into_reply_headers()))
             }

@@ -138,11 +138,21 @@ fn is_passive(content_type: &str) -> bool {
 
 fn parse_policy(encoded: &str) -> Result<PostPolicy, StdError> {
     let text = String::from_utf8(base64_simd::STANDARD.decode_to_vec(encoded.replace(['\r', '\n'], ""))?)?;
+    let mut policy: serde_json::Value = serde_json::from_str(&text)?;
     // s3s also accepts a space between date and time.
-    if serde_json::from_str::<serde_json::Value>(&text)?["expiration"].as_str().is_some_and(|it| it.contains(' ')) {
+    if policy["expiration"].as_str().is_some_and(|it| it.contains(' ')) {
         return Err("the expiration must be in ISO 8601".into());
     }
-    Ok(PostPolicy::from_json(&text)?)
+    // AWS and MinIO accept the limits as strings too.
+    let conditions = policy.get_mut("conditions").and_then(|it| it.as_array_mut()).into_iter().flatten();
+    let ranges = conditions.filter(|it| it[0] == "content-length-range").filter_map(|it| it.as_array_mut());
+    let mut has_strings = false;
+    for limit in ranges.flatten() {
+        if let Some(number) = limit.as_str().and_then(|it| it.parse::<u64>().ok()) {
+            (*limit, has_strings) = (number.into(), true);
+        }
+    }
+    Ok(PostPolicy::from_json(&if has_strings { policy.to_string() } else { text })?)
 }
 
 fn tags(document: &str) -> S3Result<String> {
@@ -154,6 +164,13 @@ fn tags(document: &str) -> S3Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_limits_of_a_size_may_be_strings() {
+        let policy = r#"{"expiration": "2030-01-01T00:00:00Z", "conditions": [["content-length-range", "1", "9"]]}"#;
+        let parsed = parse_policy(&base64_simd::STANDARD.encode_to_string(policy)).unwrap();
+        assert_eq!(parsed.content_length_range(), Some((1, 9)));
+    }
 
     #[test]
     fn an_expiration_must_be_in_iso_8601() {

@@ -7,9 +7,12 @@ use holdfast_admin::Admin;
 use holdfast_control::Duties;
 use parking_lot::Mutex;
 
+use hyper::HeaderMap;
+
 use crate::buckets::Buckets;
 use crate::config::Config;
 use crate::error::Result;
+use crate::guard::header;
 use crate::keys::Keys;
 use crate::loans::Loans;
 use crate::pacing::Pacing;
@@ -28,6 +31,12 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
+    /// The scheme and host by which a client has reached the gateway, perhaps through a proxy.
+    pub(crate) fn origin(&self, headers: &HeaderMap) -> String {
+        let is_secure = self.config.tls.is_some() || header(headers, "x-forwarded-proto") == Some("https");
+        format!("{}://{}", if is_secure { "https" } else { "http" }, header(headers, "host").unwrap_or_default())
+    }
+
     pub(crate) fn new(config: Arc<Config>, admin: Admin) -> Self {
         let keys = Arc::new(Keys::new(admin.clone()));
         let (buckets, pacing) =

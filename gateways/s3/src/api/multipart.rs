@@ -240,7 +240,7 @@ pub(super) async fn complete(
         assembled => assembled?,
     };
     let output = dto::CompleteMultipartUploadOutput {
-        location: Some(format!("/{}/{}", input.bucket, urlencoding::encode(&input.key))),
+        location: Some(context.gateway.origin(&context.headers) + &context.uri.path().replace("%2F", "/")),
         bucket: Some(input.bucket),
         key: Some(input.key),
         e_tag: metadata::etag(&new.record),

@@ -105,7 +105,7 @@ fn part_record(record: &Record, index: usize) -> Record {
     }
 }
 
-/// The bytes that were asked for, unless that is the whole object, and a record with their checksum.
+/// The range or the part that was asked for, and a record with their checksum.
 fn select(entry: &Entry, range: Option<dto::Range>, part: Option<i32>) -> Result<Option<(Range<u64>, Record)>> {
     let sizes = &entry.record.part_sizes;
     match (range, part) {
@@ -121,7 +121,7 @@ fn select(entry: &Entry, range: Option<dto::Range>, part: Option<i32>) -> Result
             Record::default(),
         ))),
         (None, None) => Ok(None),
-        (None, Some(1)) if sizes.is_empty() => Ok(None),
+        (None, Some(1)) if sizes.is_empty() => Ok(Some((0..entry.attr.size_bytes, entry.record.clone()))),
         (None, Some(number)) => {
             let index = usize::try_from(number.saturating_sub(1))
                 .ok()
@@ -165,7 +165,10 @@ fn describe(context: &Context<'_>, entry: &Entry, range: Option<dto::Range>, par
         ("x-amz-expiration", metadata::expiration(context.bucket(), entry)),
         ("x-amz-storage-class", Some(context.bucket().class_of(entry)).filter(|class| class != "STANDARD")),
         ("x-amz-tagging-count", shows_tags.then(|| record.tags.len().to_string())),
-        ("x-amz-mp-parts-count", part.filter(|_| selected.is_some()).map(|_| record.part_sizes.len().to_string())),
+        (
+            "x-amz-mp-parts-count",
+            part.filter(|_| !record.part_sizes.is_empty()).map(|_| record.part_sizes.len().to_string()),
+        ),
     ]);
     if let Some((algorithm, text)) =
         checksum::text_of(summed).filter(|_| context.headers.contains_key("x-amz-checksum-mode"))

@@ -77,9 +77,8 @@ pub(super) async fn upload(router: &Router, mut request: Parts, bucket: &str, bo
     let file = stream::try_unfold(reader, move |reader: Reader| reader.next_piece(least_bytes..=most_bytes)).boxed();
     let mut response = router.call(put, file).await?;
     if response.status().is_success() {
-        let scheme = if router.gateway.config.tls.is_some() { "https" } else { "http" };
-        let (host, path) = (header(&request.headers, "host").unwrap_or_default(), encode(key).replace("%2F", "/"));
-        confirm(&mut response, &form, (bucket, key), &format!("{scheme}://{host}{base}/{path}"));
+        let (origin, path) = (router.gateway.origin(&request.headers), encode(key).replace("%2F", "/"));
+        confirm(&mut response, &form, (bucket, key), &format!("{origin}{base}/{path}"));
     }
     Ok(response)
 }

@@ -122,6 +122,12 @@ def test_completion_shares_the_chunks_of_the_parts(cluster, demo):
         done = demo.complete_multipart_upload(MultipartUpload={"Parts": parts}, **upload)
         assert base64.b64decode(done["ChecksumCRC32"]) == zlib.crc32(b"".join(pieces)).to_bytes(4, "big")
     assert chunks(cluster.mount / "big/file") == before
+    assert done["Location"] == f"{demo.client.meta.endpoint_url}/demo/big/file"
+    demo.put("one-part", b"0123456789")
+    whole = demo.get_object(Key="one-part", PartNumber=1)
+    assert (whole["ResponseMetadata"]["HTTPStatusCode"], whole["ContentRange"]) == (206, "bytes 0-9/10")
+    assert "PartsCount" not in whole
+    demo.delete_object(Key="one-part")
     assert (demo.get("big/file"), demo.get("big/file", PartNumber=2)) == (b"".join(pieces), pieces[1])
     assert list(cluster.mount.glob(".s3/*/*")) == []
 

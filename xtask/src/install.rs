@@ -39,6 +39,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("restic", "restic"),
     ("/usr/share/doc/python3-venv", "python3-venv"),
     ("qemu-img", "qemu-utils"),
+    ("bsdtar", "libarchive-tools"),
     ("nbdcopy", "libnbd-bin"),
     ("openssl", "openssl"),
     ("node", "nodejs"),
@@ -63,6 +64,7 @@ const SERVICES: &[(&str, &[&str])] = &[
     ("samba-testsuite", &["winbind"]),
     ("nfs-ganesha-vfs", &["nfs-ganesha"]),
     ("nfs-kernel-server", &["nfs-server"]),
+    ("radosgw", &["ceph.target"]),
     ("rpcbind", &["rpcbind.socket", "rpcbind"]),
 ];
 
@@ -90,6 +92,9 @@ const LONG_PROGRAMS: &[(&str, &str)] = &[
     ("stress-ng", "stress-ng"),
     ("dbench", "dbench"),
     ("debootstrap", "debootstrap"),
+    ("ceph-mon", "ceph-mon"),
+    ("ceph-osd", "ceph-osd"),
+    ("radosgw", "radosgw"),
 ];
 
 /// Versions of the programs from crates.io are pinned, so that a new release cannot break the tests.
@@ -104,6 +109,7 @@ pub(crate) const MDBOOK: (&str, &[&str]) = ("mdbook", &["mdbook=0.5.2"]);
 const CARGO_DENY_BUILT: (&str, &[&str]) = ("cargo-deny", &["cargo-deny=0.19.0"]);
 const MC: (&str, &[&str]) = ("mc", &["minio-client=2025.08.13.08.35.41"]);
 const MINIO: (&str, &[&str]) = ("minio", &["minio-server=2025.01.20.14.49.07"]);
+const IMPORT_SOURCES: (&str, &[&str]) = ("weed", &["seaweedfs=4.18", "garage=2.2.0"]);
 const KUBERNETES: (&str, &[&str]) =
     ("kube-apiserver", &["kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]);
 const KUBERNETES_NODE: &[&str] = &["kubernetes-node=1.34.3", "coredns=1.8.4"];
@@ -152,6 +158,7 @@ pub(crate) fn tools_of_long() -> Result<()> {
     debian_packages(GUEST_PROGRAMS)?;
     tools_of_test()?;
     conda_program(KUBERNETES)?;
+    conda_program(IMPORT_SOURCES)?;
     tools_of_image()?;
     debian_packages(LONG_PROGRAMS)
 }

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use holdfast_admin::text::{counted, show_duration, show_size};
 use holdfast_erasure::CodeMode;
-use holdfast_host::job::observed;
+use holdfast_host::job::{limited, observed};
 use holdfast_process::signals::Signals;
-use holdfast_proto::control::{CreateVolumeRequest, VolumeOptions};
-use holdfast_s3::import::{Importer, Options, Problem, Report, Signer, SourceUrl, Totals};
+use holdfast_process::units::parse_bandwidth;
+use holdfast_s3::import::{Importer, Options, Pace, Problem, Report, Signer, SourceUrl};
 use holdfast_volume::{MountIdentity, Opener, SessionKind};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -21,7 +21,8 @@ use crate::common::progress::Progress;
 pub(super) const HELP: &str = "\
 Copies all versions and delete markers with their IDs, times, ETags, headers, tags and retention,
 and the settings of each bucket. Repeat the command to resume, or to copy later changes.
-Objects and settings that cannot be imported are reported, and the exit status is then 1.
+Each import ends with a comparison of both sides. Objects and settings that have not arrived are
+reported, and the exit status is then 1.
 Users, their keys and their policies are not imported.
 
 The source's key is read from HOLDFAST_SOURCE_ACCESS_KEY_ID and HOLDFAST_SOURCE_SECRET_ACCESS_KEY,
@@ -30,6 +31,7 @@ and optionally HOLDFAST_SOURCE_SESSION_TOKEN. For a private CA, set SSL_CERT_FIL
 Examples:
   holdfast s3 import http://minio:9000 --dry-run
   holdfast s3 import http://minio:9000
+  holdfast s3 import http://minio:9000 --verify
   holdfast s3 import https://s3.example.com/photos old-photos --region eu-west-1";
 
 const USERS_NOTE: &str =
@@ -47,7 +49,13 @@ pub(crate) struct ImportArgs {
     /// Report the changes and problems, but change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Delete the objects, versions and settings that the source does not have, and replace newer objects
+    /// Only compare the volumes with the source, and report what they lack
+    #[arg(long, conflicts_with_all = ["dry_run", "delete", "merge", "code", "encrypt", "ignore_etags", "rate"])]
+    verify: bool,
+    /// Import into a volume that has other files; the bucket's keys, policy and lifecycle rules then apply to them
+    #[arg(long)]
+    merge: bool,
+    /// Delete the objects, versions and settings that the source does not have, and replace newer ones
     #[arg(long)]
     delete: bool,
     /// Do not compare the tags and retention of versions that were imported before
@@ -56,15 +64,18 @@ pub(crate) struct ImportArgs {
     /// Versions to transfer at once
     #[arg(long, value_name = "COUNT", default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=512))]
     jobs: u16,
+    /// Most data to transfer per second, such as 50M
+    #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
+    rate: Option<u64>,
     /// Region of the source
     #[arg(long, value_name = "NAME", default_value = "us-east-1")]
     region: String,
     /// Read a public bucket without a key
     #[arg(long)]
     anonymous: bool,
-    /// Erasure code of new volumes
-    #[arg(long, value_name = "K+M", default_value = "4+2")]
-    code: CodeMode,
+    /// Erasure code of new volumes [default: 4+2]
+    #[arg(long, value_name = "K+M")]
+    code: Option<CodeMode>,
     /// Encrypt new volumes
     #[arg(long)]
     encrypt: bool,
@@ -98,20 +109,35 @@ impl ImportArgs {
             ignores_etags: self.ignore_etags,
             decrypts: self.decrypt,
             minio_drive: self.minio_drive.clone(),
-            template: CreateVolumeRequest {
-                data_shards: self.code.k().into(),
-                parity_shards: self.code.m().into(),
-                options: self.encrypt.then(|| VolumeOptions { encrypt: true, ..VolumeOptions::default() }),
-                ..Default::default()
-            },
+            only_verifies: self.verify,
+            merges: self.merge,
+            code: self.code.map(|it| (it.k().into(), it.m().into())),
+            encrypts: self.encrypt,
         }
     }
 
-    fn summary(&self, bucket: &str, totals: Totals, took: Duration) -> String {
-        let [copied, updated, deleted] =
-            if self.dry_run { ["to copy", "to update", "to delete"] } else { ["copied", "updated", "deleted"] };
-        let mut parts =
-            vec![format!("{} {copied} ({})", counted(totals.copied, "version"), show_size(totals.copied_bytes))];
+    fn pace(&self) -> Pace {
+        let job = self.rate.map(|rate| Arc::new(limited(rate)));
+        Arc::new(move |bytes| {
+            let job = job.clone();
+            Box::pin(async move {
+                if let Some(job) = job {
+                    job.admit(bytes).await;
+                }
+            })
+        })
+    }
+
+    fn summary(&self, bucket: &str, report: &Report, took: Duration) -> String {
+        let (totals, settings) = (report.totals(), report.settings());
+        let [copied, updated, deleted, changed] = match self.dry_run || self.verify {
+            true => ["to copy", "to update", "to delete", "to change"],
+            false => ["copied", "updated", "deleted", "changed"],
+        };
+        let mut parts = vec![match self.verify {
+            true => format!("{} compared", counted(totals.listed, "version")),
+            false => format!("{} {copied} ({})", counted(totals.copied, "version"), show_size(totals.copied_bytes)),
+        }];
         let others = [
             (totals.unverified, "verified only by size"),
             (totals.updated, updated),
@@ -121,7 +147,8 @@ impl ImportArgs {
         ];
         parts.extend(others.iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}")));
         parts.extend((totals.problems_count > 0).then(|| counted(totals.problems_count, "problem")));
-        format!("{}: {}; {}", printable(bucket), parts.join(", "), show_duration(took))
+        let settings = (!settings.is_empty()).then(|| format!("; settings {changed}: {}", settings.join(", ")));
+        format!("{}: {}{}; {}", printable(bucket), parts.join(", "), settings.unwrap_or_default(), show_duration(took))
     }
 }
 
@@ -146,7 +173,7 @@ pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
         );
     }
     let signer = (!args.anonymous).then(|| args.signer()).transpose()?;
-    let importer = Importer::new(args.url.clone(), signer, admin.connect().await?, args.options());
+    let importer = Importer::new(args.url.clone(), signer, admin.connect().await?, args.options(), args.pace());
     let buckets = match args.url.bucket() {
         Some(name) => vec![name.to_owned()],
         None => importer.buckets().await.context("cannot list the buckets")?,
@@ -179,7 +206,7 @@ pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
             signals.next().await;
             is_stopped = true;
         });
-        let summary = || args.summary(bucket, report.totals(), begun.elapsed());
+        let summary = || args.summary(bucket, &report, begun.elapsed());
         observed(importer.import(bucket, opener, Arc::clone(&report), stop), || line.lock().show(|_| summary())).await;
         line.lock().clear();
         if !admin.json {
@@ -188,6 +215,8 @@ pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
         let mut result = json!(report.totals());
         (result["bucket"], result["volume"], result["problems"]) =
             (json!(bucket), json!(volume), json!(report.problems()));
+        (result["settings"], result["notes"]) = (json!(report.settings()), json!(report.notes()));
+        report.notes().iter().for_each(|note| eprintln!("holdfast: warning: {note}"));
         results.push(result);
         problems_count += report.totals().problems_count;
         if is_stopped {

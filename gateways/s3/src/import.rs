@@ -1,6 +1,6 @@
 //! Imports buckets from another S3 server ([decision 30](../../../docs/internals/decisions/0030-s3-gateway.md)).
 //!
-//! An import keeps no state of its own. It compares the history of each key with that in the volume, and stores the difference.
+//! An import keeps no state about objects. It compares the history of each key with that in the volume, and stores the difference.
 
 mod client;
 mod digest;
@@ -9,6 +9,7 @@ mod element;
 mod error;
 mod hidden;
 mod history;
+mod ledger;
 mod listing;
 mod metadata;
 mod pages;
@@ -16,6 +17,8 @@ mod plan;
 mod report;
 mod scan;
 mod settings;
+mod target;
+mod verification;
 
 pub use client::SourceUrl;
 pub use error::Error;
@@ -29,7 +32,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use holdfast_admin::Admin;
-use holdfast_proto::control::CreateVolumeRequest;
+use holdfast_proto::control::{CreateVolumeRequest, VolumeOptions};
 use holdfast_volume::{Opener, close};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -39,7 +42,13 @@ use crate::keys::Keys;
 use crate::store::Bucket;
 use client::{Client, Request};
 use error::Result;
+use ledger::Ledger;
 use listing::Listing;
+
+const DEFAULT_CODE: (u32, u32) = (4, 2);
+
+/// Waits until this many bytes may be transferred.
+pub type Pace = Arc<dyn Fn(u32) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The choices of an import.
 #[derive(Clone, Debug)]
@@ -48,6 +57,10 @@ pub struct Options {
     pub jobs: u16,
     /// Changes nothing, and reads no object's data.
     pub is_dry_run: bool,
+    /// Changes nothing, and reports each difference as a problem.
+    pub only_verifies: bool,
+    /// Accepts a volume that has other data.
+    pub merges: bool,
     /// Removes the versions and settings that the source does not have.
     pub deletes: bool,
     /// Does not compare the metadata of versions that are stored already.
@@ -58,8 +71,16 @@ pub struct Options {
     pub decrypts: bool,
     /// A drive of MinIO, which is searched for the keys that its listings omit.
     pub minio_drive: Option<PathBuf>,
-    /// A volume that has to be created, apart from its name.
-    pub template: CreateVolumeRequest,
+    /// The data and parity shards of a new volume.
+    pub code: Option<(u32, u32)>,
+    /// Encrypts a new volume.
+    pub encrypts: bool,
+}
+
+impl Options {
+    fn shards(&self) -> (u32, u32) {
+        self.code.unwrap_or(DEFAULT_CODE)
+    }
 }
 
 /// Imports from one server.
@@ -67,12 +88,14 @@ pub struct Importer {
     client: Arc<Client>,
     admin: Admin,
     options: Options,
+    pace: Pace,
 }
 
 /// The import of one bucket.
 struct Run {
     client: Arc<Client>,
     options: Options,
+    pace: Pace,
     report: Arc<Report>,
     /// The bucket's name at the source.
     source: String,
@@ -88,9 +111,9 @@ struct Run {
 }
 
 impl Run {
-    /// The bucket, unless this is a dry run.
+    /// The bucket, if this run may change it.
     fn writable(&self) -> Option<&Bucket> {
-        self.bucket.as_ref().filter(|_| !self.options.is_dry_run)
+        self.bucket.as_ref().filter(|_| !(self.options.is_dry_run || self.options.only_verifies))
     }
 
     fn object(&self, key: &str, version: &str) -> Request {
@@ -102,8 +125,8 @@ impl Run {
 impl Importer {
     /// Without a signer, requests are anonymous.
     #[must_use]
-    pub fn new(url: SourceUrl, signer: Option<Signer>, admin: Admin, options: Options) -> Self {
-        Self { client: Arc::new(Client::new(url, signer)), admin, options }
+    pub fn new(url: SourceUrl, signer: Option<Signer>, admin: Admin, options: Options, pace: Pace) -> Self {
+        Self { client: Arc::new(Client::new(url, signer)), admin, options, pace }
     }
 
     /// The names of the source's buckets.
@@ -129,10 +152,14 @@ impl Importer {
                 let (run, documents) = Box::pin(self.prepare(source, &opener, &report)).await?;
                 session = run.bucket.as_ref().map(|bucket| bucket.fs.clone());
                 let run = Arc::new(run);
-                Box::pin(documents.install_first(&run)).await?;
+                documents.check(&run.options, run.is_encrypted)?;
+                let mut ledger = Box::pin(Ledger::open(&run)).await?;
+                Box::pin(documents.install_first(&run, &mut ledger)).await?;
                 Box::pin(scan::import_keys(&run)).await?;
-                Box::pin(documents.install_last(&run)).await;
-                Ok::<(), Error>(())
+                if let Some(bucket) = run.bucket.as_ref().filter(|_| !run.options.is_dry_run) {
+                    Box::pin(verification::compare(&run, bucket)).await?;
+                }
+                Box::pin(documents.install_last(&run, &mut ledger)).await
             });
             tokio::select! {
                 outcome = work => outcome.unwrap_or_else(|error| report.problem(None, None, error)),
@@ -155,28 +182,28 @@ impl Importer {
         );
         Listing::new(false).accept(&self.client.document(&Request::get(source).with("max-keys", "2")).await?)?;
         let documents = settings::Documents::read(&self.client, source, report).await?;
-        let exists = match Box::pin(self.admin.volume(&volume)).await {
-            Err(holdfast_admin::Error::Volmgr(tonic::Code::NotFound, _)) => false,
-            found => found.map(|_| true)?,
+        let existing = match Box::pin(self.admin.volume(&volume)).await {
+            Err(holdfast_admin::Error::Volmgr(tonic::Code::NotFound, _)) if !options.only_verifies => None,
+            found => Some(found?),
         };
-        let encrypts = options.template.options.as_ref().is_some_and(|it| it.encrypt);
-        if !exists {
-            documents.check(&options, encrypts)?;
+        if existing.is_none() {
+            documents.check(&options, options.encrypts)?;
+            Box::pin(self.create(&volume)).await?;
         }
-        if !exists && !options.is_dry_run {
-            Box::pin(
-                self.admin.create_volume(CreateVolumeRequest { name: volume.clone(), ..options.template.clone() }),
-            )
-            .await?;
+        let is_there = existing.is_some() || !options.is_dry_run;
+        let bucket = if is_there { Some(Box::pin(self.open(opener)).await?) } else { None };
+        let is_encrypted = bucket.as_ref().map_or(options.encrypts, |it| it.fs.storage().is_encrypted);
+        if let Some(existing) = &existing {
+            target::check_existing(existing, is_encrypted, &options, report)?;
         }
-        let bucket = if exists || !options.is_dry_run { Some(Box::pin(self.open(opener)).await?) } else { None };
         let run = Run {
             client: Arc::clone(&self.client),
             options,
+            pace: Arc::clone(&self.pace),
             report: Arc::clone(report),
             source: source.to_owned(),
             volume,
-            is_encrypted: bucket.as_ref().map_or(encrypts, |it| it.fs.storage().is_encrypted),
+            is_encrypted,
             bucket,
             has_versions: documents.has("versioning"),
             has_locks: documents.has("object-lock"),
@@ -185,10 +212,23 @@ impl Importer {
         Ok((run, documents))
     }
 
+    async fn create(&self, volume: &str) -> Result<()> {
+        target::check_creation(&self.admin, &self.options).await?;
+        let (name, (data_shards, parity_shards)) = (volume.to_owned(), self.options.shards());
+        let options = self.options.encrypts.then(|| VolumeOptions { encrypt: true, ..VolumeOptions::default() });
+        if !self.options.is_dry_run {
+            let request = CreateVolumeRequest { name, data_shards, parity_shards, options, ..Default::default() };
+            self.admin.create_volume(request).await?;
+        }
+        Ok(())
+    }
+
     async fn open(&self, opener: &Opener) -> Result<Bucket> {
         let keys = Arc::new(Keys::new(self.admin.clone()));
         keys.refresh().await?;
         let place = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("the semaphore is new");
-        Ok(Bucket::new(&opener.volume, opener.open().await?, keys, place))
+        let bucket = Bucket::new(&opener.volume, opener.open().await?, keys, place);
+        bucket.settings().await?;
+        Ok(bucket)
     }
 }

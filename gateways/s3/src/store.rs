@@ -258,6 +258,10 @@ impl Bucket {
         Ok(())
     }
 
+    pub(crate) async fn find_task_file(&self, name: &str) -> Result<Option<Entry>> {
+        Ok(self.path(&format!("{STORE}/{name}")).await?.target().cloned())
+    }
+
     /// An empty file in `.s3`, whose record holds the state of a background task.
     pub(crate) async fn task_file(&self, name: &str) -> Result<Entry> {
         let mut count = 0;

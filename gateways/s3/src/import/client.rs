@@ -119,6 +119,10 @@ impl Client {
         Self { url: url.0, signer, idle: Mutex::default(), has_answered: AtomicBool::new(false) }
     }
 
+    pub(super) fn address_of(&self, bucket: &str) -> String {
+        format!("{}/{bucket}", authority(&self.url))
+    }
+
     async fn connection(&self) -> Result<Connection> {
         loop {
             let Some(mut idle) = self.idle.lock().pop() else { break };

@@ -21,6 +21,8 @@ pub(super) fn stated_checksum(headers: &HeaderMap) -> Option<Checksum> {
 
 pub(super) struct Digest {
     kind: Option<Checksum>,
+    /// Of all data, unless the checksum is known to be composite.
+    whole: Option<Hasher>,
     /// Of the current part.
     md5: Md5,
     hasher: Option<Hasher>,
@@ -34,7 +36,8 @@ impl Digest {
     /// `part_sizes` is empty unless the object was uploaded in parts.
     pub(super) fn new(part_sizes: Vec<u64>, kind: Option<Checksum>) -> Self {
         Self {
-            hasher: kind.as_ref().map(|it| Hasher::new(it.algorithm())),
+            whole: kind.as_ref().filter(|it| !it.is_composite).map(|it| Hasher::new(it.algorithm())),
+            hasher: kind.as_ref().filter(|_| !part_sizes.is_empty()).map(|it| Hasher::new(it.algorithm())),
             kind,
             md5: Md5::new(),
             part_bytes: 0,
@@ -46,7 +49,7 @@ impl Digest {
     fn end_part(&mut self) {
         self.md5s.push(std::mem::take(&mut self.md5).finalize().into());
         self.part_bytes = 0;
-        if let Some(kind) = self.kind.as_ref().filter(|it| it.is_composite) {
+        if let Some(kind) = self.kind.as_ref().filter(|_| self.hasher.is_some()) {
             self.record
                 .part_checksums
                 .extend(self.hasher.replace(Hasher::new(kind.algorithm())).map(|it| it.finish().value));
@@ -58,7 +61,7 @@ impl Digest {
             let left_bytes = self.record.part_sizes.get(self.md5s.len()).unwrap_or(&u64::MAX) - self.part_bytes;
             let (piece, rest) = data.split_at(data.len().min(left_bytes.try_into().unwrap_or(usize::MAX)));
             self.md5.update(piece);
-            self.hasher.iter_mut().for_each(|hasher| hasher.update(piece));
+            self.hasher.iter_mut().chain(&mut self.whole).for_each(|hasher| hasher.update(piece));
             self.part_bytes += piece.len() as u64;
             data = rest;
             if !data.is_empty() {
@@ -76,9 +79,18 @@ impl Digest {
             0 => hex::encode(self.md5s[0]),
             count => format!("{}-{count}", hex::encode(Md5::digest(self.md5s.as_flattened()))),
         };
-        let checksum = match self.kind.filter(|it| it.is_composite) {
-            Some(kind) => Some(checksum::combine(&kind, &self.record.part_checksums, &self.record.part_sizes)),
-            None => self.hasher.map(Hasher::finish),
+        // Garage does not mark a composite checksum.
+        let whole = self.whole.map(Hasher::finish);
+        let checksum = match self.kind.filter(|it| self.hasher.is_some() && whole.as_ref() != Some(it)) {
+            Some(kind) => {
+                let (kind, Record { part_checksums, part_sizes, .. }) =
+                    (Checksum { is_composite: true, ..kind }, &self.record);
+                Some(checksum::combine(&kind, part_checksums, part_sizes))
+            }
+            None => {
+                self.record.part_checksums.clear();
+                whole
+            }
         };
         Record { etag, checksum, ..self.record }
     }

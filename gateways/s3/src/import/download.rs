@@ -75,6 +75,7 @@ async fn receive<'a>(
             return Err(Error::Malformed("an object is longer than listed"));
         }
         run.report.totals.lock().copied_bytes += piece.len() as u64;
+        (run.pace)(piece.len().try_into().unwrap_or(u32::MAX)).await;
         digest.update(&piece);
         // A slice would keep the connection's whole buffer in memory.
         file.write_at(received_bytes - piece.len() as u64, Bytes::copy_from_slice(&piece)).await?;
@@ -96,12 +97,13 @@ async fn download(run: &Run, bucket: &Bucket, path: &Path, version: &Version) ->
     let mut digest = Box::new(Digest::new(sizes, stated.clone()));
     Box::pin(receive(run, (&request, response), version, &file, &mut digest)).await?;
     let Record { etag, checksum, part_sizes, part_checksums, .. } = digest.finish();
-    if checksum != stated {
+    if checksum.as_ref().map(|it| &it.value) != stated.as_ref().map(|it| &it.value) {
         return Err(Error::Checksum);
     }
     let is_verified = checksum.is_some() || version.size_bytes == 0 || etag.eq_ignore_ascii_case(&version.etag);
-    // The ETag of an encrypted object need not be an MD5.
-    if is_md5 && !(is_verified || run.options.ignores_etags || headers.contains_key(encryption::HEADER)) {
+    // With SSE-KMS, the ETag is not an MD5.
+    let is_md5 = is_md5 && header(&headers, encryption::HEADER).is_none_or(|it| it == encryption::ALGORITHM);
+    if is_md5 && !(is_verified || run.options.ignores_etags) {
         return Err(Error::Etag);
     }
     let mut record = Record { checksum, part_sizes, part_checksums, ..record };

@@ -33,6 +33,17 @@ pub enum Error {
     /// Encrypted data would be stored as plaintext.
     #[error("it is encrypted at the source; import into an encrypted volume, or use --decrypt")]
     Encrypted,
+    /// The volume has data from elsewhere.
+    #[error(
+        "volume '{0}' has other files, which the import could overwrite, publish or expire; name another volume, or use --merge"
+    )]
+    Occupied(String),
+    /// A setting of the volume is not the one that was imported last.
+    #[error("the volume has its own; --delete replaces it")]
+    OwnSetting,
+    /// The options cannot be carried out.
+    #[error("{0}")]
+    Impossible(String),
     /// The volume cannot store something.
     #[error("{}", .0.message().unwrap_or(.0.code().as_str()))]
     Target(s3s::S3Error),

@@ -6,9 +6,9 @@ use holdfast_proto::object::Record;
 use super::error::Result;
 use super::listing::{NULL, VERSIONS_MAX, Version};
 use super::plan::{Plan, merge_locks, plan};
-use super::{Run, download, metadata};
+use super::{Run, download, metadata, verification};
 use crate::error::require;
-use crate::store::{Bucket, Edit, Entry, History};
+use crate::store::{Bucket, Edit, Entry, History, now_ms};
 
 /// Whether a directory can stand for this history.
 pub(super) fn is_folder(key: &str, listed: &[Version]) -> bool {
@@ -33,12 +33,16 @@ pub(super) fn import<'a>(run: &'a Run, key: &'a str, listed: &'a [Version]) -> B
         crate::key::check(key)?;
         require!(listed.len() < VERSIONS_MAX, InvalidRequest, "The key has {} versions or more.", VERSIONS_MAX);
         let (mut comparison, mut history) = Comparison::new(run, key, listed).await?;
-        if comparison.update_metadata().await? {
+        if comparison.update_metadata().await? && run.writable().is_some() {
             (comparison, history) = Comparison::new(run, key, listed).await?;
         }
         for position in &comparison.plan.conflicts {
             let message = "the volume has a newer object; --delete replaces it";
             run.report.problem(Some(key), Some(&listed[*position].id), message);
+        }
+        for index in &comparison.plan.retained {
+            let message = "the source does not have this version, but the volume retains it by Object Lock";
+            run.report.problem(Some(key), Some(comparison.stored[*index].version()), message);
         }
         match run.writable().zip(history) {
             Some((bucket, history)) => Box::pin(comparison.execute(bucket, history)).await?,
@@ -63,7 +67,7 @@ impl<'a> Comparison<'a> {
         if let Some(folder) = stored.first_mut().filter(|it| it.is_directory()) {
             folder.attr.mtime_ns = if is_folder(key, listed) { listed[0].time_ns } else { i64::MIN };
         }
-        Ok((Self { run, key, listed, plan: plan(listed, &stored, deletes(run, listed)), stored }, history))
+        Ok((Self { run, key, listed, plan: plan(listed, &stored, deletes(run, listed), now_ms()), stored }, history))
     }
 
     fn batch_size(&self) -> usize {
@@ -108,6 +112,9 @@ impl<'a> Comparison<'a> {
             let message = "the volume keeps a retention or legal hold that the source does not have";
             self.run.report.problem(Some(self.key), Some(&version.id), message);
         }
+        if self.run.options.only_verifies && record != entry.record {
+            self.run.report.problem(Some(self.key), Some(&version.id), "its headers, tags or retention differ");
+        }
         if let Some(bucket) = self.run.writable().filter(|_| record != entry.record) {
             Box::pin(bucket.amend(entry, &record)).await?;
         }
@@ -115,6 +122,12 @@ impl<'a> Comparison<'a> {
     }
 
     async fn rehearse(&self) -> Result<()> {
+        if self.run.options.only_verifies {
+            for (position, _) in &self.plan.copies {
+                self.run.report.problem(Some(self.key), Some(&self.listed[*position].id), verification::MISSING);
+            }
+            return Ok(());
+        }
         for batch in self.plan.copies.chunks(self.batch_size()) {
             let checks: Vec<_> =
                 batch.iter().map(|it| metadata::inspect(self.run, self.key, &self.listed[it.0], false)).collect();

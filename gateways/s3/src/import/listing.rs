@@ -7,10 +7,13 @@ use time::OffsetDateTime;
 
 use super::element::Element;
 use super::error::{Error, Result};
+use crate::store::Entry;
 
 /// The versions of one key are held in memory.
 pub(super) const VERSIONS_MAX: usize = 1_000_000;
 pub(super) const NULL: &str = "null";
+/// MinIO appends its own state to the key in a marker.
+const MINIO_CURSOR: &str = "[minio_cache:";
 
 /// A version or a delete marker.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +52,12 @@ impl Version {
             hides_older: false,
         })
     }
+
+    /// Whether a stored version has the same kind, size and ETag.
+    pub(super) fn matches(&self, Entry { attr, record, .. }: &Entry) -> bool {
+        (self.is_marker, self.size_bytes) == (record.is_delete_marker, attr.size_bytes)
+            && (self.etag.is_empty() || self.etag == record.etag)
+    }
 }
 
 /// Some servers list delete markers apart from versions. Times decide only between the two kinds, since clocks can go back.
@@ -64,27 +73,69 @@ fn ordered(listed: Vec<Version>) -> Vec<Version> {
     all
 }
 
+/// Whether the flags and the times agree on the latest version.
+pub(super) fn is_latest_certain(versions: &[Version]) -> bool {
+    let [first, older @ ..] = versions else { return true };
+    first.is_latest && older.iter().all(|it| !it.is_latest && it.time_ns < first.time_ns)
+}
+
+/// Makes this version the latest.
+pub(super) fn promote(versions: &mut [Version], position: usize) {
+    versions[..=position].rotate_right(1);
+    versions.iter_mut().enumerate().for_each(|(position, it)| it.is_latest = position == 0);
+}
+
+/// The meaning of a marker that names a key of its page. Ceph RGW and SeaweedFS encode the keys, but not the marker.
+fn key_of_marker(mut readings: Vec<String>, keys: &Histories, last: &str) -> Option<String> {
+    let key = |marker: &str| marker.split_once(MINIO_CURSOR).map_or(marker, |(key, _)| key).to_owned();
+    readings.retain(|it| keys.contains_key(it) || keys.contains_key(&key(it)));
+    readings.into_iter().max_by_key(|it| (key(it) == last, key(it)))
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Operation {
+    Objects,
+    ObjectsV2,
+    Versions,
+}
+
 /// A listing in progress. The source may list keys in any order.
 pub(super) struct Listing {
-    has_versions: bool,
-    /// The key and the version after which the next page begins; `None` at the end.
+    operation: Operation,
+    /// The key after which the next page begins, and its version or a continuation token; `None` at the end.
     after: Option<[String; 2]>,
     /// The key that may continue on the next page.
     unfinished: Histories,
+    pages_count: u64,
+    /// An earlier value of `after`, which a listing in a loop reaches again.
+    landmark: [String; 2],
 }
 
 impl Listing {
     pub(super) fn new(has_versions: bool) -> Self {
-        Self { has_versions, after: Some(Default::default()), unfinished: Histories::new() }
+        let (after, unfinished, landmark) = Default::default();
+        let operation = if has_versions { Operation::Versions } else { Operation::Objects };
+        Self { operation, after: Some(after), unfinished, pages_count: 0, landmark }
+    }
+
+    /// The current objects, by ListObjectsV2.
+    pub(super) fn of_current() -> Self {
+        Self { operation: Operation::ObjectsV2, ..Self::new(false) }
     }
 
     /// The parameters of the next request.
     pub(super) fn query(&self) -> Option<Vec<(&'static str, &str)>> {
-        let [key, version] = self.after.as_ref()?;
-        let marker = if self.has_versions { "key-marker" } else { "marker" };
-        let mut query = vec![("encoding-type", "url"), (marker, key.as_str()), ("version-id-marker", version.as_str())];
+        let [key, more] = self.after.as_ref().map(|it| it.each_ref().map(String::as_str))?;
+        let mut query = match self.operation {
+            Operation::Objects => vec![("marker", key)],
+            // A server that ignores the list type sends no token.
+            Operation::ObjectsV2 if more.is_empty() => vec![("list-type", "2"), ("marker", key), ("start-after", key)],
+            Operation::ObjectsV2 => vec![("list-type", "2"), ("continuation-token", more)],
+            Operation::Versions => vec![("key-marker", key), ("version-id-marker", more)],
+        };
         query.retain(|(_, value)| !value.is_empty());
-        query.extend(self.has_versions.then_some(("versions", "")));
+        query.push(("encoding-type", "url"));
+        query.extend((self.operation == Operation::Versions).then_some(("versions", "")));
         Some(query)
     }
 
@@ -93,32 +144,57 @@ impl Listing {
         let is_truncated: bool = page.get("IsTruncated").parse().map_err(|_| Error::Malformed("expected a listing"))?;
         let is_encoded = page.get("EncodingType") == "url";
         let decode = |text: &str| match is_encoded {
-            true => urlencoding::decode(&text.replace('+', " "))
-                .map(String::from)
-                .map_err(|_| Error::Malformed("a key is not UTF-8")),
-            false => Ok(text.to_owned()),
+            true => urlencoding::decode(&text.replace('+', " ")).map(String::from).ok(),
+            false => Some(text.to_owned()),
         };
-        let (mut keys, mut last) = (std::mem::take(&mut self.unfinished), String::new());
+        let (mut keys, mut last) = (std::mem::take(&mut self.unfinished), None);
         for element in page.children.iter().filter(|it| matches!(&*it.name, "Version" | "DeleteMarker" | "Contents")) {
-            last = decode(element.get("Key"))?;
-            let versions = keys.entry(last.clone()).or_default();
+            let key = decode(element.get("Key")).ok_or(Error::Malformed("a key is not UTF-8"))?;
+            let versions = keys.entry(last.insert(key).clone()).or_default();
             if versions.len() <= VERSIONS_MAX {
                 versions.push(Version::of(element)?);
             }
         }
         let before = self.after.take();
         if is_truncated {
-            let marker = decode(page.get(if self.has_versions { "NextKeyMarker" } else { "NextMarker" }))?;
-            // MinIO's marker is not a key.
-            let unfinished = keys.remove_entry(&marker).or_else(|| keys.remove_entry(&last));
-            self.unfinished.extend(unfinished.or_else(|| keys.pop_last()));
-            let after = [if marker.is_empty() { last } else { marker }, page.get("NextVersionIdMarker").to_owned()];
-            if after[0].is_empty() || before.as_ref() == Some(&after) {
+            let given = page.get(if self.operation == Operation::Versions { "NextKeyMarker" } else { "NextMarker" });
+            let readings = Vec::from_iter(decode(given).into_iter().chain([given.to_owned()]));
+            let after = self.continuation(page, readings, &mut keys, last);
+            if after.iter().all(String::is_empty) || before.as_ref() == Some(&after) || after == self.landmark {
                 return Err(Error::Malformed("the listing does not advance"));
+            }
+            self.pages_count += 1;
+            if self.pages_count.is_power_of_two() {
+                self.landmark.clone_from(&after);
             }
             self.after = Some(after);
         }
         Ok(keys.into_iter().map(|(key, listed)| (key, ordered(listed))).collect())
+    }
+
+    /// The start of the next page. Markers count only if they name an entry of this one, so that they cannot skip anything.
+    fn continuation(
+        &mut self,
+        page: &Element,
+        readings: Vec<String>,
+        keys: &mut Histories,
+        last: Option<String>,
+    ) -> [String; 2] {
+        let has_versions = self.operation == Operation::Versions;
+        let more = page.get(if has_versions { "NextVersionIdMarker" } else { "NextContinuationToken" }).to_owned();
+        let Some(last) = last else {
+            self.unfinished = std::mem::take(keys);
+            return [readings.into_iter().next().unwrap_or_default(), more];
+        };
+        // Where delete markers are listed apart, the last entry need not be the end of the page.
+        let end = keys.keys().next_back().filter(|_| has_versions).unwrap_or(&last).clone();
+        let marker = key_of_marker(readings, keys, &last).unwrap_or(end);
+        let key = marker.split_once(MINIO_CURSOR).filter(|_| !keys.contains_key(&marker)).map_or(&*marker, |it| it.0);
+        let (key, listed) = keys.remove_entry(&key.into()).expect("the marker names a key of the page");
+        let is_known = !has_versions || listed.iter().any(|it| it.id == more);
+        let more = if is_known { more } else { ordered(listed.clone()).pop().unwrap_or_default().id };
+        self.unfinished.insert(key, listed);
+        [marker, more]
     }
 }
 
@@ -149,6 +225,28 @@ mod tests {
         let rest = listing.accept(&page("", &[("Version", "b+%2B", 2), ("DeleteMarker", "b+%2B", 3)])).unwrap();
         assert_eq!(rest["b +"].iter().map(|it| &*it.id).collect::<String>(), "432");
         assert!(listing.query().is_none());
+    }
+
+    #[test]
+    fn a_marker_counts_only_if_it_names_a_key_of_its_page() {
+        for (marker, expected) in [
+            ("a%2B%253A", "a+%3A"),
+            ("a+%3A", "a+%3A"),
+            ("a%2B%253A[minio_cache:v2]", "a+%3A[minio_cache:v2]"),
+            ("b", "a+%3A"),
+            ("%FF", "a+%3A"),
+        ] {
+            let mut listing = Listing::new(true);
+            listing.accept(&page(marker, &[("Version", "a+%3A", 1), ("Version", "a%2B%253A", 2)])).unwrap();
+            assert_eq!(listing.query().unwrap()[..2], [("key-marker", expected), ("version-id-marker", "2")]);
+        }
+    }
+
+    #[test]
+    fn a_listing_in_a_loop_ends_with_an_error() {
+        let mut listing = Listing::new(true);
+        let mut keys = ["a", "b", "c"].into_iter().cycle().take(10);
+        assert!(keys.any(|key| listing.accept(&page(key, &[("Version", key, 1)])).is_err()));
     }
 
     #[test]

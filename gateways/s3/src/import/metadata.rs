@@ -36,8 +36,10 @@ pub(super) fn tags_of(document: &Element, count_max: usize) -> Result<Vec<Tag>> 
 
 /// Whether an ACL names anyone but the owner.
 pub(super) fn grants_access(acl: &Element) -> bool {
-    let owner = acl.all("Owner").pop().map_or("", |it| it.get("ID"));
-    acl.all("Grantee").iter().any(|it| !it.get("URI").is_empty() || !["", owner].contains(&it.get("ID")))
+    // Garage names no owner, and only the caller as a grantee.
+    let grantees = acl.all("Grantee");
+    let owner = acl.all("Owner").pop().or(grantees.first().copied()).map_or("", |it| it.get("ID"));
+    grantees.iter().any(|it| !it.get("URI").is_empty() || !["", owner].contains(&it.get("ID")))
 }
 
 /// Servers omit the headers for tags and retention if the key may not read them. One explicit request for each reveals that.

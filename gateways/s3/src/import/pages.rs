@@ -1,9 +1,12 @@
-//! Requests the pages of a source's listing.
+//! Requests the pages of a source's listing, and the facts about one key.
+
+use hyper::HeaderMap;
 
 use super::Run;
 use super::client::Request;
 use super::error::Result;
-use super::listing::{Histories, Listing, Version};
+use super::listing::{Histories, Listing, Version, is_latest_certain, promote};
+use crate::guard::header;
 
 /// `None` at the end.
 pub(super) async fn next_page(run: &Run, listing: &mut Listing, base: &Request) -> Result<Option<Histories>> {
@@ -20,4 +23,34 @@ pub(super) async fn listed_history(run: &Run, key: &str) -> Result<Option<Vec<Ve
         }
     }
     Ok(None)
+}
+
+/// The headers of the object that the source serves under a key.
+pub(super) async fn served(run: &Run, key: &str) -> Result<Option<HeaderMap>> {
+    match run.client.fetch(&Request::get(&format!("{}/{key}", run.source)).head()).await {
+        Err(error) if error.has_status(&[400, 404, 405]) => Ok(None),
+        found => Ok(Some(found?.0)),
+    }
+}
+
+/// Puts the version that the source serves first. With `trusts`, a listing that is consistent needs no request.
+pub(super) async fn settle_latest(run: &Run, key: &str, versions: &mut [Version], trusts: bool) -> Result<()> {
+    if !run.has_versions || (trusts && is_latest_certain(versions)) {
+        return Ok(());
+    }
+    let headers = match served(run, key).await {
+        // An object that cannot be read is reported when it is copied.
+        Err(error) if !error.is_general() => return Ok(()),
+        headers => headers?,
+    };
+    let is_served = |it: &Version| {
+        headers.as_ref().map_or(it.is_marker, |headers| {
+            let has_etag = || header(headers, "etag").is_some_and(|etag| etag.trim_matches('"') == it.etag);
+            !it.is_marker && header(headers, "x-amz-version-id").map_or_else(has_etag, |id| id == it.id)
+        })
+    };
+    if let Some(position) = versions.iter().position(is_served) {
+        promote(versions, position);
+    }
+    Ok(())
 }

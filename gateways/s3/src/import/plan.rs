@@ -14,6 +14,8 @@ use crate::store::{Entry, Slot};
 pub(super) struct Plan {
     /// Stored versions that the source does not have.
     pub(super) extra: Vec<usize>,
+    /// Stored versions that would be removed or replaced, but for their Object Lock.
+    pub(super) retained: Vec<usize>,
     /// Listed and stored versions with the same ID and other contents. Each is also among the copies.
     pub(super) replaced: Vec<(usize, usize)>,
     /// Listed and stored versions with the same contents.
@@ -34,22 +36,26 @@ enum Item {
 }
 
 /// Both lists have the newest version first. With `deletes`, the source prevails over the volume.
-pub(super) fn plan(listed: &[Version], stored: &[Entry], deletes: bool) -> Plan {
+pub(super) fn plan(listed: &[Version], stored: &[Entry], deletes: bool, now_ms: i64) -> Plan {
     let mut missing: OrderedMap<&str, usize> = listed.iter().map(|it| &*it.id).zip(0..).collect();
-    let (mut plan, mut kept) = (Plan::default(), Vec::new());
+    let (mut plan, mut kept) = (Plan::default(), Vec::<(usize, Option<usize>)>::new());
     for (index, entry) in stored.iter().enumerate() {
+        let is_retained = entry.record.lock.is_some_and(|it| it.is_in_force(now_ms));
         let Some(position) = missing.remove(entry.version()) else {
-            plan.extra.push(index);
-            kept.extend((!deletes).then_some((index, None)));
+            if deletes && is_retained { &mut plan.retained } else { &mut plan.extra }.push(index);
+            kept.extend((!deletes || is_retained).then_some((index, None)));
             continue;
         };
-        let (it, Entry { attr, record, .. }) = (&listed[position], entry);
-        let is_same = (it.is_marker, it.size_bytes) == (record.is_delete_marker, attr.size_bytes)
-            && (it.etag.is_empty() || it.etag == record.etag);
-        if is_same && it.time_ns == attr.mtime_ns {
+        let (it, time_ns) = (&listed[position], entry.attr.mtime_ns);
+        // An earlier run has taken another version for the latest.
+        let is_buried = position == 0 && kept.iter().any(|(_, position)| position.is_some());
+        if it.matches(entry) && it.time_ns == time_ns && (!is_buried || is_retained) {
             plan.equal.push((position, index));
             kept.push((index, Some(position)));
-        } else if deletes || it.time_ns >= attr.mtime_ns {
+        } else if is_retained {
+            plan.retained.push(index);
+            kept.push((index, None));
+        } else if deletes || it.time_ns >= time_ns {
             plan.replaced.push((position, index));
             missing.insert(&it.id, position);
         } else {
@@ -120,7 +126,7 @@ mod tests {
     }
 
     fn import(listed: &[Version], stored: &[Entry], deletes: bool, copies_max: usize) -> Vec<Entry> {
-        let plan = plan(listed, stored, deletes);
+        let plan = plan(listed, stored, deletes, 0);
         let mut names: OrderedMap<_, _> = stored.iter().map(|it| (it.name.clone(), it.clone())).collect();
         names.retain(|name, _| !deletes || plan.extra.iter().all(|index| stored[*index].name != *name));
         for (index, slot) in plan.moves {
@@ -138,6 +144,15 @@ mod tests {
     }
 
     #[test]
+    fn a_retained_version_makes_way_for_its_successor() {
+        let mut stored = import(&history(0b01), &[], false, 5);
+        stored[0].record.lock = Some(Lock { is_held: Some(true), ..Lock::default() });
+        let stored = import(&history(0b10), &stored, true, 5);
+        assert_eq!(Vec::from_iter(stored.iter().map(Entry::version)), ["1", "0"]);
+        assert_eq!(plan(&history(0b10), &stored, true, 0).retained, [1]);
+    }
+
+    #[test]
     fn every_history_is_reached_from_every_other_despite_an_interruption() {
         for (before, after) in (0..32).flat_map(|before| (0..32).map(move |after| (before, after))) {
             for (deletes, copies_max) in [(false, 0), (false, 1), (true, 1), (true, 5)] {
@@ -148,7 +163,7 @@ mod tests {
                     stored.iter().map(|it| (it.version(), it.name.is_empty())).collect::<Vec<_>>(),
                     wanted.iter().map(|it| (&*it.id, it.is_latest && !it.is_marker)).collect::<Vec<_>>()
                 );
-                let again = plan(&listed, &stored, deletes);
+                let again = plan(&listed, &stored, deletes, 0);
                 assert!(again.moves.is_empty() && again.copies.is_empty());
             }
         }

@@ -47,6 +47,10 @@ pub struct Totals {
 pub struct Report {
     pub(super) totals: Mutex<Totals>,
     problems: Mutex<Vec<Problem>>,
+    /// The keys of the kept problems.
+    keys: Mutex<OrderedSet<String>>,
+    pub(super) settings: Mutex<Vec<&'static str>>,
+    pub(super) notes: Mutex<Vec<String>>,
     said: Mutex<OrderedSet<String>>,
     observer: Box<dyn Fn(&Problem) + Send + Sync>,
 }
@@ -54,8 +58,8 @@ pub struct Report {
 impl Report {
     /// `observer` sees each problem when it occurs.
     pub fn new(observer: impl Fn(&Problem) + Send + Sync + 'static) -> Self {
-        let (totals, problems, said) = Default::default();
-        Self { totals, problems, said, observer: Box::new(observer) }
+        let (totals, problems, keys, settings, notes, said) = Default::default();
+        Self { totals, problems, keys, settings, notes, said, observer: Box::new(observer) }
     }
 
     /// The counts so far.
@@ -68,6 +72,25 @@ impl Report {
         self.problems.lock().clone()
     }
 
+    /// The settings that were changed, by their subresources.
+    pub fn settings(&self) -> Vec<&'static str> {
+        self.settings.lock().clone()
+    }
+
+    /// Remarks that are no problems.
+    pub fn notes(&self) -> Vec<String> {
+        self.notes.lock().clone()
+    }
+
+    pub(super) fn mentions(&self, key: &str) -> bool {
+        self.keys.lock().contains(key)
+    }
+
+    /// Whether further problems are only counted.
+    pub(super) fn is_full(&self) -> bool {
+        self.problems.lock().len() >= PROBLEMS_KEPT_MAX
+    }
+
     pub(super) fn problem(&self, key: Option<&str>, version: Option<&str>, message: impl Display) {
         let problem =
             Problem { key: key.map(String::from), version_id: version.map(String::from), message: message.to_string() };
@@ -75,6 +98,7 @@ impl Report {
         self.totals.lock().problems_count += 1;
         let mut kept = self.problems.lock();
         if kept.len() < PROBLEMS_KEPT_MAX {
+            self.keys.lock().extend(problem.key.clone());
             kept.push(problem);
         }
     }

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use super::client::Request;
 use super::error::Result;
 use super::listing::{Listing, Version};
-use super::pages::{listed_history, next_page};
+use super::pages::{listed_history, next_page, served, settle_latest};
 use super::{Run, hidden, history};
 use crate::store::{Scope, Versions};
 
@@ -22,10 +22,7 @@ const FOLDERS_MAX: usize = 4096;
 
 /// Some servers do not list in byte order, so a gap in the listing proves nothing.
 async fn is_at_source(run: &Run, key: &str) -> Result<bool> {
-    match run.client.fetch(&Request::get(&format!("{}/{key}", run.source)).head()).await {
-        Err(error) if error.has_status(&[400, 404, 405]) => Ok(listed_history(run, key).await?.is_some()),
-        found => found.map(|_| true),
-    }
+    Ok(served(run, key).await?.is_some() || listed_history(run, key).await?.is_some())
 }
 
 /// The keys that are being imported.
@@ -40,7 +37,7 @@ struct Workers {
 
 impl Workers {
     /// Without versions, the listing has skipped the key.
-    async fn start(&mut self, key: String, versions: Vec<Version>) -> Result<()> {
+    async fn start(&mut self, key: String, mut versions: Vec<Version>) -> Result<()> {
         if self.folders.len() >= FOLDERS_MAX {
             Box::pin(self.finish(&key)).await?;
         }
@@ -55,6 +52,7 @@ impl Workers {
                 if versions.is_empty() && Box::pin(is_at_source(&run, &key)).await? {
                     return Ok(());
                 }
+                Box::pin(settle_latest(&run, &key, &mut versions, true)).await?;
                 history::import(&run, &key, &versions).await
             };
             let outcome = work.await;

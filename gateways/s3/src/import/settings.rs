@@ -8,6 +8,7 @@ use s3s::{dto, s3_error};
 use super::client::{Client, Request};
 use super::element::Element;
 use super::error::{Error, Result};
+use super::ledger::Ledger;
 use super::{Report, Run, metadata};
 use crate::api::{ACTIONS, BUCKET_TAGS_MAX};
 use crate::error::require;
@@ -15,6 +16,8 @@ use crate::settings::policy::Policy;
 use crate::settings::{acl, cors, encryption, lifecycle, lock, to_xml};
 use crate::xml;
 
+/// A bucket cannot lose these.
+const PERMANENT: [&str; 2] = ["versioning", "object-lock"];
 /// Installed before the objects, which they may protect.
 const EARLY: [&str; 6] = ["publicAccessBlock", "ownershipControls", "policy", "encryption", "cors", "tagging"];
 /// Rules would misjudge an incomplete history.
@@ -42,6 +45,7 @@ fn is_set(name: &str, document: &Element) -> bool {
     match name {
         "acl" => metadata::grants_access(document),
         "uploads" => !document.all("Upload").is_empty(),
+        "publicAccessBlock" => document.children.iter().any(|it| it.text != "false"),
         "accelerate" => document.get("Status") == "Enabled",
         "requestPayment" => document.get("Payer") == "Requester",
         "versioning" => !document.get("Status").is_empty(),
@@ -100,10 +104,28 @@ fn policy_of(run: &Run, text: &[u8]) -> Result<String> {
 async fn parse(run: &Run, name: &str, text: &[u8]) -> Result<Settings> {
     let mut it = Settings::default();
     match name {
+        "versioning" => {
+            let document = Element::parse(text)?;
+            let is_on = |it: &&Element| !it.is_blank() && !matches!(&*it.text, "Disabled" | "false");
+            for option in document.children.iter().filter(|it| it.name != "Status").filter(is_on) {
+                run.report.problem_once(format!("the versioning option {:.64} is not supported", option.name));
+            }
+            let is_enabled = document.get("Status") == "Enabled";
+            let is_locked = run.bucket.as_ref().is_some_and(|it| it.known_settings().stored.object_lock.is_some());
+            require!(
+                is_enabled || !is_locked,
+                InvalidBucketState,
+                "the source's versioning is suspended, but the volume has Object Lock"
+            );
+            it.set_versioning(if is_enabled { Versioning::Enabled } else { Versioning::Suspended });
+        }
+        "object-lock" => it.object_lock = Some(lock::parse(&strictly(text)?)?),
         "policy" => it.policy = policy_of(run, text)?,
         "tagging" => it.tags = metadata::tags_of(&Element::parse(text)?, BUCKET_TAGS_MAX)?,
         "publicAccessBlock" => {
-            it.public_access_block = to_xml(&strictly::<dto::PublicAccessBlockConfiguration>(text)?)?
+            // Ceph RGW gives it another name.
+            let text = Element { name: "PublicAccessBlockConfiguration".into(), ..Element::parse(text)? }.to_xml();
+            it.public_access_block = to_xml(&strictly::<dto::PublicAccessBlockConfiguration>(text.as_bytes())?)?;
         }
         "ownershipControls" => {
             it.ownership = Element::parse(text)?.all("ObjectOwnership").iter().map(|it| &*it.text).collect();
@@ -111,7 +133,13 @@ async fn parse(run: &Run, name: &str, text: &[u8]) -> Result<Settings> {
         }
         "encryption" if !run.is_encrypted => {}
         "encryption" => {
-            let configuration = strictly(text)?;
+            let mut document = Element::parse(text)?;
+            // AWS blocks SSE-C by default, and so does the gateway.
+            document
+                .children
+                .iter_mut()
+                .for_each(|rule| rule.children.retain(|it| it.name != "BlockedEncryptionTypes"));
+            let configuration = strictly(document.to_xml().as_bytes())?;
             encryption::check(&configuration, true)?;
             it.encryption = to_xml(&configuration)?;
         }
@@ -134,6 +162,8 @@ async fn parse(run: &Run, name: &str, text: &[u8]) -> Result<Settings> {
 
 fn assign(name: &str, from: Settings, to: &mut Settings) {
     match name {
+        "versioning" => to.versioning = from.versioning,
+        "object-lock" => to.object_lock = from.object_lock,
         "policy" => to.policy = from.policy,
         "tagging" => to.tags = from.tags,
         "publicAccessBlock" => to.public_access_block = from.public_access_block,
@@ -144,15 +174,23 @@ fn assign(name: &str, from: Settings, to: &mut Settings) {
     }
 }
 
-/// Writes nothing if nothing changes.
-async fn change(run: &Run, change: impl Fn(&mut Settings)) -> Result<()> {
-    let Some(bucket) = run.writable() else { return Ok(()) };
-    let mut changed = bucket.known_settings().stored.clone();
-    change(&mut changed);
-    if changed != bucket.known_settings().stored {
-        Box::pin(bucket.change_settings(change)).await?;
+/// Gives the volume one setting, unless it has its own.
+async fn change(run: &Run, ledger: &mut Ledger, name: &'static str, wanted: Settings) -> Result<()> {
+    let mut present = Settings::default();
+    assign(name, run.bucket.as_ref().map(|it| it.known_settings().stored.clone()).unwrap_or_default(), &mut present);
+    if present != wanted {
+        require!(!run.options.only_verifies, InvalidBucketState, "it differs in the volume");
+        if !(run.options.deletes || ledger.is_untouched(name, &present)) {
+            return Err(Error::OwnSetting);
+        }
+        match (run.writable(), wanted.object_lock) {
+            (Some(bucket), Some(lock)) => Box::pin(bucket.configure_lock(lock)).await?,
+            (Some(bucket), None) => Box::pin(bucket.change_settings(|it| assign(name, wanted.clone(), it))).await?,
+            (None, _) => {}
+        }
+        run.report.settings.lock().push(name);
     }
-    Ok(())
+    ledger.note(run, name, &wanted).await
 }
 
 /// The source's settings by subresource. One that is not set is `None`, and one that could not be read is absent.
@@ -161,7 +199,7 @@ pub(super) struct Documents(OrderedMap<&'static str, Option<Vec<u8>>>);
 impl Documents {
     pub(super) async fn read(client: &Client, bucket: &str, report: &Report) -> Result<Self> {
         let (mut all, mut denied) = (Self(OrderedMap::new()), Vec::new());
-        for name in [&["versioning", "object-lock"][..], &EARLY[..], &[LAST][..], &UNSUPPORTED[..]].concat() {
+        for name in [&PERMANENT[..], &EARLY[..], &[LAST][..], &UNSUPPORTED[..]].concat() {
             match client.subresource(Request::get(bucket), name).await {
                 Ok(text) => {
                     all.0
@@ -206,53 +244,35 @@ impl Documents {
         if self.has("encryption") && !(is_encrypted || options.decrypts) { Err(Error::Encrypted) } else { Ok(()) }
     }
 
-    async fn install(&self, run: &Run, name: &str) {
+    async fn install(&self, run: &Run, ledger: &mut Ledger, name: &'static str) -> Result<()> {
+        let is_permanent = PERMANENT.contains(&name);
         let work = async {
             let wanted = match self.0.get(name) {
                 Some(Some(text)) => parse(run, name, text).await?,
-                Some(None) if run.options.deletes => Settings::default(),
+                Some(None) if run.options.deletes && !is_permanent => Settings::default(),
                 _ => return Ok(()),
             };
-            change(run, |it| assign(name, wanted.clone(), it)).await
+            change(run, ledger, name, wanted).await
         };
-        if let Err(error) = Box::pin(work).await {
-            run.report.problem(None, None, format!("the setting '{name}' is not imported: {error}"));
-        }
-    }
-
-    pub(super) async fn install_first(&self, run: &Run) -> Result<()> {
-        self.check(&run.options, run.is_encrypted)?;
-        if let Some(bucket) = &run.bucket {
-            bucket.settings().await?;
-        }
-        if let Some(text) = self.get("versioning") {
-            let document = Element::parse(text)?;
-            let is_on = |it: &&Element| !it.is_blank() && !matches!(&*it.text, "Disabled" | "false");
-            for option in document.children.iter().filter(|it| it.name != "Status").filter(is_on) {
-                run.report.problem_once(format!("the versioning option {:.64} is not supported", option.name));
+        match Box::pin(work).await {
+            // The objects depend on it.
+            Err(error) if is_permanent && !matches!(error, Error::OwnSetting) && !run.options.only_verifies => {
+                return Err(error);
             }
-            let status = if document.get("Status") == "Enabled" { Versioning::Enabled } else { Versioning::Suspended };
-            let is_locked = run.bucket.as_ref().is_some_and(|it| it.known_settings().stored.object_lock.is_some());
-            require!(
-                status == Versioning::Enabled || !is_locked,
-                InvalidBucketState,
-                "the source's versioning is suspended, but the volume has Object Lock"
-            );
-            change(run, |it| it.set_versioning(status)).await?;
-        }
-        if let Some(text) = self.get("object-lock") {
-            let wanted = lock::parse(&strictly(text)?)?;
-            if let Some(bucket) = run.writable().filter(|it| it.known_settings().stored.object_lock != Some(wanted)) {
-                Box::pin(bucket.configure_lock(wanted)).await?;
-            }
-        }
-        for name in EARLY {
-            self.install(run, name).await;
+            Err(error) => run.report.problem(None, None, format!("the setting '{name}' is not imported: {error}")),
+            Ok(()) => {}
         }
         Ok(())
     }
 
-    pub(super) async fn install_last(&self, run: &Run) {
-        self.install(run, LAST).await;
+    pub(super) async fn install_first(&self, run: &Run, ledger: &mut Ledger) -> Result<()> {
+        for name in PERMANENT.into_iter().chain(EARLY) {
+            self.install(run, ledger, name).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn install_last(&self, run: &Run, ledger: &mut Ledger) -> Result<()> {
+        self.install(run, ledger, LAST).await
     }
 }

@@ -68,6 +68,11 @@ impl Entry {
         self.attr.kind() == Kind::Directory
     }
 
+    /// Whether it has come through S3, and no mount has changed it.
+    pub(crate) fn was_put(&self) -> bool {
+        !self.is_modified && (self.record.is_delete_marker || !self.record.etag.is_empty())
+    }
+
     pub(super) fn owner(&self) -> Owner {
         Owner { uid: self.attr.uid, gid: self.attr.gid }
     }

@@ -4,8 +4,8 @@ use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, claims, needing, suite_folder};
 
-/// Where `cargo xtask` installs MinIO.
-const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/conda/minio/bin");
+/// Where `cargo xtask` installs other S3 servers.
+const SERVERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/conda");
 
 const CLAIMS: &[Claim] = &claims![
     420 => objects_are_files_and_the_api_behaves_as_s3,
@@ -29,8 +29,8 @@ const CLAIMS: &[Claim] = &claims![
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    let import = short_or_long(claims![420 => buckets_are_imported], claims![7200 => buckets_are_imported]);
-    [CLAIMS, &needing("MinIO", std::path::Path::new(MINIO).exists(), &import)].concat()
+    let import = short_or_long(claims![620 => buckets_are_imported], claims![7200 => buckets_are_imported]);
+    [CLAIMS, &needing("MinIO", std::path::Path::new(SERVERS).join("minio").exists(), &import)].concat()
 }
 
 fn pytest(name: &str) {
@@ -98,9 +98,10 @@ fn the_compose_service_runs_with_chosen_keys(_: &mut Room) {
 
 fn buckets_are_imported(_: &mut Room) {
     let output = crate::pytest::command(&suite_folder!(), "import")
-        .env("PATH", format!("{MINIO}:{}", std::env::var("PATH").unwrap()))
+        .env("PATH", format!("{SERVERS}/minio/bin:{}:{SERVERS}/weed/bin", std::env::var("PATH").unwrap()))
+        .env("IMPORT_SOURCES", short_or_long("minio", "minio seaweedfs garage ceph"))
         .env("IMPORTED_VERSIONS", short_or_long("1050", "100000"))
-        .limit(seconds(short_or_long(400, 7000)))
+        .limit(seconds(short_or_long(600, 7000)))
         .ok();
     eprintln!("{output}");
 }

@@ -1,4 +1,4 @@
-"""Imports from MinIO, and from a gateway."""
+"""Imports from MinIO, from other servers, and from a gateway."""
 
 import contextlib
 import http.client
@@ -6,6 +6,7 @@ import http.server
 import io
 import json
 import os
+import re
 import subprocess
 import threading
 import uuid
@@ -14,11 +15,13 @@ from datetime import UTC, datetime
 
 import pytest
 
+import sources
 from peer import Filler, assert_equal, minio
 from support import BINARY, MIB, Bucket, Gateway, refused, until
 
 # The short form just exceeds a page of the listing.
 VERSIONS = int(os.environ.get("IMPORTED_VERSIONS", "1050"))
+SOURCES = os.environ.get("IMPORT_SOURCES", "minio").split()
 ENABLED = {"VersioningConfiguration": {"Status": "Enabled"}}
 
 
@@ -74,8 +77,10 @@ def relayed(move, alter):
                 response = connection.getresponse()
                 status, body = alter(self.path, response.status, response.read())
             self.send_response_only(status)
+            # The announced length stays, so that a shorter object is a broken transfer.
+            is_listing = "encoding-type" in self.path
             for name, value in response.getheaders():
-                if name != "Transfer-Encoding":
+                if name != "Transfer-Encoding" and not (is_listing and name == "Content-Length"):
                     self.send_header(name, value)
             self.end_headers()
             self.wfile.write(body)
@@ -159,7 +164,9 @@ def test_retention_arrives_and_no_import_removes_it(cluster, server):
     move.compare()
     assert target.get_object_lock_configuration()["ObjectLockConfiguration"] == default
     source.delete_object(Key="GOVERNANCE", VersionId=ids["GOVERNANCE"], BypassGovernanceRetention=True)
-    move.run("--delete", problems=["GOVERNANCE"], deleted=0)
+    source.put("GOVERNANCE", b"successor")
+    move.run("--delete", problems=["GOVERNANCE"], copied=1, deleted=0)
+    assert target.get("GOVERNANCE") == b"successor"
     for key, version in ids.items():
         with refused("AccessDenied"):
             target.delete_object(Key=key, VersionId=version)
@@ -235,6 +242,7 @@ def test_broken_transfers_continue_and_damaged_data_is_refused(cluster, server):
     for body in (b"first", b"damage", b"last"):
         plain.put("md5", body)
     move.source.put("crc", b"damage")
+    plain.put("encrypted", b"damage", ServerSideEncryption="AES256")
     plain.put("cut", os.urandom(3000))
     failures = [503, 500]
 
@@ -244,9 +252,9 @@ def test_broken_transfers_continue_and_damaged_data_is_refused(cluster, server):
         return status, body.replace(b"damage", b"DAMAGE")
 
     with relayed(move, alter):
-        move.run(problems=["its ETag", "its checksum"], copied=3, copied_bytes=3021)
+        move.run("--decrypt", problems=["its ETag", "its checksum", "encrypted"], copied=3, copied_bytes=3027)
     assert move.target.names() == ["cut", "md5"]
-    move.run(copied=2)
+    move.run("--decrypt", copied=3)
     move.compare()
 
 
@@ -272,6 +280,82 @@ def test_keys_that_are_not_paths_arrive_from_a_gateway(cluster):
     move.compare()
     assert move.target.get_bucket_cors()["CORSRules"] == rules
     assert move.target.get_public_access_block()["PublicAccessBlockConfiguration"]["BlockPublicPolicy"]
+
+
+def test_keys_that_a_listing_skips_and_a_wrong_latest_version_are_noticed(cluster, server):
+    move = Move(cluster, server)
+    move.source.put_bucket_versioning(**ENABLED)
+    for key, body in [("a", b"old"), ("a", b"new"), ("skipped", b"x")]:
+        move.source.put(key, body)
+
+    def alter(path, status, body):
+        if "versions=" in path and "prefix=" not in path:
+            body = re.sub(rb"<Version>((?!<Version>).)*?<Key>skipped<.*?</Version>", b"", body)
+        return status, re.sub(rb"(?<=<IsLatest>)\w+", lambda it: b"true" if it[0] == b"false" else b"false", body)
+
+    with relayed(move, alter):
+        move.run(copied=3)
+        move.compare()
+        move.run("--verify")
+        move.target.delete_object(Key="skipped", VersionId=move.target.head_object(Key="skipped")["VersionId"])
+        move.run("--verify", problems=["skipped"], copied=0)
+    assert move.target.names() == ["a"]
+
+
+def test_other_files_and_changed_settings_need_a_flag(cluster, server):
+    move, other = Move(cluster, server), Move(cluster, server)
+    source, target = move.source, move.target
+    source.put("doc", b"imported")
+    source.put_bucket_policy(Policy=policy(source))
+    target.create_bucket()
+    target.put("private")
+    for options in (["--dry-run"], [], ["--delete"]):
+        move.run(*options, problems=["--merge"], copied=0, settings=[])
+    move.run("--merge", "--encrypt", problems=["--encrypt"], copied=0)
+    move.run("--merge", "--dry-run", copied=1, settings=["policy"])
+    assert cluster.gateway.send("GET", f"/{target.name}/private", signed=False).status == 403
+    assert "no effect" in move.run("--merge", "--code", "2+1", "--rate", "1M", settings=["policy"])["notes"][0]
+    source.put_bucket_policy(Policy=policy(source, Sid="later"))
+    move.run("--verify", problems=["'policy'"])
+    move.run(settings=["policy"])
+    target.put_bucket_policy(Policy=policy(target, Effect="Deny", Action="s3:PutObjectTagging"))
+    move.run(problems=["--delete replaces it"], settings=[])
+    assert "Deny" in target.get_bucket_policy()["Policy"]
+    other.run("--dry-run", "--code", "20+4", problems=["needs 24 disks"])
+    other.run("--dry-run", "--encrypt", problems=["master key"])
+    other.target = target
+    other.run(problems=["--merge"])
+    move.run("--delete", settings=["policy"], deleted=1)
+
+
+@pytest.mark.parametrize("name", SOURCES)
+def test_awkward_keys_on_page_boundaries_arrive(cluster, name, tmp_path):
+    keys = [f"day=1 10%3A00+é&/{number:04} +%2B%" for number in range(1003)] + ["a-b", "a.b/c", "a/b", "日本語"]
+    with (minio if name == "minio" else getattr(sources, name))(tmp_path) as server:
+        # Garage has no versions.
+        for has_versions in {"minio": [True], "garage": [False]}.get(name, [False, True]):
+            move = Move(cluster, server)
+            # boto3 cannot validate the checksums of Garage's multipart objects.
+            source = Bucket(server.client(response_checksum_validation="when_required"), move.source.name)
+            target = move.target
+            if has_versions:
+                source.put_bucket_versioning(**ENABLED)
+                for key in keys[992:1000]:
+                    source.put(key, b"old")
+            with ThreadPoolExecutor(4) as pool:
+                list(pool.map(source.put, keys, keys))
+            source.delete_object(Key=keys[990])
+            for key, checksums in {"parts": "when_supported", "plain": "when_required"}.items():
+                client = server.client(request_checksum_calculation=checksums)
+                client.upload_fileobj(io.BytesIO(os.urandom(9 * MIB)), source.name, key)
+            move.run(copied=len(keys) + (11 if has_versions else 1))
+            move.run("--verify", "--quick")
+            assert set(target.names()) == {*keys, "parts", "plain"} - {keys[990]}
+            for key in [*keys[991:], "parts"]:
+                found, wanted = (it.get_object(Key=key) for it in (target, source))
+                for field in ["ETag", "LastModified"] + ["VersionId"] * has_versions:
+                    assert found[field] == wanted[field], (key, field)
+                assert found["Body"].read() == wanted["Body"].read()
 
 
 def test_an_import_that_is_killed_twice_compares_equal(cluster, server):

@@ -1,0 +1,41 @@
+//! Checks the options of an import against its volume, or against the cluster if the volume is to be created.
+
+use holdfast_admin::Admin;
+use holdfast_proto::control::{Role, Volume};
+use holdfast_proto::security::Mode;
+
+use super::error::{Error, Result};
+use super::{Options, Report};
+
+/// Predicts the reasons for which the volume managers refuse a new volume.
+pub(super) async fn check_creation(admin: &Admin, options: &Options) -> Result<()> {
+    let (nodes, (data, parity)) = (admin.cluster().await?.nodes, options.shards());
+    let datanodes = nodes.iter().filter(|it| it.role() == Role::Datanode && !it.removed);
+    let disks_count = datanodes.flat_map(|it| &it.disks).filter(|it| it.healthy).count();
+    if disks_count < (data + parity) as usize {
+        let needs = format!("code {data}+{parity} needs {} disks", data + parity);
+        return Err(Error::Impossible(format!("{needs}, the cluster has {disks_count}; choose another with --code")));
+    }
+    if options.encrypts {
+        let overview = Box::pin(admin.security()).await?;
+        let mut reports = overview.encryption.iter().flat_map(|it| &it.volmgrs).filter_map(|it| it.report.as_ref());
+        if overview.mode() != Mode::Required || reports.any(|it| it.provided.is_empty()) {
+            let message = "--encrypt needs a secure cluster with a master key; see 'holdfast key --help'";
+            return Err(Error::Impossible(message.into()));
+        }
+    }
+    Ok(())
+}
+
+/// Options for new volumes cannot change one that exists.
+pub(super) fn check_existing(volume: &Volume, is_encrypted: bool, options: &Options, report: &Report) -> Result<()> {
+    let name = &volume.name;
+    if options.encrypts && !is_encrypted {
+        return Err(Error::Impossible(format!("volume '{name}' exists, and --encrypt cannot encrypt it")));
+    }
+    let (data, parity) = (volume.data_shards, volume.parity_shards);
+    if options.code.is_some_and(|it| it != (data, parity)) {
+        report.notes.lock().push(format!("--code has no effect: volume '{name}' exists, with code {data}+{parity}"));
+    }
+    Ok(())
+}

@@ -1,6 +1,7 @@
 //! `holdfast backup`: archives of snapshots that need no cluster.
 
 mod create;
+mod lock;
 mod report;
 mod restore;
 
@@ -27,6 +28,8 @@ pub(crate) enum BackupCommand {
     Create(create::CreateArgs),
     /// Restore a full backup and its incremental backups
     Restore(restore::RestoreArgs),
+    /// Enforce the Object Locks of a restored bucket
+    Lock(lock::LockArgs),
     /// Check archives and their order, without a cluster
     Verify(restore::InputArgs),
 }
@@ -39,6 +42,9 @@ pub(crate) async fn run(Administer { command, admin }: Administer<BackupCommand>
         }
         BackupCommand::Restore(args) => {
             with_sessions(admin.volmgr, async |sessions| Box::pin(restore::run(sessions, args, json)).await).await
+        }
+        BackupCommand::Lock(args) => {
+            with_sessions(admin.volmgr, async |sessions| Box::pin(lock::run(sessions, args, json)).await).await
         }
         BackupCommand::Verify(input) => restore::verify(input, json).await,
     }

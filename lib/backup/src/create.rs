@@ -11,7 +11,7 @@ mod walk;
 
 use self::assemble::Assembler;
 use self::source::Source;
-use crate::archive::{Identity, Place, Record, STAGING, Start, VERSION};
+use crate::archive::{Identity, Node, Place, Record, STAGING, Start, VERSION};
 use crate::error::{Error, Result};
 use crate::files::Destination;
 use crate::inspect::{STORE, describe};
@@ -53,8 +53,9 @@ impl<'a> Backup<'a> {
             };
             let source = Source { fs: self.fs.clone(), target: self.snapshot.clone(), base: self.base.cloned() };
             let source = Arc::new(source);
-            let (assembler, writer) = Assembler::start(Arc::clone(&source), output, progress);
-            let produced = produce(&source, start, assembler).boxed_local().await;
+            let top = describe(self.fs, &stat(self.fs, self.snapshot.root()).await?, Place::default()).await?;
+            let (assembler, writer) = Assembler::start(Arc::clone(&source), output, top.clone(), progress);
+            let produced = produce(&source, start, top, assembler).boxed_local().await;
             // If the writer has failed, that is the cause.
             writer.await?.and(produced)
         })
@@ -78,7 +79,7 @@ impl<'a> Backup<'a> {
             source: self.source.clone(),
             name: snapshot.name.clone(),
             base_name: base.map(|base| base.name.clone()).unwrap_or_default(),
-            settings: settings::read(fs, snapshot).await?,
+            settings: Box::pin(settings::read_with_inherited(fs, snapshot)).await?,
             storage: fs.refresh_storage().await?,
             async_dirs,
             has_store: find(fs, snapshot.root(), STORE).await?.is_some(),
@@ -86,12 +87,11 @@ impl<'a> Backup<'a> {
     }
 }
 
-async fn produce(source: &Arc<Source>, start: Box<Start>, mut assembler: Assembler) -> Result<()> {
+async fn produce(source: &Arc<Source>, start: Box<Start>, top: Box<Node>, mut assembler: Assembler) -> Result<()> {
     assembler.put(Record::Start(start)).await?;
     let (sender, receiver) = mpsc::channel(ENTRIES_AHEAD_MAX);
     try_join(walk::run(source, sender).boxed_local(), assembler.run(receiver).boxed_local()).await?;
-    let top = stat(&source.fs, source.target.root()).await?;
-    assembler.put(Record::End(describe(&source.fs, &top, Place::default()).await?)).await.map(drop)
+    assembler.put(Record::End(top)).await.map(drop)
 }
 
 fn identity_of(fs: &FileSystem, snapshot: &Snapshot) -> Identity {

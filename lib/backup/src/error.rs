@@ -87,6 +87,10 @@ impl From<tokio::task::JoinError> for Error {
 }
 
 impl Error {
+    pub(crate) fn is_of_input(&self) -> bool {
+        matches!(self, Self::Read(_) | Self::Truncated(_) | Self::Damaged { .. } | Self::Invalid(_))
+    }
+
     pub(crate) fn at(self, path: &[u8]) -> Self {
         Self::At { path: shown(path), cause: Box::new(self) }
     }

@@ -20,4 +20,4 @@ pub use error::{Error, Result};
 pub use files::{Destination, concatenate};
 pub use progress::{Progress, Totals};
 pub use reading::Archives;
-pub use restore::{Restore, Restored};
+pub use restore::{Restore, Restored, pending_locks};

@@ -1,8 +1,10 @@
 //! The work that an operation has done.
 
 use crate::archive::Record;
+use holdfast_mirror::Job;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 
 /// The contents of the archives so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,18 +15,33 @@ pub struct Totals {
     pub data_bytes: u64,
 }
 
-/// Totals that can be read while the operation runs.
-#[derive(Clone, Debug, Default)]
-pub struct Progress(Arc<Mutex<Totals>>);
+/// Totals that can be read while the operation runs, and its rate limit.
+#[derive(Clone, Default)]
+pub struct Progress {
+    totals: Arc<Mutex<Totals>>,
+    limit: Option<Arc<Job>>,
+}
 
 impl Progress {
+    /// File data passes at the rate of this job.
+    pub fn limited_by(job: Job) -> Self {
+        Self { totals: Arc::default(), limit: Some(Arc::new(job)) }
+    }
+
+    /// Blocks the thread, which must be one of `spawn_blocking`.
+    pub(crate) fn pace(&self, bytes: usize) {
+        if let Some(job) = &self.limit {
+            Handle::current().block_on(job.admit(bytes.try_into().unwrap_or(u32::MAX)));
+        }
+    }
+
     /// The work done so far.
     pub fn totals(&self) -> Totals {
-        *self.0.lock()
+        *self.totals.lock()
     }
 
     pub(crate) fn count_record(&self, record: &Record) {
-        self.0.lock().files_count += match record {
+        self.totals.lock().files_count += match record {
             Record::Node(node) => u64::from(!node.is_partial),
             Record::Link(_) => 1,
             Record::Start(_) | Record::Detach(_) | Record::End(_) => 0,
@@ -32,6 +49,6 @@ impl Progress {
     }
 
     pub(crate) fn count_data(&self, bytes: u64) {
-        self.0.lock().data_bytes += bytes;
+        self.totals.lock().data_bytes += bytes;
     }
 }

@@ -66,7 +66,10 @@ fn read_ahead(input: Box<dyn Read + Send>, progress: Progress) -> mpsc::Receiver
             let item = reader.next_item();
             match &item {
                 Ok(Some(Item::Record(record))) => progress.count_record(record),
-                Ok(Some(Item::Data(_, bytes))) => progress.count_data(bytes.len() as u64),
+                Ok(Some(Item::Data(_, bytes))) => {
+                    progress.count_data(bytes.len() as u64);
+                    progress.pace(bytes.len());
+                }
                 Ok(None) | Err(_) => {}
             }
             let is_last = !matches!(item, Ok(Some(_)));

@@ -23,6 +23,7 @@ use futures::future::LocalBoxFuture;
 use holdfast_admin::Admin;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
+use holdfast_mirror::locks::Pending;
 use holdfast_mirror::names::{remove, stat, unprotect};
 use holdfast_mirror::{Diff, Job, Rollback, delete_snapshot, locks, policy, require_writable, take_temporary_snapshot};
 use holdfast_proto::volume::{Mode, Snapshot};
@@ -42,7 +43,8 @@ pub struct Restore<'a> {
     pub force: bool,
     /// For that undoing.
     pub job: &'a Job,
-    /// Puts the Object Locks of the restored versions in force. No further archive can be applied while one is.
+    /// Puts the Object Locks of the restored versions in force, if the volume is then a bucket with Object Lock.
+    /// No further archive can be applied while one is.
     pub enforces_locks: bool,
 }
 
@@ -54,6 +56,10 @@ pub struct Restored {
     pub applied_count: u64,
     /// Sentences for the user.
     pub warnings: Vec<String>,
+    /// The locks that were not in force before.
+    pub locks: Pending,
+    /// Whether they are now.
+    pub is_locked: bool,
 }
 
 impl<'a> Restore<'a> {
@@ -88,8 +94,8 @@ impl<'a> Restore<'a> {
                 }
                 last = start;
             }
-            run.finish(&last).boxed_local().await?;
-            Ok(Restored { last, applied_count: run.applied_count, warnings: run.warnings })
+            let (locks, is_locked) = run.finish(&last).boxed_local().await?;
+            Ok(Restored { last, applied_count: run.applied_count, warnings: run.warnings, locks, is_locked })
         })
     }
 }
@@ -121,7 +127,12 @@ impl Run<'_> {
         }
         let tree = Arc::new(Tree::new(fs, base, &start.storage).await?);
         let seal = seal::close(&tree).boxed_local().await?;
-        let directory = apply::run(&tree, archives).boxed_local().await?;
+        let applied = apply::run(&tree, archives).boxed_local().await;
+        if applied.as_ref().is_err_and(Error::is_of_input) {
+            // Otherwise the end of the session would report the files in progress as lost.
+            drop(fs.sync_all().await);
+        }
+        let directory = applied?;
         seal.open(&tree, start, &directory, self.configuration.is_some()).boxed_local().await?;
         self.marks.complete(start.identity).await?;
         self.applied_count += 1;
@@ -190,20 +201,32 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn finish(&mut self, last: &Start) -> Result<()> {
+    async fn finish(&mut self, last: &Start) -> Result<(Pending, bool)> {
+        let Restore { fs, top, enforces_locks, force, .. } = self.target;
         if self.marks.state().done != Some(last.identity) {
             return Err(Error::Superseded(shown(last.name.as_bytes())));
         }
         if self.applied_count == 0 {
-            self.require_unchanged().boxed_local().await?;
+            match self.require_unchanged().boxed_local().await {
+                // The changes can no longer be undone, and must not keep the locks off.
+                Err(Error::Changed(path)) if enforces_locks && !force && locks::is_retained(fs, top).await? => {
+                    self.warnings.push(format!("'{path}' has changed since the last restore, and stays as it is"));
+                }
+                outcome => outcome?,
+            }
         }
-        if self.target.enforces_locks {
-            let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(0);
-            locks::enforce_below(self.target.fs, self.target.top, now_ms).boxed_local().await?;
-        }
+        // A directory must not make an ordinary volume undeletable.
+        let enforces = enforces_locks && locks::is_locking_bucket(fs, InodeId::ROOT).await?;
+        let pending = pending_locks(fs, top, enforces).await?;
         if let Some(configuration) = self.configuration.as_ref().filter(|_| self.marks.state().begun.is_some()) {
             self.warnings.extend(configuration.apply(last).boxed_local().await?);
         }
-        self.marks.end().await
+        self.marks.end().await.map(|()| (pending, enforces))
     }
+}
+
+/// Finds the restored Object Locks that are not in force. With `enforces`, it puts them in force.
+pub fn pending_locks(fs: &FileSystem, top: InodeId, enforces: bool) -> LocalBoxFuture<'_, Result<Pending>> {
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(0);
+    Box::pin(async move { Ok(locks::pending_below(fs, top, now_ms, enforces).await?) })
 }

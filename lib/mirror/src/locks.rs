@@ -54,26 +54,39 @@ pub(crate) async fn enforce_copies(from: &FileSystem, to: &FileSystem, inodes: V
     enforce(to, &inodes, period.map(|it| it.last_ns / 1_000_000)).await
 }
 
-async fn is_locking_bucket(fs: &FileSystem, top: InodeId) -> Result<bool> {
+/// Whether a directory has the settings of a bucket with Object Lock.
+pub async fn is_locking_bucket(fs: &FileSystem, top: InodeId) -> Result<bool> {
     Ok(find(fs, top, STORE).await?.and_then(|it| it.object().settings?.object_lock).is_some())
 }
 
-/// Enforces the locks in a restored directory, if it or its volume is a bucket with Object Lock. It can be repeated.
-pub async fn enforce_below(fs: &FileSystem, top: InodeId, now_ms: i64) -> Result<()> {
+/// Versions whose locks the table did not enforce.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Pending {
+    /// Their number.
+    pub count: u64,
+    /// The end of the longest retention; 0 if they have only legal holds.
+    pub until_ms: i64,
+}
+
+/// Finds them in a restored directory, if it or its volume is a bucket with Object Lock. With `enforces`, it puts them in force.
+pub async fn pending_below(fs: &FileSystem, top: InodeId, now_ms: i64, enforces: bool) -> Result<Pending> {
     let has_locks = is_locking_bucket(fs, top).await? || is_locking_bucket(fs, InodeId::ROOT).await?;
-    let is_due = |it: &&KeyEntry| {
-        !it.is_retained
-            && !it.is_modified
-            && Record::read(it.record.clone()).lock.is_some_and(|it| it.is_in_force(now_ms))
+    let due = |it: &KeyEntry| {
+        let lock = Record::read(it.record.clone()).lock.filter(|it| it.is_in_force(now_ms))?;
+        (!it.is_retained && !it.is_modified).then_some((it.attr?.inode, lock.until_ms))
     };
-    let mut next = has_locks.then(bytes::Bytes::new);
+    let (mut next, mut pending) = (has_locks.then(bytes::Bytes::new), Pending::default());
     while let Some(from) = next {
         let page = fs.list_keys(ListKeys { inode: top.0, from, max_entries: BATCH_MAX, ..ListKeys::default() }).await?;
-        let inodes = Vec::from_iter(page.entries.iter().filter(is_due).filter_map(|it| Some(it.attr?.inode)));
-        enforce(fs, &inodes, Some(now_ms)).await?;
+        let (inodes, ends): (Vec<_>, Vec<_>) = page.entries.iter().filter_map(due).unzip();
+        pending.count += inodes.len() as u64;
+        pending.until_ms = ends.into_iter().fold(pending.until_ms, i64::max);
+        if enforces {
+            enforce(fs, &inodes, Some(now_ms)).await?;
+        }
         next = page.next;
     }
-    Ok(())
+    Ok(pending)
 }
 
 /// Refuses a rollback before its first change. The table would stop it only halfway.

@@ -2,6 +2,8 @@
 
 use crate::error::{Error, Result};
 use crate::names::{Inode, find, paths_of};
+use crate::replication::inherited;
+use crate::side::below;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::FileSystem;
@@ -80,6 +82,36 @@ pub async fn read(fs: &FileSystem, snapshot: &Snapshot) -> Result<Settings> {
         settings.policy = summary.policy.map(|it| Policy { version: 0, replica: None, replications: Vec::new(), ..it });
     }
     Ok(settings)
+}
+
+/// As [`read`]. A replica also has the settings of its source that a promotion would apply.
+pub async fn read_with_inherited(fs: &FileSystem, snapshot: &Snapshot) -> Result<Settings> {
+    let (mut own, policy) = (read(fs, snapshot).await?, crate::policy(fs).await?);
+    let inherited = if policy.incoming().is_some() { inherited::load(fs).await? } else { None };
+    let Some((inherited, top)) = inherited.zip(paths_of(fs, InodeId(snapshot.directory)).await?.pop()) else {
+        return Ok(own);
+    };
+    let (is_whole, within) = (top.is_empty(), |path: &Bytes| below(path, &top).map(Bytes::copy_from_slice));
+    let name_of = |it: &PathQuota| (it.path.clone(), it.quota.map(|it| key_of(&it)));
+    let known = BTreeSet::from_iter(own.quotas.iter().map(name_of));
+    let quotas = inherited.quotas.into_iter().filter_map(|it| match directory_of(&it.quota?) {
+        Some(_) => Some(PathQuota { path: within(&it.path)?, quota: Some(for_directory(it.quota?, 0)) }),
+        None => is_whole.then_some(it),
+    });
+    own.quotas.extend(quotas.filter(|it| !known.contains(&name_of(it))));
+    let name_of = |it: &PathSchedule| (it.path.clone(), it.schedule.as_ref().map(|it| it.name.clone()));
+    let known = BTreeSet::from_iter(own.schedules.iter().map(name_of));
+    let schedules =
+        inherited.schedules.into_iter().filter_map(|it| Some(PathSchedule { path: within(&it.path)?, ..it }));
+    own.schedules.extend(schedules.filter(|it| !known.contains(&name_of(it))));
+    if let Some(given) = inherited.policy.filter(|_| is_whole) {
+        let mut merged = policy;
+        merge_policy(&mut merged, &given, Precedence::Own);
+        own.policy = Some(Policy { version: 0, replica: None, replications: Vec::new(), ..merged });
+        own.dedupe = own.dedupe.or(inherited.dedupe);
+        merge(&mut own.quota_bytes, inherited.quota_bytes, true, Precedence::Own);
+    }
+    Ok(own)
 }
 
 /// The live directories at the paths of some settings.

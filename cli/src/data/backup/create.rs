@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_admin::Admin;
-use holdfast_backup::{Backup, Destination, Progress, keep_as_base};
+use holdfast_backup::{Backup, Destination, keep_as_base};
+use holdfast_process::units::parse_bandwidth;
 use holdfast_proto::control::ShowVolumeRequest;
 use nix::fcntl::{FcntlArg, fcntl};
 use serde_json::json;
 
-use super::report::{summary, watch, with_totals};
+use super::report::{paced, summary, watch, with_totals};
 use crate::common::admin::print;
 use crate::common::location::PlaceArg;
 use crate::common::output::parse_size;
@@ -47,6 +48,9 @@ pub(crate) struct CreateArgs {
     /// Write parts of this size, named FILE.00000000 and so on
     #[arg(long, value_name = "SIZE", value_parser = parse_size, requires = "output")]
     split: Option<u64>,
+    /// Most file data to transfer per second, such as 50M
+    #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
+    rate: Option<u64>,
     /// Tag of the hold that keeps a scheduled snapshot for the next incremental backup
     #[arg(long, value_name = "TAG", default_value = "backup")]
     hold: String,
@@ -77,7 +81,7 @@ pub(super) async fn run(sessions: &Sessions, args: CreateArgs, json: bool) -> Re
     );
     let async_dirs = async_dirs(&place).await?;
     let backup = Backup { fs, source: place.to_string(), snapshot: &snapshot, base: base.as_ref(), async_dirs };
-    let done = Progress::default();
+    let done = paced(args.rate);
     watch(&done, json, backup.write(destination, done.clone()))
         .await
         .with_context(|| format!("cannot back up {place}"))?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use holdfast_admin::text::counted;
 use holdfast_backup::{Progress, Totals};
+use holdfast_host::job::limited;
 use serde_json::Value;
 
 use crate::common::output::show_size;
@@ -36,4 +37,8 @@ pub(super) fn with_totals(mut object: Value, done: &Progress) -> Value {
     object["files"] = files_count.into();
     object["data_bytes"] = data_bytes.into();
     object
+}
+
+pub(super) fn paced(bytes_per_s: Option<u64>) -> Progress {
+    bytes_per_s.map(|rate| Progress::limited_by(limited(rate))).unwrap_or_default()
 }

@@ -9,10 +9,11 @@ use holdfast_backup::archive::Start;
 use holdfast_backup::{Archives, Progress, Restore, Restored, concatenate};
 use holdfast_client::{NewNode, Owner};
 use holdfast_common::InodeId;
+use holdfast_process::units::parse_bandwidth;
 use holdfast_proto::snapshots::tag_of;
 use serde_json::{Value, json};
 
-use super::report::{summary, watch, with_totals};
+use super::report::{paced, summary, watch, with_totals};
 use crate::common::admin::{cell, connect, print};
 use crate::common::job;
 use crate::common::location::PlaceArg;
@@ -45,9 +46,12 @@ pub(crate) struct RestoreArgs {
     /// Leave the quotas, schedules and volume settings of the target as they are
     #[arg(long)]
     no_settings: bool,
-    /// Do not enforce Object Lock yet: for a trial, or if more archives will follow
+    /// Do not enforce Object Lock yet: for a trial, or if more archives will follow; see 'backup lock'
     #[arg(long)]
     no_locks: bool,
+    /// Most file data to transfer per second, such as 50M
+    #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
+    rate: Option<u64>,
     /// Undo changes since the last complete restore, after saving them in a snapshot
     #[arg(long)]
     force: bool,
@@ -111,7 +115,7 @@ pub(super) async fn verify(input: InputArgs, json: bool) -> Result<()> {
 }
 
 pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> Result<()> {
-    let (done, job) = (Progress::default(), job::unlimited());
+    let (done, job) = (paced(args.rate), job::unlimited());
     let archives = args.input.open(&done).await?;
     let first = archives.upcoming().context("the input has no archive")?;
     let place = sessions.locate_for_job(&args.at.path).await?;
@@ -130,8 +134,9 @@ pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> R
         enforces_locks: !args.no_locks,
         job: &job,
     };
-    let Restored { last, applied_count, warnings } =
+    let Restored { last, applied_count, mut warnings, locks, is_locked } =
         watch(&done, json, restore.run(archives)).await.with_context(|| format!("cannot restore {place}"))?;
+    warnings.extend(super::lock::remark(&place, locks, is_locked));
     for warning in &warnings {
         eprintln!("holdfast: warning: {warning}");
     }

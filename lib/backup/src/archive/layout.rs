@@ -4,6 +4,7 @@
 
 use super::checksum::BLANK;
 use super::records::{Node, Record};
+use holdfast_common::AclKind;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::volume::Span;
 use std::io;
@@ -19,6 +20,8 @@ pub(super) const MAGIC: &[u8] = b"holdfast-backup";
 pub(super) const EXTENDED_BYTES_MAX: u64 = 64 << 20;
 /// Keeps tar from overwriting files with their changed parts.
 const INCREMENTAL_PREFIX: &[u8] = b"./holdfast-incremental/";
+/// Marks a member that has only the changed ranges of its file.
+const RANGES_SUFFIX: &[u8] = b".holdfast-ranges";
 /// The limits of the fields of a ustar header.
 const NAME_BYTES_MAX: usize = 100;
 const ID_MAX: u32 = 0o7_777_777;
@@ -71,13 +74,15 @@ pub(super) fn checksum_range(headers: &[u8]) -> Option<Range<usize>> {
     Some(start..start + BLANK.len()).filter(|range| range.end <= headers.len())
 }
 
-/// All header blocks of a record, with a blank checksum. What tar cannot extract gets only a global header.
-pub(super) fn headers(record: &Record, is_incremental: bool) -> io::Result<Vec<u8>> {
+/// All header blocks of a record, with a blank checksum.
+///
+/// What tar cannot extract appears as the directory `top`, because bsdtar refuses two global headers before one member.
+pub(super) fn headers(record: &Record, is_incremental: bool, top: &Node) -> io::Result<Vec<u8>> {
     let prefix: &[u8] = if is_incremental { INCREMENTAL_PREFIX } else { b"./" };
     let (path, mut keywords) = ([prefix, &record.path()[..]].concat(), Keywords::default());
     let encoded = base64_simd::STANDARD.encode_to_string(record.to_bytes());
     keywords.add("comment", [&BLANK[..], encoded.as_bytes()].concat());
-    let member = match record {
+    let mut member = match record {
         Record::Node(node) | Record::End(node) => node_header(node, &path, &mut keywords)?,
         Record::Link(link) if !is_incremental && link.kind() != Kind::Socket => {
             let (mut header, source) = (blank(EntryType::Link), [prefix, &link.source.path()[..]].concat());
@@ -90,6 +95,9 @@ pub(super) fn headers(record: &Record, is_incremental: bool) -> io::Result<Vec<u
         }
         Record::Start(_) | Record::Detach(_) | Record::Link(_) => None,
     };
+    if member.is_none() && !matches!(record, Record::Start(_)) {
+        member = node_header(top, prefix, &mut keywords)?;
+    }
     let mut bytes = keywords.encode(if member.is_some() { EntryType::XHeader } else { EntryType::XGlobalHeader })?;
     if let Some(mut header) = member {
         header.set_cksum();
@@ -119,10 +127,16 @@ fn node_header(node: &Node, path: &[u8], keywords: &mut Keywords) -> io::Result<
         Kind::Socket | Kind::Unknown => return Ok(None),
     });
     let map_bytes = sparse_map(node).len() as u64;
-    header.set_size(map_bytes.saturating_add(total_bytes(&regions(node))));
-    if map_bytes == 0 {
-        keywords.set_name("path", &mut header.as_old_mut().name, path);
-        keywords.add_if_above("size", node.size_bytes, NUMBER_MAX);
+    let stored_bytes = map_bytes.saturating_add(total_bytes(&regions(node)));
+    header.set_size(stored_bytes);
+    // Under its own name, such a file would look complete, with zeros for the unchanged data.
+    let is_fragment = !node.place.is_new()
+        && node.size_bytes > 0
+        && !matches!(node.data[..], [Span { start: 0, end }] if end == node.size_bytes);
+    if map_bytes == 0 || is_fragment {
+        let suffix = if is_fragment { RANGES_SUFFIX } else { b"" };
+        keywords.set_name("path", &mut header.as_old_mut().name, &[path, suffix].concat());
+        keywords.add_if_above("size", stored_bytes, NUMBER_MAX);
     } else {
         keywords.set_name("path", &mut header.as_old_mut().name, b"GNUSparseFile.0/data");
         keywords.add("GNU.sparse.major", "1");
@@ -135,11 +149,33 @@ fn node_header(node: &Node, path: &[u8], keywords: &mut Keywords) -> io::Result<
     header.set_device_minor(libc::minor(node.rdev.into()))?;
     set_attributes(node, &mut header, keywords);
     for xattr in &node.xattrs {
+        if let Some((kind, text)) = AclKind::of_xattr(&xattr.name).zip(acl_text(&xattr.value)) {
+            keywords.add(if kind == AclKind::Access { "SCHILY.acl.access" } else { "SCHILY.acl.default" }, text);
+        }
         if let Ok(name) = str::from_utf8(&xattr.name) {
             keywords.add(&format!("SCHILY.xattr.{}", name.replace('%', "%25").replace('=', "%3D")), &xattr.value[..]);
         }
     }
     Ok(Some(header))
+}
+
+/// The text form of acl(5) for the value of an extended attribute. `tar --acls` reads only this form.
+fn acl_text(value: &[u8]) -> Option<String> {
+    let entry = |&[tag, _, rights, _, id @ ..]: &[u8; 8]| {
+        let id = u32::from_le_bytes(id);
+        let name = match tag {
+            0x01 => "user:".to_owned(),
+            0x02 => format!("user:{id}"),
+            0x04 => "group:".to_owned(),
+            0x08 => format!("group:{id}"),
+            0x10 => "mask:".to_owned(),
+            0x20 => "other:".to_owned(),
+            _ => return None,
+        };
+        let rights = [(4, 'r'), (2, 'w'), (1, 'x')].map(|(bit, letter)| if rights & bit == 0 { '-' } else { letter });
+        Some(format!("{name}:{}\n", String::from_iter(rights)))
+    };
+    value.get(size_of::<u32>()..)?.as_chunks().0.iter().map(entry).collect()
 }
 
 fn set_attributes(node: &Node, header: &mut Header, keywords: &mut Keywords) {

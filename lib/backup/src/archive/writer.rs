@@ -2,7 +2,8 @@
 
 use super::checksum::Position;
 use super::layout::{TRAILER, checksum_range, gap, headers, padding, sparse_map};
-use super::records::Record;
+use super::records::{Node, Record};
+use holdfast_proto::meta::Kind;
 use std::io::{self, Write};
 
 /// The caller follows each node with exactly the data of its ranges, in order.
@@ -10,6 +11,8 @@ pub struct Writer<W> {
     output: W,
     position: Position,
     is_incremental: bool,
+    /// The top directory, as the last record will have it.
+    top: Box<Node>,
     /// The end of the current file's data so far.
     file_offset: u64,
 }
@@ -22,14 +25,20 @@ impl<W: Write> Writer<W> {
 
     /// Continues an archive before one of its records.
     pub(crate) fn resume(output: W, position: Position, is_incremental: bool) -> Self {
-        Self { output, position, is_incremental, file_offset: 0 }
+        let top = Box::new(Node { kind: Kind::Directory.into(), mode: 0o700, ..Node::default() });
+        Self { output, position, is_incremental, top, file_offset: 0 }
+    }
+
+    /// Without it, tar may give the top directory other attributes.
+    pub(crate) fn with_top(self, top: Box<Node>) -> Self {
+        Self { top, ..self }
     }
 
     /// Appends a record. The last one flushes the output.
     pub fn record(&mut self, record: &Record) -> io::Result<()> {
         self.zeros(padding(self.file_offset))?;
         self.file_offset = 0;
-        let mut headers = headers(record, self.is_incremental)?;
+        let mut headers = headers(record, self.is_incremental, &self.top)?;
         let range = checksum_range(&headers).expect("the headers begin with the comment");
         let checksum = self.position.add_headers(&headers);
         headers[range].copy_from_slice(&checksum);

@@ -6,9 +6,10 @@ use crate::archive::{Link, Node, Place, Record, Writer};
 use crate::error::{Error, Result};
 use crate::files::{Output, Prefix};
 use crate::progress::Progress;
-use crate::scratch::Index;
+use crate::scratch::{Index, Queue};
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::meta::Kind;
 use holdfast_proto::volume::Span;
 use std::io::{BufWriter, Write};
 use std::sync::Arc;
@@ -31,12 +32,23 @@ enum Piece {
     Data(u64, JoinHandle<Result<Vec<Bytes>>>, OwnedSemaphorePermit),
 }
 
+/// A name of a socket.
+#[derive(prost::Message)]
+struct Socket {
+    #[prost(message, required, tag = "1")]
+    node: Node,
+    #[prost(uint64, optional, tag = "2")]
+    linked: Option<u64>,
+}
+
 pub(super) struct Assembler {
     source: Arc<Source>,
     pieces: Sender<Piece>,
     budget: Arc<Semaphore>,
     /// By inode, for those with several names.
     first_places: Index<Place>,
+    /// They come last. Tar sees the top directory for each, and would take the directories below it for complete.
+    sockets: Queue<Socket>,
     /// The records that the output has, and those of them that have been passed.
     kept: Prefix,
     passed: Prefix,
@@ -44,18 +56,27 @@ pub(super) struct Assembler {
 
 impl Assembler {
     /// The thread ends when it fails, or after the assembler is dropped.
-    pub(super) fn start(source: Arc<Source>, output: Output, progress: Progress) -> (Self, JoinHandle<Result<()>>) {
+    pub(super) fn start(
+        source: Arc<Source>,
+        output: Output,
+        top: Box<Node>,
+        progress: Progress,
+    ) -> (Self, JoinHandle<Result<()>>) {
         let (Output { sink, position, kept }, (pieces, receiver)) = (output, mpsc::channel(AHEAD_PIECES_MAX));
         let writer = Writer::resume(BufWriter::with_capacity(BUFFER_BYTES, sink), position, source.base.is_some());
-        let thread = tokio::task::spawn_blocking(move || write(writer, receiver, &progress));
+        let thread = tokio::task::spawn_blocking(move || write(writer.with_top(top), receiver, &progress));
         let budget = Arc::new(Semaphore::new(AHEAD_BYTES_MAX));
-        (Self { source, pieces, budget, first_places: Index::new(), kept, passed: Prefix::default() }, thread)
+        let (first_places, sockets) = (Index::new(), Queue::default());
+        (Self { source, pieces, budget, first_places, sockets, kept, passed: Prefix::default() }, thread)
     }
 
     pub(super) async fn run(&mut self, mut entries: Receiver<JoinHandle<Result<Entry>>>) -> Result<()> {
         while let Some(task) = entries.recv().await {
             match task.await?? {
                 Entry::Complete(record) => _ = self.put(record).await?,
+                Entry::New { node, linked, .. } if node.kind() == Kind::Socket => {
+                    self.sockets.push(&Socket { node: *node, linked: linked.map(|it| it.0) })?;
+                }
                 Entry::New { node, content, linked } => self.add(node, content, linked).await?,
                 Entry::Changed { mut node, content, mut page, mut cursor } => {
                     while let Some(spans) = page {
@@ -67,6 +88,9 @@ impl Assembler {
                     self.put_file(node, &content).await?;
                 }
             }
+        }
+        while let Some(Socket { node, linked }) = self.sockets.pop()? {
+            self.add(node.into(), None, linked.map(InodeId)).await?;
         }
         Ok(())
     }
@@ -147,6 +171,7 @@ fn write(mut writer: Writer<impl Write>, mut pieces: Receiver<Piece>, progress: 
                     writer.data(offset, &bytes).map_err(Error::Write)?;
                     offset += bytes.len() as u64;
                     progress.count_data(bytes.len() as u64);
+                    progress.pace(bytes.len());
                 }
             }
         }

@@ -18,7 +18,7 @@ async fn encoded(fs: &FileSystem) -> Result<Option<Vec<u8>>> {
 }
 
 /// `None` if none have arrived, or they cannot be decoded.
-pub(super) async fn load(fs: &FileSystem) -> Result<Option<Settings>> {
+pub(crate) async fn load(fs: &FileSystem) -> Result<Option<Settings>> {
     Ok(encoded(fs).await?.filter(|it| !it.is_empty()).and_then(|it| Settings::decode(&it[..]).ok()))
 }
 

@@ -44,9 +44,15 @@ echo small > $top/small
 ln $top/small $top/outer/link
 setfacl -m u:7:rw $top/small
 ln -s ../outside $top/symlink
+setfacl -dm g:8:r $top/outer/inner
+python3 -c 'import os, sys; [os.mknod(it, 0o140600) for it in sys.argv[1:]]' $top/outer/{agent,agent.ssh}
 back_up full
-tar -xf full.tar --xattrs --xattrs-include='*' -C extracted 2>&1 | diff /dev/null -
-rsync -naHAXci --delete $top/ extracted/ | diff /dev/null -
+for tar in 'tar --xattrs --xattrs-include=*' 'tar --acls --xattrs' 'bsdtar -p'; do
+    rm -r extracted
+    mkdir extracted
+    $tar -xf full.tar -C extracted 2>&1 | diff /dev/null -
+    rsync -naHAXci --delete --exclude 'agent*' $top/ extracted/ | diff /dev/null -
+done
 tar -tvf full.tar | grep '^hrw-rw-r--'
 mv $top/outer/inner $top/inner
 mv $top/outer $top/inner/outer
@@ -55,6 +61,8 @@ mkdir $top/symlink
 touch $top/symlink/file
 python3 -c 'import os; [os.pwrite(1, b"x", 2000 * it) for it in range(1500)]' 1<> $top/inner/large
 [ "$(back_up moved full)" = 1500 ]
+bsdtar -xf moved.tar -C extracted
+[ "$(find extracted/holdfast-incremental -name 'large*' -printf %f)" = large.holdfast-ranges ]
 
 # Several series can be verified together, but not restored together.
 holdfast backup verify 1.tar 2.tar full.tar moved.tar
@@ -73,6 +81,7 @@ cp full.tar damaged.tar
 scribble damaged.tar 1 1
 refused "in or after 'outer/inner/large'" holdfast backup restore demo/second damaged.tar
 refused 'out of order' holdfast backup restore demo/second moved.tar
+[ "$({ head -c 3000000 full.tar | env holdfast backup restore demo/second 2>&1 || true; } | grep -cv '^+')" = 1 ]
 await is_reported
 holdfast snapshot create demo/second partial
 refused 'unfinished restore' holdfast backup create demo/second partial -o partial.tar

@@ -51,6 +51,8 @@ holdfast backup create standby before --output /srv/before.tar
 holdfast backup create standby during --since before --output /srv/during.tar
 holdfast volume create restored
 for _ in 1 2; do holdfast backup restore restored /srv/{before,during}.tar; done
+query 'map(.name) | sort == ["own", "source"]' snapshot schedule restored
+query 'length == 1' quota list restored/own
 snapshots=$(ls /mnt/a/.snapshots)
 echo wanted > /mnt/a/small
 refused quota holdfast replication run demo --once

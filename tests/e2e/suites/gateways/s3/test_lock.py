@@ -313,6 +313,24 @@ def test_a_backup_has_the_locks_and_a_restore_discards_none(cluster: Cluster, va
     assert_retained(restored, *versions)
 
 
+def test_a_trial_restore_locks_nothing_and_locks_can_follow(cluster: Cluster, vault: Bucket, tmp_path: Path) -> None:
+    set_default(vault, Mode="COMPLIANCE", Years=1)
+    version, archive = put(vault, "a/b"), tmp_path / "full"
+    cluster.ask("snapshot", "create", vault.name, "full")
+    cluster.ask("backup", "create", vault.name, "full", "--output", archive, "--rate", "1M")
+    drill, *targets = (f"{vault.name}-{number}" for number in range(3))
+    for name in [drill, *targets]:
+        cluster.ask("volume", "create", name)
+    assert f"backup lock {drill}/trial" in cluster.ask("backup", "restore", f"{drill}/trial", archive)["warnings"][0]
+    cluster.ask("volume", "delete", drill, "--yes", "--force")
+    for name, finish in zip(targets, [["lock", "--yes"], ["restore", archive, "--rate", "1M"]], strict=True):
+        assert "not enforced" in cluster.ask("backup", "restore", name, archive, "--no-locks")["warnings"][0]
+        Bucket(vault.client, name).put("new")
+        cluster.ask("backup", finish[0], name, *finish[1:])
+        assert cluster.ask("backup", "lock", name) == {"locked": 0}
+        assert_retained(Bucket(vault.client, name), version)
+
+
 def test_it_is_rewritten_for_its_class_and_healed(cluster: Cluster, demo: Bucket) -> None:
     body, path = os.urandom(MIB), cluster.mount / "healed"
     version = put(demo, "healed", body=body)

@@ -6,6 +6,7 @@ mod client;
 mod layout;
 mod preflight;
 mod server;
+mod service;
 mod steps;
 
 use anyhow::{Result, ensure};

@@ -22,13 +22,12 @@ use nix::unistd::User;
 use serde_json::json;
 
 use super::layout::{DATANODE_DIR, Layout, STATE_DIR, VOLMGR_DIR};
-use super::preflight;
 use super::steps::{Steps, create_file, execute, is_empty, systemctl, warn_of_broken_paths};
+use super::{preflight, service};
 use crate::deployment::host::args::TokenSource;
 
 /// A host that is interrupted while it enrolls has used the token once in vain.
 const TOKEN_USES_PER_HOST: usize = 2;
-const NOT_INSTALLED: &str = "install the package first, or deploy/holdfast.service and deploy/holdfast.sysusers";
 
 #[derive(Args, Debug)]
 pub(super) struct ServerArgs {
@@ -58,12 +57,12 @@ struct Outlook {
     reinstalled: Option<String>,
     is_spare: bool,
     lacks_volume: bool,
+    disks_count: usize,
 }
 
 pub(super) async fn run(args: ServerArgs, mut steps: Steps) -> Result<()> {
     let (layout, token) = (preflight::layout(&args.volmgr, args.address, &args.disks)?, args.token.read()?);
-    let user = User::from_name(SERVICE_USER)?.context(NOT_INSTALLED)?;
-    systemctl(&["cat", SERVICE]).context(NOT_INSTALLED)?;
+    let missing = service::Missing::find()?;
     let is_resumed = preflight::is_resumed(&layout)?;
     if args.new {
         ensure!(token.is_none(), "${TOKEN_VARIABLE} is set: omit --new to join its cluster, or unset it");
@@ -72,17 +71,22 @@ pub(super) async fn run(args: ServerArgs, mut steps: Steps) -> Result<()> {
         Box::pin(preflight::check_joining(&layout, token.as_ref())).await?;
     }
 
+    missing.install(&mut steps)?;
+    // A dry run has not created it.
+    let user = User::from_name(SERVICE_USER)?;
+    let account = || user.as_ref().with_context(|| format!("the user {SERVICE_USER} does not exist"));
     if !is_resumed && steps.begin(format!("write {CONFIG_DEFAULT} for {}", layout.address)) {
         create_file(Path::new(CONFIG_DEFAULT), layout.config().as_bytes(), 0o644)?;
     }
-    for directory in unowned(&layout, &user)? {
+    for directory in unowned(&layout, user.as_ref())? {
         if steps.begin(format!("give {} to the user {SERVICE_USER}", directory.display())) {
-            give(directory, &user).with_context(|| format!("cannot change the owner of {}", directory.display()))?;
+            give(directory, account()?)
+                .with_context(|| format!("cannot change the owner of {}", directory.display()))?;
         }
     }
     if steps.begin(format!("format new nodes, and {} the cluster if needed", if args.new { "create" } else { "join" }))
     {
-        format_as(&user, args.new, token.as_ref()).context("correct this, and repeat the command")?;
+        format_as(account()?, args.new, token.as_ref()).context("correct this, and repeat the command")?;
     }
     if steps.begin(format!("enable and start {SERVICE}")) {
         // The generator orders the service after the disks in the configuration.
@@ -99,14 +103,15 @@ pub(super) async fn run(args: ServerArgs, mut steps: Steps) -> Result<()> {
 }
 
 /// The directories that the service's user is yet to get. Once the datanode exists, an empty disk is a bare mount point.
-fn unowned<'a>(layout: &'a Layout, user: &User) -> Result<Vec<&'a Path>> {
+fn unowned<'a>(layout: &'a Layout, user: Option<&User>) -> Result<Vec<&'a Path>> {
     let mut directories = vec![Path::new(STATE_DIR)];
     if !superblock::exists(Path::new(DATANODE_DIR)) {
         for directory in layout.directories().filter(|directory| directory.exists()) {
             directories.extend(is_empty(directory)?.then_some(directory));
         }
     }
-    directories.retain(|directory| !directory.metadata().is_ok_and(|it| it.uid() == user.uid.as_raw()));
+    directories
+        .retain(|directory| !directory.metadata().is_ok_and(|it| Some(it.uid()) == user.map(|it| it.uid.as_raw())));
     Ok(directories)
 }
 
@@ -143,7 +148,8 @@ async fn complete(layout: &Layout, is_new: bool) -> Result<Outlook> {
     let is_spare = !member_volmgrs(&cluster).any(|node| node.alive && node.address.parse().ok() == layout.volmgr());
     let reinstalled =
         superseded(&cluster).find(|node| node.address.parse().ok() == layout.volmgr()).map(|node| node.host.clone());
-    Ok(Outlook { awaited, token, reinstalled, is_spare, lacks_volume: cluster.volumes_count == 0 })
+    let disks_count = nodes_of(&cluster, Role::Datanode).flat_map(|it| &it.disks).filter(|it| it.healthy).count();
+    Ok(Outlook { awaited, token, reinstalled, is_spare, lacks_volume: cluster.volumes_count == 0, disks_count })
 }
 
 impl Outlook {
@@ -164,8 +170,12 @@ impl Outlook {
                 layout.quorum[0].ip()
             ),
             None if self.is_spare => "its volume manager is a spare; see 'holdfast volmgr replace --help'".to_owned(),
+            None if self.lacks_volume && self.disks_count < 2 => {
+                "a volume needs at least two disks; add a disk or a server".to_owned()
+            }
             None if self.lacks_volume => format!(
-                "the cluster is ready. Create a volume and a credential here:\n  holdfast volume create NAME --code 2+1\n  holdfast credential create CLIENT --volume NAME\ncopy CLIENT.pem to the client, and run there:\n  holdfast setup client {}/NAME /mnt/NAME --credential CLIENT.pem",
+                "the cluster is ready. Create a volume and a credential here:\n  holdfast volume create NAME --code {}+1\n  holdfast credential create CLIENT --volume NAME\ncopy CLIENT.pem to the client, and run there:\n  holdfast setup client {}/NAME /mnt/NAME --credential CLIENT.pem",
+                self.disks_count.min(3) - 1,
                 layout.volmgrs
             ),
             None => String::new(),

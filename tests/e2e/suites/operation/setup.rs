@@ -51,7 +51,7 @@ fn one_command_sets_up_each_host_and_a_restart_waits_until_it_is_safe(_: &mut Ro
 }
 
 fn a_host_that_was_set_up_is_administered_after_a_restore(_: &mut Room) {
-    run(&mut installed(1), "a_restore_provides_an_admin_credential");
+    run(&mut installed(1), "remove_the_service_and_its_user; a_restore_provides_an_admin_credential");
 }
 
 fn a_setup_that_is_killed_again_and_again_ends_in_one_cluster(_: &mut Room) {

@@ -24,6 +24,11 @@ query() {
 
 is_untouched() { [ -z "$(on "$1" find /etc/holdfast /var/lib /srv/disk{1,2} -user holdfast -o -type f 2> /dev/null)" ]; }
 
+remove_the_service_and_its_user() {
+    rm /etc/systemd/system/holdfast.service /usr/lib/sysusers.d/holdfast.conf
+    sed -i /^holdfast:/d /etc/{passwd,group,shadow,gshadow}
+}
+
 refusals_and_a_dry_run_change_nothing() {
     refused 'add --new' "${server[@]}"
     refused 'only for the first host' on 2 "${server[@]}" --new
@@ -181,7 +186,7 @@ restarts_interrupt_no_writer() {
 
 a_restore_provides_an_admin_credential() {
     local single=(holdfast setup server --new --volmgr 10.0.0.1 /srv/disk1 /srv/disk2)
-    "${single[@]}"
+    "${single[@]}" | grep -e "--code 1+1"
     holdfast volume create photos --code 1+1 --failure-domain disk
     holdfast volmgr backup cluster.backup
     cp /var/lib/holdfast/volmgr/admin.pem former.pem

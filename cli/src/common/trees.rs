@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -71,12 +71,24 @@ impl Walks {
     }
 
     fn open_local(&self, path: &Path) -> Result<Box<dyn Tree>> {
-        let (tree, obstacle) = open_tree(path, self.purpose)?;
+        let (tree, obstacle) = open_tree(path, self.purpose).inspect_err(|_| self.suggest_address(path))?;
         if let Some(reason) = obstacle {
             self.clear();
             eprintln!("holdfast: warning: {} is walked file by file: {reason}", show_path(path));
         }
         Ok(tree)
+    }
+
+    /// Other commands read `VOLUME/PATH`. These must not, because a mistyped local path would then remove a volume's files.
+    fn suggest_address(&self, path: &Path) {
+        let mut names = path.components();
+        if let (Some(Component::Normal(first)), Some(_)) = (names.next(), names.next())
+            && Path::new(first).symlink_metadata().is_err()
+        {
+            let shown = show_path(path);
+            self.clear();
+            eprintln!("holdfast: warning: {shown} is a local path, and does not exist; for a volume, write :/{shown}");
+        }
     }
 
     async fn open_address(&self, sessions: &Sessions, path: &Path) -> Result<Box<dyn Tree>> {

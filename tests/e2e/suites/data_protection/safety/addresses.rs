@@ -39,6 +39,8 @@ fn a_path_on_a_mount_and_a_full_address_name_the_same_place(room: &mut Room) {
     assert!(volume.ok("holdfast sync :/named 2>&1 || true").contains("more than once"));
     volume.mounts.pop().unwrap().unmount();
     volume.ok("holdfast sync :/named/d");
+    assert!(volume.ok("holdfast rm -rf named/d 2>&1").contains("write :/named/d"));
+    volume.ok("holdfast du :/named/d");
     volume.ok("mkdir sub; holdfast mount ./a/d sub; ls sub > listed; holdfast umount sub; grep -x i listed");
     assert_eq!(volume.query("volume create :/named-2 --code 2+1 --change-feed on", ".change_feed"), "true");
 

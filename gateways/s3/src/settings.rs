@@ -26,6 +26,7 @@ pub(crate) struct Settings {
     pub(crate) public_access_block: dto::PublicAccessBlockConfiguration,
     pub(crate) cors: dto::CORSConfiguration,
     pub(crate) lifecycle: dto::BucketLifecycleConfiguration,
+    pub(crate) transition_minimum: Option<&'static str>,
     pub(crate) notification: dto::NotificationConfiguration,
 }
 
@@ -45,6 +46,7 @@ impl Settings {
             public_access_block,
             cors: from_xml(&stored.cors)?,
             lifecycle: from_xml(&stored.lifecycle)?,
+            transition_minimum: lifecycle::transition::stored_minimum(&stored.lifecycle),
             notification: from_xml(&stored.notification)?,
             stored,
         })

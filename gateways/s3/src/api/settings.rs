@@ -6,6 +6,7 @@ use s3s::{dto, s3_error};
 
 use super::{ACTIONS, Context, metadata};
 use crate::error::{Result, custom, require};
+use crate::guard::header;
 use crate::settings::policy::Policy;
 use crate::settings::{cors, encryption, from_xml, lifecycle, notification, to_xml};
 
@@ -95,9 +96,11 @@ pub(super) async fn delete_tags(context: &Context<'_>) -> Result<dto::DeleteBuck
 }
 
 pub(super) async fn get_lifecycle(context: &Context<'_>) -> Result<dto::GetBucketLifecycleConfigurationOutput> {
-    let rules = context.bucket().known_settings().lifecycle.rules.clone();
+    let settings = context.bucket().known_settings();
+    let (rules, minimum) = (settings.lifecycle.rules.clone(), settings.transition_minimum);
     require!(!rules.is_empty(), NoSuchLifecycleConfiguration);
-    Ok(dto::GetBucketLifecycleConfigurationOutput { rules: Some(rules), ..Default::default() })
+    let transition_default_minimum_object_size = minimum.map(dto::TransitionDefaultMinimumObjectSize::from_static);
+    Ok(dto::GetBucketLifecycleConfigurationOutput { rules: Some(rules), transition_default_minimum_object_size })
 }
 
 pub(super) async fn put_lifecycle(context: &Context<'_>) -> Result<dto::PutBucketLifecycleConfigurationOutput> {
@@ -109,8 +112,12 @@ pub(super) async fn put_lifecycle(context: &Context<'_>) -> Result<dto::PutBucke
     for class in lifecycle::transition::classes(&lifecycle) {
         context.bucket().class_named(class).await?;
     }
-    let document = to_xml(&lifecycle)?;
-    change(context, |it| it.lifecycle = document.clone()).await
+    let minimum = header(&context.headers, lifecycle::transition::MINIMUM_HEADER);
+    let comment = minimum.map(lifecycle::transition::store_minimum).transpose()?.unwrap_or_default();
+    let document = bytes::Bytes::from([&to_xml(&lifecycle)?, comment.as_bytes()].concat());
+    change::<()>(context, |it| it.lifecycle = document.clone()).await?;
+    let transition_default_minimum_object_size = minimum.map(|it| it.to_owned().into());
+    Ok(dto::PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size })
 }
 
 pub(super) async fn delete_lifecycle(context: &Context<'_>) -> Result<dto::DeleteBucketLifecycleOutput> {

@@ -63,7 +63,11 @@ impl Rules<'_> {
             return Ok(());
         }
         let settings = self.bucket.settings().await?;
-        let due = candidate.transition(&settings.lifecycle, &self.bucket.class_of(entry), &self.clock);
+        let due = candidate.transition(
+            (&settings.lifecycle, settings.transition_minimum),
+            &self.bucket.class_of(entry),
+            &self.clock,
+        );
         let Some(class) = due.and_then(|name| self.bucket.fs.storage().class_named(name)) else { return Ok(()) };
         let _measuring = Stopwatch::start(Layer::S3, "transition");
         Ok(self.bucket.fs.set_storage(&[InodeId(entry.attr.inode)], Some(class), None).await?)
@@ -73,7 +77,13 @@ impl Rules<'_> {
     async fn consider_moves(&self, entry: &mut Entry) -> Result<()> {
         let (settings, candidate) = (self.bucket.settings().await?, entry.candidate(Standing::Current));
         let seems_due = candidate.has_expired(&settings.lifecycle, &self.clock)
-            || candidate.transition(&settings.lifecycle, &self.bucket.class_of(entry), &self.clock).is_some();
+            || candidate
+                .transition(
+                    (&settings.lifecycle, settings.transition_minimum),
+                    &self.bucket.class_of(entry),
+                    &self.clock,
+                )
+                .is_some();
         if entry.key.contains('/') {
             // Until it is known, also to rules that change meanwhile, the object counts as new.
             entry.moved_ns = entry.moved_ns.max(self.clock.now_ns);

@@ -4,12 +4,28 @@ use holdfast_common::{Order, OrderedSet};
 
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule, Timestamp};
 
-use super::{Candidate, Clock, Deadline, Standing, is_midnight, seconds_of};
+use super::{Candidate, Clock, Deadline, Standing, filter_of, has_size, is_midnight, seconds_of};
 use crate::error::{Result, require};
 
 /// The classes of AWS, from hot to cold. Other classes have no order.
 const WATERFALL: [&str; 7] =
     ["STANDARD", "STANDARD_IA", "INTELLIGENT_TIERING", "ONEZONE_IA", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE"];
+
+/// The value of [`MINIMUM_HEADER`] by which rules without a size filter move no object below [`MINIMUM_BYTES`].
+const MINIMUM_FOR_ALL: &str = "all_storage_classes_128K";
+const MINIMA: [&str; 2] = [MINIMUM_FOR_ALL, "varies_by_storage_class"];
+const MINIMUM_BYTES: i64 = 128 << 10;
+pub(crate) const MINIMUM_HEADER: &str = "x-amz-transition-default-minimum-object-size";
+
+/// The stored form: a comment after the rules, which earlier releases ignore and keep.
+pub(crate) fn store_minimum(minimum: &str) -> Result<String> {
+    require!(MINIMA.contains(&minimum), InvalidArgument, "{} has an unknown value.", MINIMUM_HEADER);
+    Ok(format!("<!--{minimum}-->"))
+}
+
+pub(crate) fn stored_minimum(document: &[u8]) -> Option<&'static str> {
+    MINIMA.into_iter().find(|it| store_minimum(it).is_ok_and(|comment| document.ends_with(comment.as_bytes())))
+}
 
 fn coldness(class: &str) -> Option<usize> {
     WATERFALL.iter().position(|known| known.eq_ignore_ascii_case(class))
@@ -94,11 +110,13 @@ impl Candidate<'_> {
     /// transitions or among the classes of AWS.
     pub(crate) fn transition<'a>(
         &self,
-        lifecycle: &'a BucketLifecycleConfiguration,
+        (lifecycle, minimum): (&'a BucketLifecycleConfiguration, Option<&str>),
         class: &str,
         clock: &Clock,
     ) -> Option<&'a str> {
-        let all = lifecycle.rules.iter().filter(|rule| self.matches(rule)).flat_map(of_rule);
+        let is_small = minimum == Some(MINIMUM_FOR_ALL) && self.size_bytes < MINIMUM_BYTES;
+        let applies = |rule: &&LifecycleRule| self.matches(rule) && (!is_small || has_size(&filter_of(rule)));
+        let all = lifecycle.rules.iter().filter(applies).flat_map(of_rule);
         let mut steps: Vec<_> = all.filter_map(|it| Some((it.deadline(self)?, coldness(it.class), it.class))).collect();
         steps.order_by_key(|&(deadline, coldness, class)| (deadline.time_ns(self, clock.day_ns), coldness, class));
         let ahead = steps.into_iter().rev().take_while(|(.., next)| !next.eq_ignore_ascii_case(class));
@@ -119,12 +137,25 @@ mod tests {
         <NewerNoncurrentVersions>1</NewerNoncurrentVersions></NoncurrentVersionTransition></Rule></LifecycleConfiguration>";
 
     #[test]
+    fn small_objects_stay_if_the_configuration_says_so() {
+        let stored = [RULES, store_minimum(MINIMUM_FOR_ALL).unwrap().as_bytes()].concat();
+        let (lifecycle, clock) =
+            (from_xml(&stored).unwrap(), Clock { now_ns: 30, day_ns: 1, timeline: None, origin_ns: 0 });
+        let moves = [MINIMUM_BYTES - 1, MINIMUM_BYTES].map(|size_bytes| {
+            let candidate =
+                Candidate { key: "k", size_bytes, tags: &[], standing: Standing::Current, stamps_ns: [0; 2] };
+            candidate.transition((&lifecycle, stored_minimum(&stored)), "STANDARD", &clock)
+        });
+        assert_eq!(moves, [None, Some("warm")]);
+    }
+
+    #[test]
     fn the_last_due_transition_applies_and_never_leads_back() {
         let lifecycle = from_xml(RULES).unwrap();
         let moves = |standing, class| {
             let candidate = Candidate { key: "k", size_bytes: 1, tags: &[], standing, stamps_ns: [0; 2] };
             let clock = |now_ns| Clock { now_ns, day_ns: 1, timeline: None, origin_ns: 0 };
-            [29, 30, 90].map(|day| candidate.transition(&lifecycle, class, &clock(day)).unwrap_or_default())
+            [29, 30, 90].map(|day| candidate.transition((&lifecycle, None), class, &clock(day)).unwrap_or_default())
         };
         assert_eq!(moves(Standing::Current, "STANDARD"), ["", "warm", "cold"]);
         assert_eq!(moves(Standing::Current, "WARM"), ["", "", "cold"]);

@@ -1,6 +1,8 @@
 //! `holdfast backup`: archives of snapshots that need no cluster.
 
 mod create;
+mod input;
+mod list;
 mod lock;
 mod report;
 mod restore;
@@ -28,10 +30,12 @@ pub(crate) enum BackupCommand {
     Create(create::CreateArgs),
     /// Restore a full backup and its incremental backups
     Restore(restore::RestoreArgs),
+    /// List the files of a full backup and its incremental backups
+    List(list::ListArgs),
     /// Enforce the Object Locks of a restored bucket
     Lock(lock::LockArgs),
     /// Check archives and their order, without a cluster
-    Verify(restore::InputArgs),
+    Verify(input::InputArgs),
 }
 
 pub(crate) async fn run(Administer { command, admin }: Administer<BackupCommand>) -> Result<()> {
@@ -43,6 +47,7 @@ pub(crate) async fn run(Administer { command, admin }: Administer<BackupCommand>
         BackupCommand::Restore(args) => {
             with_sessions(admin.volmgr, async |sessions| Box::pin(restore::run(sessions, args, json)).await).await
         }
+        BackupCommand::List(args) => list::run(args, json).await,
         BackupCommand::Lock(args) => {
             with_sessions(admin.volmgr, async |sessions| Box::pin(lock::run(sessions, args, json)).await).await
         }

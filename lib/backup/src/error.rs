@@ -64,6 +64,8 @@ pub enum Error {
     Unfinished,
     #[error("another restore or rollback of this directory is running")]
     Busy,
+    #[error("the backup has no '{0}'; see 'holdfast backup list'")]
+    NotInBackup(String),
     #[error("the archive refers to a file that the target lacks")]
     Missing,
 }

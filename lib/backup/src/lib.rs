@@ -6,6 +6,7 @@
 //! This crate is internal: its API may change in any release.
 
 pub mod archive;
+mod catalog;
 mod create;
 mod error;
 mod files;
@@ -14,10 +15,13 @@ mod progress;
 mod reading;
 mod restore;
 mod scratch;
+mod selection;
 
+pub use catalog::{Catalog, Listed};
 pub use create::{Backup, keep_as_base};
 pub use error::{Error, Result};
 pub use files::{Destination, concatenate};
 pub use progress::{Progress, Totals};
 pub use reading::Archives;
 pub use restore::{Restore, Restored, pending_locks};
+pub use selection::Selection;

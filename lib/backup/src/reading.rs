@@ -1,8 +1,10 @@
 //! Reads and checks archives on a thread of their own, ahead of their consumer.
 
 use crate::archive::{Item, Reader, Record, Start};
+use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::progress::Progress;
+use crate::selection::Selection;
 use bytes::Bytes;
 use std::io::Read;
 use tokio::sync::mpsc;
@@ -17,9 +19,9 @@ pub struct Archives {
 }
 
 impl Archives {
-    /// Reads the first record.
-    pub async fn open(input: Box<dyn Read + Send>, progress: &Progress) -> Result<Self> {
-        let mut archives = Self { items: read_ahead(input, progress.clone()), next: None };
+    /// Reads the first record. With a selection, the input appears as one full archive of that.
+    pub async fn open(input: Box<dyn Read + Send>, selection: Option<Selection>, progress: &Progress) -> Result<Self> {
+        let mut archives = Self { items: read_ahead(input, selection, progress.clone()), next: None };
         archives.advance().await?;
         Ok(archives)
     }
@@ -35,6 +37,16 @@ impl Archives {
             self.advance().await?;
         }
         self.advance().await
+    }
+
+    /// Checks all archives, and returns their files.
+    pub async fn into_catalog(mut self) -> Result<Catalog> {
+        let mut catalog = Catalog::new();
+        while self.next.is_some() {
+            catalog.add(self.record().await?)?;
+            self.advance().await?;
+        }
+        Ok(catalog)
     }
 
     /// The next record, which stays the next one until [`Self::advance`]. Data before it is skipped.
@@ -58,12 +70,19 @@ impl Archives {
     }
 }
 
-fn read_ahead(input: Box<dyn Read + Send>, progress: Progress) -> mpsc::Receiver<Result<Option<Item>>> {
+fn read_ahead(
+    input: Box<dyn Read + Send>,
+    mut selection: Option<Selection>,
+    progress: Progress,
+) -> mpsc::Receiver<Result<Option<Item>>> {
     let (sender, receiver) = mpsc::channel(ITEMS_AHEAD_MAX);
     tokio::task::spawn_blocking(move || {
         let mut reader = Reader::new(input);
         loop {
-            let item = reader.next_item();
+            let item = match &mut selection {
+                Some(selection) => selection.next_item(|| reader.next_item()),
+                None => reader.next_item(),
+            };
             match &item {
                 Ok(Some(Item::Record(record))) => progress.count_record(record),
                 Ok(Some(Item::Data(_, bytes))) => {

@@ -23,7 +23,7 @@ pub(crate) async fn load(fs: &FileSystem) -> Result<Option<Settings>> {
 }
 
 /// Returns the id that puts them into effect as `Replica.settings`, or `None` if that need not change.
-pub(super) async fn store(job: &Job, fs: &FileSystem, settings: &Settings) -> Result<Option<u64>> {
+pub(crate) async fn store(job: &Job, fs: &FileSystem, settings: &Settings) -> Result<Option<u64>> {
     let (id, wanted) = (job.environment.random().max(1), settings.encode_to_vec());
     if encoded(fs).await?.is_none_or(|stored| stored == wanted) {
         return Ok(None);

@@ -12,6 +12,7 @@ mod diff;
 mod error;
 mod gateways;
 mod holds;
+mod inherited;
 mod job;
 pub mod locks;
 pub mod names;

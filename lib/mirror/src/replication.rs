@@ -3,7 +3,6 @@
 //! The destination's session must not use asynchronous directory operations: inode numbers tell which files a round has created.
 
 mod history;
-pub(crate) mod inherited;
 mod obstacle;
 mod promotion;
 mod receiver;

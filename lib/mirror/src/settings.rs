@@ -1,8 +1,8 @@
 //! Carries quotas, schedules and the policy from one volume to another, for replicas and backups. Directories are named by path.
 
 use crate::error::{Error, Result};
+use crate::inherited;
 use crate::names::{Inode, find, paths_of};
-use crate::replication::inherited;
 use crate::side::below;
 use bytes::Bytes;
 use futures::FutureExt as _;

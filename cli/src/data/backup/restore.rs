@@ -1,18 +1,18 @@
 //! `holdfast backup restore` and `verify`.
 
-use std::io::{IsTerminal as _, stdin};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_admin::text::counted;
 use holdfast_backup::archive::Start;
-use holdfast_backup::{Archives, Progress, Restore, Restored, concatenate};
+use holdfast_backup::{Progress, Restore, Restored};
 use holdfast_client::{NewNode, Owner};
 use holdfast_common::InodeId;
 use holdfast_process::units::parse_bandwidth;
 use holdfast_proto::snapshots::tag_of;
 use serde_json::{Value, json};
 
+use super::input::InputArgs;
 use super::report::{paced, summary, watch, with_totals};
 use crate::common::admin::{cell, connect, print};
 use crate::common::job;
@@ -27,14 +27,8 @@ order, in the same command or in later ones. If the command is interrupted, run 
 Examples:
   holdfast backup restore restored monday.tar tuesday.tar
   holdfast backup restore demo/recovered /backup/monday.tar.* --no-settings --no-locks
+  holdfast backup restore demo/recovered monday.tar tuesday.tar --path projects/report
   restic dump latest /monday.tar | holdfast backup restore restored";
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct InputArgs {
-    /// Archives or their parts, in order [default: standard input]
-    #[arg(value_name = "ARCHIVE")]
-    archives: Vec<PathBuf>,
-}
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = RESTORE_HELP)]
@@ -43,6 +37,9 @@ pub(crate) struct RestoreArgs {
     at: PlaceArg,
     #[command(flatten)]
     input: InputArgs,
+    /// Restore only this file, or the contents of this directory, into the target; without settings
+    #[arg(long = "path", value_name = "PATH")]
+    only: Option<PathBuf>,
     /// Leave the quotas, schedules and volume settings of the target as they are
     #[arg(long)]
     no_settings: bool,
@@ -60,21 +57,6 @@ pub(crate) struct RestoreArgs {
     allow_unencrypted: bool,
 }
 
-impl InputArgs {
-    async fn open(self, done: &Progress) -> Result<Archives> {
-        if self.archives.iter().all(|path| path == Path::new("-")) {
-            ensure!(!stdin().is_terminal(), "name the archives, or pipe them to this command");
-            return Ok(Archives::open(Box::new(stdin()), done).await?);
-        }
-        for path in &self.archives {
-            let found = path.metadata().with_context(|| format!("cannot read {}", path.display()))?;
-            // It would vanish among the others.
-            ensure!(!found.is_file() || found.len() > 0, "the archive is truncated: {} is empty", path.display());
-        }
-        Ok(Archives::open(concatenate(self.archives), done).await?)
-    }
-}
-
 /// A name from an archive, without control characters.
 fn printable(text: &str) -> String {
     show_path(Path::new(text))
@@ -87,7 +69,7 @@ fn json_of(start: &Start) -> Value {
 
 pub(super) async fn verify(input: InputArgs, json: bool) -> Result<()> {
     let (done, mut verified) = (Progress::default(), Vec::<Start>::new());
-    let mut archives = input.open(&done).await?;
+    let mut archives = input.open(None, &done).await?;
     let work = async {
         while let Some(start) = archives.upcoming() {
             // The reader checks each later archive against its predecessor.
@@ -116,7 +98,11 @@ pub(super) async fn verify(input: InputArgs, json: bool) -> Result<()> {
 
 pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> Result<()> {
     let (done, job) = (paced(args.rate), job::unlimited());
-    let archives = args.input.open(&done).await?;
+    let selection = match &args.only {
+        Some(path) => Some(args.input.select(path, json).await?),
+        None => None,
+    };
+    let archives = args.input.open(selection, &done).await?;
     let first = archives.upcoming().context("the input has no archive")?;
     let place = sessions.locate_for_job(&args.at.path).await?;
     ensure!(
@@ -124,7 +110,7 @@ pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> R
         "the backup is of an encrypted volume, but '{}' is not encrypted; create one with --encrypt, or add --allow-unencrypted",
         place.volume
     );
-    let admin = if args.no_settings { None } else { Some(connect(&place.volmgr).await?) };
+    let admin = if args.no_settings || args.only.is_some() { None } else { Some(connect(&place.volmgr).await?) };
     let settings = admin.as_ref().map(|admin| (admin, place.volume.as_str()));
     let restore = Restore {
         fs: &place.fs,

@@ -6,9 +6,11 @@ use holdfast_proto::object::Record;
 use super::error::Result;
 use super::listing::{NULL, VERSIONS_MAX, Version};
 use super::plan::{Plan, merge_locks, plan};
-use super::{Run, download, metadata, verification};
+use super::{Run, download, metadata};
 use crate::error::require;
 use crate::store::{Bucket, Edit, Entry, History, now_ms};
+
+pub(super) const MISSING: &str = "the volume lacks it, or has other contents";
 
 /// Whether a directory can stand for this history.
 pub(super) fn is_folder(key: &str, listed: &[Version]) -> bool {
@@ -124,7 +126,7 @@ impl<'a> Comparison<'a> {
     async fn rehearse(&self) -> Result<()> {
         if self.run.options.only_verifies {
             for (position, _) in &self.plan.copies {
-                self.run.report.problem(Some(self.key), Some(&self.listed[*position].id), verification::MISSING);
+                self.run.report.problem(Some(self.key), Some(&self.listed[*position].id), MISSING);
             }
             return Ok(());
         }

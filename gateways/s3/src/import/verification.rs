@@ -13,7 +13,6 @@ use super::pages::{listed_history, next_page, served, settle_latest};
 use super::{Run, history};
 use crate::store::{Bucket, Entry, Slot};
 
-pub(super) const MISSING: &str = "the volume lacks it, or has other contents";
 /// A prime, so that hardly any page ends where one of the import does.
 const PAGE_KEYS: &str = "997";
 
@@ -21,7 +20,7 @@ const PAGE_KEYS: &str = "997";
 fn difference<'a>(listed: &'a [Version], stored: &[Entry]) -> Option<(&'a Version, &'static str)> {
     let by_id: OrderedMap<_, _> = stored.iter().map(|it| (it.version(), it)).collect();
     if let Some(missing) = listed.iter().find(|it| !by_id.get(&*it.id).is_some_and(|entry| it.matches(entry))) {
-        return Some((missing, MISSING));
+        return Some((missing, history::MISSING));
     }
     let (latest, ids) = (listed.first()?, OrderedSet::from_iter(listed.iter().map(|it| &*it.id)));
     let (rank, first) = stored.iter().enumerate().find(|(_, it)| ids.contains(it.version()))?;

@@ -1,9 +1,9 @@
 //! Makes a replica writable. It can be repeated after an interruption at any step.
 
-use super::inherited;
 use super::receiver::{Receiver, unchanged};
 use crate::catalog::clean_up;
 use crate::error::{Error, Result};
+use crate::inherited;
 use crate::job::Job;
 use crate::settings::{self, Precedence};
 use holdfast_client::FileSystem;

@@ -3,7 +3,6 @@
 //! A sender may lose its turn at any moment without knowing. So it deletes only snapshots that the replica has given up, or that are older than one which it has accepted.
 
 use super::history::{EMPTY, History, id_of, token_of};
-use super::inherited;
 use super::obstacle::is_superseded;
 use super::receiver::{Receiver, following, until_promotion};
 use crate::apply::{Applier, Journal, Remote};
@@ -11,6 +10,7 @@ use crate::catalog::{clean_up, policy, take_temporary_snapshot};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
 use crate::holds::hold;
+use crate::inherited;
 use crate::job::Job;
 use crate::plan::Plan;
 use crate::settings;

@@ -1,9 +1,9 @@
 //! Creates, changes and deletes replications.
 
 use super::history::{EMPTY, History, id_of, token_of};
-use super::inherited;
 use crate::catalog::{delete_snapshot, policy};
 use crate::error::{Error, Result};
+use crate::inherited;
 use crate::job::Job;
 use crate::settings::withdraw_adopted;
 use holdfast_client::FileSystem;

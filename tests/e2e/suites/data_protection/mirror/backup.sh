@@ -27,6 +27,14 @@ for number in $(seq "$ROUNDS"); do
     same $top /mnt/a/copy
     since=$number
 done
+# The whole chain as one selection, and a part of it.
+mapfile -t chain < <(seq -f %g.tar "$ROUNDS")
+holdfast backup restore demo/selected "${chain[@]}" --path .
+same $top /mnt/a/selected
+query "length == $(find $top -mindepth 1 -printf x | wc -c)" backup list "${chain[@]}"
+refused 'has no' holdfast backup restore demo/absent "${chain[@]}" --path absent
+refused 'regular files' holdfast backup restore demo/absent --path . < 1.tar
+refused 'out of order' holdfast backup list 2.tar
 refused 'out of order' holdfast backup verify 1.tar 3.tar
 refused 'out of order' holdfast backup verify 2.tar 3.tar 1.tar
 holdfast backup verify 2.tar 3.tar 2>&1 | grep "also needs that of '1'"
@@ -63,6 +71,17 @@ python3 -c 'import os; [os.pwrite(1, b"x", 2000 * it) for it in range(1500)]' 1<
 [ "$(back_up moved full)" = 1500 ]
 bsdtar -xf moved.tar -C extracted
 [ "$(find extracted/holdfast-incremental -name 'large*' -printf %f)" = large.holdfast-ranges ]
+
+# A file that was moved, cut and extended again.
+truncate -s 1000 $top/inner/large
+back_up cut moved
+truncate -s 2M $top/inner/large
+back_up extended cut
+holdfast backup restore demo/file {full,moved,cut,extended}.tar --path /inner/large
+cmp $top/inner/large /mnt/a/file/large
+holdfast backup restore demo/directory {full,moved}.tar --path inner/
+rsync -naAXci --delete $top/.snapshots/moved/inner/ /mnt/a/directory/ | diff /dev/null -
+holdfast snapshot rollback $top moved --yes
 
 # Several series can be verified together, but not restored together.
 holdfast backup verify 1.tar 2.tar full.tar moved.tar

@@ -1,0 +1,62 @@
+//! `holdfast backup list`.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use bytes::Bytes;
+use holdfast_backup::Listed;
+use holdfast_proto::meta::Kind;
+use holdfast_volume::as_path;
+use serde_json::json;
+
+use super::input::{InputArgs, archived};
+use crate::common::admin::print_all;
+use crate::common::output::{listing, show_path, show_size, show_time_ns, with_path};
+
+const LIST_HELP: &str = "\
+Shows the files as they are after the last archive. It needs no cluster.
+
+Examples:
+  holdfast backup list monday.tar tuesday.tar --path projects/report";
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = LIST_HELP)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    input: InputArgs,
+    /// Only this file or directory, relative to the top of the backup
+    #[arg(long, value_name = "PATH")]
+    path: Option<PathBuf>,
+}
+
+fn kind_of(it: &Listed) -> &'static str {
+    match it.kind {
+        Kind::File => "file",
+        Kind::Directory => "directory",
+        Kind::Symlink => "symlink",
+        _ => "special",
+    }
+}
+
+pub(super) async fn run(args: ListArgs, json: bool) -> Result<()> {
+    let catalog = args.input.catalog(json).await?;
+    let mut all = catalog.list(&archived(&args.path.unwrap_or_default()))?;
+    all.retain(|(path, _)| !path.is_empty());
+    let row = |(path, it): &(Bytes, &Listed)| {
+        let (mode, owner) = (format!("{:04o}", it.mode), format!("{}:{}", it.uid, it.gid));
+        vec![
+            kind_of(it).into(),
+            mode,
+            owner,
+            show_size(it.size_bytes),
+            show_time_ns(it.mtime_ns),
+            show_path(as_path(path)),
+        ]
+    };
+    let value = |(path, it): &(Bytes, &Listed)| {
+        let Listed { mode, uid, gid, size_bytes, mtime_ns, .. } = it;
+        let facts = json!({ "kind": kind_of(it), "mode": mode, "uid": uid, "gid": gid, "size_bytes": size_bytes, "mtime_ns": mtime_ns });
+        with_path(facts, "path", as_path(path))
+    };
+    print_all(json, &all, value, listing(["KIND", "MODE", "OWNER", "SIZE", "MODIFIED", "PATH"], all.iter().map(row)))
+}

@@ -328,6 +328,17 @@ def test_other_files_and_changed_settings_need_a_flag(cluster, server):
     move.run("--delete", settings=["policy"], deleted=1)
 
 
+def test_an_import_of_an_earlier_release_continues_and_publishes_nothing(cluster, server):
+    move = Move(cluster, server)
+    move.source.put("doc", b"old")
+    move.source.put_bucket_policy(Policy=policy(move.source))
+    move.run(copied=1)
+    cluster.ask("rm", f":/{move.target.name}/.s3/import")
+    move.target.delete_bucket_policy()
+    move.source.put("doc", b"new")
+    move.run(problems=["'policy'"], copied=1, settings=[])
+
+
 @pytest.mark.parametrize("name", SOURCES)
 def test_awkward_keys_on_page_boundaries_arrive(cluster, name, tmp_path):
     keys = [f"day=1 10%3A00+é&/{number:04} +%2B%" for number in range(1003)] + ["a-b", "a.b/c", "a/b", "日本語"]

@@ -44,12 +44,18 @@ pub(crate) fn data_is_converted(world: &World) -> bool {
         || drain_blocks_conversion(world, &truth)
 }
 
-/// A conversion uses no draining disk. It waits if a datanode was lost during a drain, and too few others remain for a stripe.
+/// A conversion uses no draining or drained disk. It waits if a datanode was lost or drained during another drain, and too few others remain for a stripe.
 fn drain_blocks_conversion(world: &World, truth: &Truth) -> bool {
     let table = truth.log.table();
     let is_draining = |disk: &DiskId| truth.draining.values().any(|disks| disks.contains(disk));
     let draining_count = table.disks().into_iter().filter(|(_, disk)| is_draining(disk)).count();
-    let living_count = world.datanodes().filter(|node| !is_gone(world, *node)).count();
+    let is_emptied = |node: NodeId| {
+        table
+            .disks()
+            .into_iter()
+            .any(|(owner, disk)| owner == node && truth.emptied.contains(&disk) && !is_draining(&disk))
+    };
+    let living_count = world.datanodes().filter(|node| !is_gone(world, *node) && !is_emptied(*node)).count();
     draining_count > 0
         && table.storage().current_layouts().any(|(_, layout)| living_count < layout.width() as usize + draining_count)
 }

@@ -129,6 +129,8 @@ pub(crate) struct Truth {
     pub(crate) drains_done: OrderedSet<u64>,
     /// The disks that each drain is emptying, according to the volume manager that ran last.
     pub(crate) draining: OrderedMap<u64, Vec<DiskId>>,
+    /// The disks that were ever emptied. They take no new data.
+    pub(crate) emptied: OrderedSet<DiskId>,
     /// Metanodes that were to give up their tables.
     pub(crate) moves: u64,
     /// Changes of volume managers that came to their end.
@@ -194,6 +196,7 @@ impl Truth {
             registered_starts: OrderedMap::new(),
             drains_done: OrderedSet::new(),
             draining: OrderedMap::new(),
+            emptied: OrderedSet::new(),
             moves: 0,
             volmgr_changes: 0,
             clusters: OrderedMap::new(),

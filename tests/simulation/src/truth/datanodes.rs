@@ -38,6 +38,7 @@ impl Truth {
             }
         }
         self.drained += 1;
+        self.emptied.insert(disk);
     }
 
     /// A datanode is about to execute requests, each with whether it needs no proof or has a right one.

@@ -131,7 +131,10 @@ def back_up(world: World, series: Series) -> None:
     after = target.model.copy()
     after.quotas, after.schedules, after.settings = {}, {}, {}
     after.receive(target.common, source.model)
-    after.adopt(source.model)
+    promoted = source.model.copy()
+    if source is world.replica:
+        promoted.adopt(world.source.common)
+    after.adopt(promoted)
     world.complete(target, "backup", "restore", target.name, *world.pick([series.archives, [archive]]))
     for key in after.orphans():
         del after.snapshots[key]

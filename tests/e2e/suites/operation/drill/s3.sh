@@ -33,6 +33,7 @@ holdfast up --dir /srv/new --no-mount --listen 127.0.0.1:7500
 (
     export HOLDFAST_VOLMGR=127.0.0.1:7500 KEY=$AWS_ACCESS_KEY_ID SECRET=$AWS_SECRET_ACCESS_KEY
     follow docs/access/s3-import.md#import-buckets
+    follow docs/access/s3-import.md#verify
     query '.buckets[0] | .listed > 0 and .unchanged == .listed' s3 import http://127.0.0.1:9000/photos
 )
 stop $!

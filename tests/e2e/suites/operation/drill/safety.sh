@@ -44,6 +44,13 @@ grep -F /inbox/new changes.json
 
 follow docs/protect/backup.md#back-up
 follow docs/protect/backup.md#restore
+follow docs/protect/backup.md#restore-one-file-or-directory
+grep -x draft /mnt/demo/part/notes
+cp -a /mnt/demo/project /mnt/old
+follow docs/access/nfs-import.md#copy
+follow docs/access/nfs-import.md#switch-over
+diff -r /mnt/old /mnt/moved
+holdfast umount /mnt/moved
 export RESTIC_REPOSITORY=/srv/restic RESTIC_PASSWORD=test RESTIC_CACHE_DIR=/srv/restic-cache
 restic -q init
 follow docs/protect/backup.md#use-restic-or-rclone

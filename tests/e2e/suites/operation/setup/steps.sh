@@ -36,7 +36,8 @@ refusals_and_a_dry_run_change_nothing() {
     refused 'given twice' "${server[@]}" --new /srv/disk1/
     refused 'give the mount point' "${server[@]}" --new /srv/disk3
     refused '1, 3 or 5' holdfast setup server --new --volmgr 10.0.0.1,10.0.0.2 /srv/disk1
-    refused 'install the package' on 4 "${server[@]}"
+    on 4 "${server[@]/10.0.0.1,/10.0.0.4,}" --new --dry-run | grep 'install holdfast.service'
+    on 4 test ! -e /etc/systemd/system/holdfast.service
     refused 'cannot reach' on 2 HOLDFAST_JOIN_TOKEN="$(printf hf1.%032d.%064d 0 0)" "${server[@]}"
     query '.dry_run and (.config | contains("10.0.0.1:7400"))' "${server[@]:1}" --new --dry-run
     is_untouched 1

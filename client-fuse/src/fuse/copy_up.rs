@@ -9,7 +9,7 @@ use holdfast_common::mode::SUID_SGID;
 use holdfast_fuse::NodeId;
 use std::collections::HashMap;
 
-/// What a thread has given an inode since its capabilities were last read.
+/// The mode and capabilities that a thread has set on an inode since its capabilities were last read.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Privileges {
     thread: u32,

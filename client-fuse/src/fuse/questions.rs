@@ -23,7 +23,7 @@ const TICKETS_MAX: usize = 1024;
 /// A restore stops this soon after its mount has become read-only.
 const TICKET_VALIDITY: Duration = Duration::from_secs(5);
 
-/// What the bearers of tickets have proved, newest first.
+/// The facts that the holders of tickets have proved, newest first.
 #[derive(Default)]
 pub(super) struct Tickets {
     /// That they have a directory on a writable mount.

@@ -76,7 +76,7 @@ pub(super) fn checksum_range(headers: &[u8]) -> Option<Range<usize>> {
 
 /// All header blocks of a record, with a blank checksum.
 ///
-/// What tar cannot extract appears as the directory `top`, because bsdtar refuses two global headers before one member.
+/// A record that tar cannot extract appears as the directory `top`, because bsdtar refuses two global headers in a row.
 pub(super) fn headers(record: &Record, is_incremental: bool, top: &Node) -> io::Result<Vec<u8>> {
     let prefix: &[u8] = if is_incremental { INCREMENTAL_PREFIX } else { b"./" };
     let (path, mut keywords) = ([prefix, &record.path()[..]].concat(), Keywords::default());

@@ -1,4 +1,4 @@
-//! What containers and shell scripts expect of a local disk, and the kernel does without telling a FUSE server.
+//! Bind mounts, overlays, mappings and other uses of files that the kernel does not report to a FUSE server.
 
 mod id_mapping;
 

@@ -19,6 +19,7 @@ struct Operation {
     /// The timeout is the same for all calls, so that the oldest has the first deadline, unless it was extended.
     deadline: Moment,
     is_extended: bool,
+    is_read: bool,
     position: u64,
     state: State,
 }
@@ -156,10 +157,7 @@ impl Core {
     }
 
     pub(super) fn abort_all_but_reads(&mut self, error: &Error) {
-        let is_read = |state: &State| {
-            matches!(state, State::Planning { .. } | State::Flushing { then: super::Then::Plan(..), .. })
-        };
-        let others = self.operations.0.iter().filter(|(_, it)| !is_read(&it.state)).map(|(op, _)| *op);
+        let others = self.operations.0.iter().filter(|(_, it)| !it.is_read).map(|(op, _)| *op);
         Vec::from_iter(others).into_iter().for_each(|op| self.abort(op, error.clone()));
     }
 

@@ -177,3 +177,18 @@ fn strict_locks_refuse_all_changes_after_a_lock_was_lost_and_not_after_any_other
         assert_eq!(crate::core::handover::tests::recovered(&bench.ledger).core.session.refuses_changes, refuses);
     }
 }
+
+#[test]
+fn a_lost_strict_lock_fails_the_changes_in_progress_and_not_the_reads() {
+    use holdfast_proto::meta::{Lookup, mutation};
+    let (mut bench, handle) = attached(Sabotage::None);
+    let lock = holdfast_proto::lease::Lock { inode: FILE.0, handle: handle.0, ..Default::default() };
+    bench.core.settings.has_strict_locks = true;
+    bench.core.locks.restore(&[lock], 0);
+    let lookup = bench.begin(Call::Ask(read_request::Op::Lookup(Lookup { parent: 1, name: "a".into() })));
+    let open = bench.begin(Call::Open { inode: InodeId(6), mode: crate::OpenMode { write: false, ..BOTH } });
+    let change = bench.begin(Call::Mutate(mutation::Op::Unlink(Default::default())));
+    bench.core.session_lost(bench.session.into());
+    bench.step(Input::Tick);
+    assert_eq!([lookup, open, change].map(|op| bench.done(op)), [None, None, Some(Err(crate::Error::SessionLost))]);
+}

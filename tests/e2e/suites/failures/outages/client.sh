@@ -73,6 +73,7 @@ start_programs() {
     pg pgbench -iq -I dtp postgres 2> /dev/null
     pg psql -qc 'insert into pgbench_branches values (1, 0)'
     for program in "${PROGRAMS[@]}"; do
+        touch "/run/programs/$program".{out,err}
         { (set -e; $program) > "/run/programs/$program.out" 2> "/run/programs/$program.err" & wait $! && touch "/run/programs/$program.ok"; } > /dev/null 2>&1 &
     done
 }

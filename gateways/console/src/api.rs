@@ -60,10 +60,13 @@ pub(crate) async fn get(console: &Console, call: Call<'_>, query: &str) -> Resul
         "audit" if role == Role::Admin => console.audit.page(&console.admin, &seen, &query).await,
         "audit" => Err(Error::NotAdmin),
         // Asking anyway would fill the cluster's audit log with denials.
-        "clients" | "snapshots" | "quotas" if !console.admin.may_administer() => Err(Error::ViewerCredential),
+        "clients" | "snapshots" | "quotas" | "protection" if !console.admin.may_administer() => {
+            Err(Error::ViewerCredential)
+        }
         "clients" => console.clients.page(&seen, &query),
         "snapshots" => contents::page(console, contents::Kind::Snapshots, &query).await,
         "quotas" => contents::page(console, contents::Kind::Quotas, &query).await,
+        "protection" => contents::page(console, contents::Kind::Protection, &query).await,
         name => views::render(name, &seen, &query),
     }
 }
@@ -83,8 +86,8 @@ pub(crate) async fn post(console: &Arc<Console>, call: Call<'_>, body: &[u8]) ->
             let Login::Key(key) = &login else { return Err(Error::NoKey) };
             let wanted: Wanted = serde_json::from_slice(body).map_err(Error::invalid)?;
             let url = wanted.url(call.s3.ok_or(Error::NoEndpoint)?, key, SystemTime::now())?;
-            if let Some(action) = wanted.sharing() {
-                actor.log(&action, "done");
+            if let Some((action, result)) = wanted.logged() {
+                actor.log(&action, result);
             }
             Ok(json!({ "url": url }))
         }

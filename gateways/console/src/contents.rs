@@ -1,4 +1,4 @@
-//! The snapshots and quotas of one volume, read from its table. Pages do not poll these, and a sleeping table is woken only on request.
+//! The snapshots, quotas and protection of one volume, read from its table. Pages do not poll these, and a sleeping table is woken only on request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,7 +6,8 @@ use std::time::Duration;
 use holdfast_admin::Table;
 use holdfast_admin::text::word;
 use holdfast_admin::volume::quota_state;
-use holdfast_proto::volume::{AccountKind, Quota};
+use holdfast_proto::Origin;
+use holdfast_proto::volume::{AccountKind, Quota, Snapshot};
 use serde_json::{Value, json};
 
 use crate::console::Console;
@@ -20,6 +21,7 @@ const PATHS_MAX: usize = 1024;
 pub(crate) enum Kind {
     Snapshots,
     Quotas,
+    Protection,
 }
 
 pub(crate) async fn page(console: &Console, kind: Kind, query: &Query) -> Result<Value> {
@@ -33,6 +35,40 @@ pub(crate) async fn page(console: &Console, kind: Kind, query: &Query) -> Result
     match kind {
         Kind::Snapshots => within(TIMEOUT, snapshots(table, query)).await,
         Kind::Quotas => within(TIMEOUT, quotas(table, query)).await,
+        Kind::Protection => within(TIMEOUT, protection(table)).await,
+    }
+}
+
+async fn protection(mut table: Table) -> Result<Value> {
+    let summary = table.summary().await?;
+    let policy = summary.policy.clone().unwrap_or_default();
+    let rates = policy.total_rates();
+    Ok(json!({
+        "mode": word(policy.mode()).replace('_', "-"),
+        "trash_s": policy.trash_s,
+        "trash_limit_bytes": policy.trash_limit_bytes,
+        "trash_items": summary.trash_count,
+        "trash_bytes": summary.trash_bytes,
+        "object_locks": summary.locked_count(),
+        "read_bytes_per_s": rates.read_bytes_per_s,
+        "write_bytes_per_s": rates.write_bytes_per_s,
+        "operations_per_s": rates.operations_per_s,
+    }))
+}
+
+/// The stored form has tokens and session numbers.
+fn origin_of(snapshot: &Snapshot) -> String {
+    match snapshot.origin() {
+        Origin::User if snapshot.name.starts_with("before-rollback-") => "rollback".to_owned(),
+        Origin::User => "manual".to_owned(),
+        Origin::Schedule(name) => format!("schedule '{name}'"),
+        Origin::Replication(_) => "replication".to_owned(),
+        Origin::Temporary(_) => "running command".to_owned(),
+        Origin::Kubernetes(_) => "Kubernetes".to_owned(),
+        Origin::RestoreBegun(_) => "unfinished restore".to_owned(),
+        Origin::RestoreDone(_) => "restore".to_owned(),
+        Origin::PartialRollback => "interrupted rollback".to_owned(),
+        Origin::Other(text) => text.to_owned(),
     }
 }
 
@@ -45,7 +81,7 @@ async fn snapshots(mut table: Table, query: &Query) -> Result<Value> {
             true => format!("/{} (removed)", String::from_utf8_lossy(&it.former_path)),
             false => paths.show(it.directory),
         })
-        .searched("origin", |it| &*it.origin)
+        .searched("origin", origin_of)
         .field("created_ms", |it| it.created_ns / 1_000_000)
         .field("held_bytes", |it| it.held_bytes)
         .page(query)

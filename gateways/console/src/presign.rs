@@ -46,9 +46,13 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
-    /// The action for the log, if this is a link for others.
-    pub(crate) fn sharing(&self) -> Option<String> {
-        self.share_s.map(|seconds| format!("share {}/{} for {seconds} s", self.bucket, self.key))
+    /// The action for the log and its result, for a link for others or a deletion. Only the gateway knows how that ends.
+    pub(crate) fn logged(&self) -> Option<(String, &'static str)> {
+        let Self { method, bucket, key, query, share_s } = self;
+        let version = query.get("versionId").map(|id| format!(", version {id}")).unwrap_or_default();
+        let deletes = method == "DELETE" && !query.contains_key("uploadId");
+        let sharing = share_s.map(|seconds| (format!("share {bucket}/{key} for {seconds} s"), "done"));
+        sharing.or(deletes.then(|| (format!("delete {bucket}/{key}{version}"), "requested")))
     }
 
     fn is_offered(&self) -> bool {
@@ -57,7 +61,7 @@ impl Wanted {
             ("GET", Some(seconds)) => is_object && (1..=SHARE_S_MAX).contains(&seconds),
             ("GET", None) => is_object || self.key.is_empty(),
             ("HEAD" | "PUT" | "POST", None) => is_object,
-            ("DELETE", None) => is_object && self.query.contains_key("uploadId"),
+            ("DELETE", None) => is_object,
             _ => false,
         };
         has_method && self.query.keys().all(|name| PARAMETERS.contains(&name.as_str()))

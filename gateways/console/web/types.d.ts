@@ -103,10 +103,24 @@ export interface VolumeDetails extends Volume {
   created_ms: number;
   failure_domain: string | null;
   survives: string | null;
+  is_limited_by_metadata: boolean;
   compression: string;
   is_encrypted: boolean;
   metanodes: number[];
   leader: number;
+}
+
+/** A limit of 0 is none. */
+export interface Protection {
+  mode: string;
+  trash_s: number;
+  trash_limit_bytes: number;
+  trash_items: number;
+  trash_bytes: number;
+  object_locks: number;
+  read_bytes_per_s: number;
+  write_bytes_per_s: number;
+  operations_per_s: number;
 }
 
 export interface Rows {
@@ -220,6 +234,7 @@ export type Responses = { [Name in keyof Rows]: Page<Rows[Name]> } & {
   traffic: Traffic;
   redundancy: { cells: Cell[]; unknown_volumes: number };
   volume: VolumeDetails;
+  protection: Protection | { asleep: true };
 };
 
 export type Action =

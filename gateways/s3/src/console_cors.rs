@@ -14,7 +14,10 @@ use crate::guard::{header, parameter};
 const HEADERS: [(&str, &str); 4] = [
     ("access-control-allow-methods", "GET, HEAD, PUT, POST, DELETE"),
     ("access-control-allow-headers", "content-type"),
-    ("access-control-expose-headers", "etag"),
+    (
+        "access-control-expose-headers",
+        "etag, x-amz-object-lock-mode, x-amz-object-lock-retain-until-date, x-amz-object-lock-legal-hold",
+    ),
     ("vary", "Origin"),
 ];
 

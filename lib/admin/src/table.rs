@@ -212,6 +212,11 @@ impl Table {
         Err(Error::QuotaPending)
     }
 
+    /// The volume's policy and counts.
+    pub async fn summary(&mut self) -> Result<Summary> {
+        Ok(self.reports(Subject::Summary(true)).await?.into_iter().find_map(|page| page.summary).unwrap_or_default())
+    }
+
     /// All snapshots, except those that are being deleted.
     pub async fn snapshots(&mut self) -> Result<Vec<Snapshot>> {
         let pages = self.reports(Subject::Snapshots(true)).await?;

@@ -43,7 +43,10 @@ pub(super) fn details(seen: &Observation, query: &Query) -> Result<Value> {
     let fields = listing(seen)
         .field("created_ms", |it| it.created_ns / 1_000_000)
         .field("failure_domain", domain_name)
-        .field("survives", |it| Survival::of(it, &seen.status.cluster.nodes).map(|it| it.to_string()))
+        .field("survives", |it| Survival::of(it, &seen.status.cluster.nodes).map(|it| it.overall().to_string()))
+        .field("is_limited_by_metadata", |it| {
+            Survival::of(it, &seen.status.cluster.nodes).is_some_and(|it| it.overall() != it.data)
+        })
         .field("compression", |it| compression_name(storage_of(it).compression()))
         .field("is_encrypted", |it| storage_of(it).is_encrypted)
         .field("metanodes", |it| it.metanodes.iter().map(|it| it.node).collect::<Value>())

@@ -7,6 +7,7 @@ import { NONE, counted, number, size, time } from "../format.js";
 import { endSession } from "../login.js";
 import { href, parameter, setParameters } from "../route.js";
 import { account, badge, button, failure, field, icon, placeholder } from "../widgets.js";
+import { remove, showRetention, undelete } from "./deletion.js";
 import { download, share } from "./links.js";
 import { reload, turnPage, useListing } from "./listing.js";
 import { keyText } from "./names.js";
@@ -159,6 +160,7 @@ function listingCard() {
   const rows = entries?.filter((it) => it.key !== prefix || it.size > 0);
   const empty = bucket ? "This folder is empty. Drop files here to upload them." : "This key has no buckets.";
   const content = rows?.length ? grid(rows) : placeholder(rows && (find ? "Nothing matches the search." : empty));
+  const folder = !find && rows?.length === 0 && entries?.find((it) => it.kind === "object");
   const pager = [
     button("Previous", () => turnPage(), trail.length > 0),
     button("Next", () => turnPage(next), Boolean(next)),
@@ -168,6 +170,12 @@ function listingCard() {
     { "aria-label": bucket ? "Objects" : "Buckets" },
     h("header", {}, breadcrumbs(), tools()),
     failure(error) || content,
+    folder &&
+      h(
+        "footer",
+        {},
+        button("Delete folder", () => remove(bucket, folder)),
+      ),
     (next || trail.length > 0) && h("footer", {}, h("span", {}, `Page ${number(trail.length + 1)}`), pager),
   );
 }
@@ -212,8 +220,10 @@ const versionCell = ({ kind, version, is_latest }) =>
 const sizeCell = (it) => (it.kind === "object" ? h("span", { title: counted(it.size, "byte") }, size(it.size)) : NONE);
 
 /** @param {Entry} it */
-const actionsCell = (it) =>
-  it.kind === "object" && [
-    button("Download", () => download(here().bucket, it)),
-    button("Share", () => share(here().bucket, it)),
-  ];
+function actionsCell(it) {
+  /** @type {Record<string, (bucket: string, entry: Entry) => unknown>} */
+  let actions = {};
+  if (it.kind === "object") actions = { Download: download, Share: share, Retention: showRetention, Delete: remove };
+  if (it.kind === "marker" && it.is_latest) actions = { Undelete: undelete };
+  return Object.entries(actions).map(([label, act]) => button(label, () => act(here().bucket, it)));
+}

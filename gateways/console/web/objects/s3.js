@@ -53,15 +53,16 @@ export async function send(wanted, { body, signal, onprogress } = {}) {
   return outcome(xhr, new URL(url).origin);
 }
 
-/** @type {(xhr: XMLHttpRequest, origin: string) => { xml: Element | undefined, etag: string }} */
+/** @type {(xhr: XMLHttpRequest, origin: string) => { xml: Element | undefined, etag: string, header: (name: string) => string }} */
 function outcome(xhr, origin) {
   const [status, xml] = [xhr.status, xhr.responseText ? xhr.responseXML?.documentElement : undefined];
   if (status === 0) {
     const remedy = `check that it runs, that this browser trusts its certificate, and on another host that it has --cors-origin ${location.origin}`;
     throw new S3Error(`cannot reach the S3 gateway at ${origin}; ${remedy}`, 0);
   }
+  const header = (/** @type {string} */ name) => xhr.getResponseHeader(name) ?? "";
   // The completion of an upload can fail with status 200.
-  if (status < 300 && xml?.localName !== "Error") return { xml, etag: xhr.getResponseHeader("etag") ?? "" };
+  if (status < 300 && xml?.localName !== "Error") return { xml, etag: header("etag"), header };
   const code = textOf(xml, "Code");
   if (code === "InvalidAccessKeyId") endSession("the S3 gateway does not accept this key; it may have been revoked");
   /** @type {Record<string, string>} */

@@ -1,10 +1,10 @@
-// One volume, with its snapshots, quotas, replications and clients.
+// One volume, with its protection, snapshots, quotas, replications and clients.
 
-/** @import { View, VolumeDetails } from "../types.js" */
+/** @import { Child, View, VolumeDetails } from "../types.js" */
 /** @import { Table } from "../table.js" */
 import { isAdmin, takeSnapshot } from "../actions.js";
 import { h } from "../dom.js";
-import { NONE, duration, number, size, time } from "../format.js";
+import { NONE, counted, duration, number, rate, size, time } from "../format.js";
 import { parameter } from "../route.js";
 import { redraw, use } from "../store.js";
 import { table } from "../table.js";
@@ -23,7 +23,7 @@ const SNAPSHOTS = {
   columns: [
     ["Name", "name", (it) => it.name, "text"],
     ["Directory", "path", (it) => it.path, "text"],
-    ["Origin", "origin", (it) => it.origin || "manual", "text"],
+    ["Origin", "origin", (it) => it.origin, "text"],
     ["Created", "created_ms", (it) => time(it.created_ms)],
     ["Held data", "held_bytes", (it) => size(it.held_bytes), "number"],
   ],
@@ -88,6 +88,7 @@ export function volume() {
       problems && card("Problems", null, problems),
       tiles(data),
       h("div.pair", {}, properties(data), redundancy(scope)),
+      protection(ofTable, reloadButton()),
       table(SNAPSHOTS, ofTable, reloadButton()),
       table(QUOTAS, ofTable, reloadButton()),
       data.lag_s !== null && table(REPLICATIONS, scope),
@@ -97,7 +98,8 @@ export function volume() {
 }
 
 /** @param {VolumeDetails} volume */
-function tiles({ used_bytes, quota_bytes, available_bytes, inodes, tolerance, code }) {
+function tiles(volume) {
+  const { used_bytes, quota_bytes, available_bytes, inodes } = volume;
   return h(
     "dl.tiles",
     {},
@@ -108,19 +110,53 @@ function tiles({ used_bytes, quota_bytes, available_bytes, inodes, tolerance, co
     ),
     tile("Available", size(available_bytes), "For file data"),
     tile("Inodes", number(inodes), "Files, directories and links"),
-    tile("Fault tolerance", tolerance ?? NONE, `Erasure code ${code}`),
+    faultTolerance(volume),
   );
+}
+
+/** @param {VolumeDetails} volume */
+function faultTolerance({ tolerance, survives, is_degraded, is_limited_by_metadata, code }) {
+  if (tolerance === null || survives === null) return tile("Fault tolerance", NONE, "Unknown while nodes are offline");
+  const normal = survives === "no failure" ? "none" : survives;
+  const cause = is_limited_by_metadata ? "Limited by the metadata's replicas" : `Erasure code ${code}`;
+  if (!is_degraded || normal === "none") return tile("Fault tolerance", normal, cause);
+  return tile("Fault tolerance", tolerance, `Degraded; ${normal} once rebuilt`);
+}
+
+/** @param {Record<string, Child>} all */
+function facts(all) {
+  const pairs = Object.entries(all).map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]);
+  return h("dl.facts", {}, pairs);
+}
+
+/** @type {(scope: Record<string, string>, tools: Child) => Child} */
+function protection(scope, tools) {
+  const { data, error } = use("protection", scope);
+  const title = "Protection and limits";
+  if (!data || error) return card(title, tools, placeholder(error));
+  if ("asleep" in data) return card(title, tools, placeholder("The volume is asleep. Reload to wake it."));
+  const contents = `${counted(data.trash_items, "item")}, ${size(data.trash_bytes)}`;
+  const limit = data.trash_limit_bytes ? ` of at most ${size(data.trash_limit_bytes)}` : "";
+  const shown = facts({
+    Mode: data.mode,
+    Trash: data.trash_s ? `${contents}${limit}, kept for ${duration(data.trash_s)}` : "off",
+    "Object Lock": data.object_locks ? `retains ${counted(data.object_locks, "version")}` : "no retained version",
+    "Read limit": data.read_bytes_per_s ? rate(data.read_bytes_per_s) : "none",
+    "Write limit": data.write_bytes_per_s ? rate(data.write_bytes_per_s) : "none",
+    "Operation limit": data.operations_per_s ? `${number(data.operations_per_s)}/s` : "none",
+  });
+  return card(title, tools, shown);
 }
 
 /** @param {VolumeDetails} it */
 function properties(it) {
-  const facts = Object.entries({
+  const shown = facts({
     Created: time(it.created_ms),
+    "Erasure code": it.code,
     "Failure domain": it.failure_domain ?? "host",
-    "Built to survive": it.survives ?? NONE,
     Compression: it.compression,
     Encryption: it.is_encrypted ? "on" : "off",
     Metanodes: it.metanodes.map((node) => (node === it.leader ? `${node} (leader)` : node)).join(", "),
-  }).map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]);
-  return card("Properties", badge(it.state), h("dl.facts", {}, facts));
+  });
+  return card("Properties", badge(it.state), shown);
 }

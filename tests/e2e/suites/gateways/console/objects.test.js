@@ -110,10 +110,7 @@ describe("the object browser", () => {
     for (const name of ["overview", "volumes", "hosts", "disks", "traffic", "audit", "clients", "snapshots"])
       assert.equal((await api(name)).status, 403, name);
     assert.equal((await api("change", { action: "drain_disk", disk: 1 })).status, 403);
-    for (const wanted of [
-      { method: "DELETE", key: "a" },
-      { method: "GET", query: { policy: "" } },
-    ])
+    for (const wanted of [{ method: "DELETE" }, { method: "GET", query: { policy: "" } }])
       assert.equal((await api("presign", { bucket: "demo", ...wanted })).status, 400);
     await page.getByLabel("Path").fill("other");
     await page.keyboard.press("Enter");
@@ -213,6 +210,35 @@ describe("the object browser", () => {
     assert.equal(await page.title(), "demo · Holdfast");
   });
 
+  it("deletes and undeletes, and shows the retention that forbids a deletion", async () => {
+    const rule = "<Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>1</Days></DefaultRetention></Rule>";
+    curl("/demo/notes/a", "free");
+    curl(
+      "/demo?object-lock=",
+      `<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>${rule}</ObjectLockConfiguration>`,
+    );
+    curl("/demo/notes/a", "retained");
+    await visit("notes/");
+    await button(row("a"), "Delete").click();
+    await confirm(page, "Delete");
+    await see(objects, "This folder is empty");
+    await button(page, "Versions").click();
+    await button(page, "Undelete").click();
+    await see(page, "Restored notes/a");
+    assert.equal(curl("/demo/notes/a"), "retained");
+    await button(row("current"), "Retention").click();
+    await see(page, "GOVERNANCE retention until");
+    await button(page, "Close").click();
+    await button(row("current"), "Delete").click();
+    await confirm(page, "Delete permanently");
+    await see(page.getByRole("dialog"), "Object Lock");
+    await button(page, "Cancel").click();
+    await button(row("4 B"), "Delete").click();
+    await confirm(page, "Delete permanently");
+    await row("4 B").waitFor({ state: "detached" });
+    assert.equal(curl("/demo?prefix=notes&versions=").match(/<Version>/g)?.length, 1);
+  });
+
   it("obeys a read-only key, a policy and a revocation", async () => {
     const denial = { Effect: "Deny", Principal: "*", Action: "s3:GetObject", Resource: "arn:aws:s3:::demo/site/*" };
     curl("/demo?policy=", JSON.stringify({ Version: "2012-10-17", Statement: [denial] }));
@@ -222,6 +248,10 @@ describe("the object browser", () => {
     await visit("site/");
     await upload(file("refused", ""));
     await finish("Access denied for s3:PutObject");
+    await button(row("index.html"), "Delete").click();
+    await confirm(page, "Delete");
+    await see(page, "Access denied for s3:DeleteObject");
+    await button(page, "Cancel").click();
     await button(row("index.html"), "Download").click();
     await see(page, "Cannot download site/index.html: access denied");
     const signed = (await (await api("presign", { method: "GET" })).json()).url;

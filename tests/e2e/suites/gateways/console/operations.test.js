@@ -70,7 +70,13 @@ describe("an admin", () => {
   it("takes a snapshot, and sees markup in names as text", async () => {
     mkdirSync(`${cluster.mount}/${MARKUP}`);
     cluster.ask("quota set --size 3M", `demo/${MARKUP}`);
+    cluster.ask("volume set demo --trash 7d --ops-limit 90000");
+    cluster.ask("snapshot schedule demo yearly --every 365d --keep 1");
+    await until(() => cluster.ask("snapshot list demo").length);
     await go(page, "Volumes", "demo");
+    for (const text of ["0 items, 0 B, kept for 7 d", "90,000/s", "no retained version"])
+      await see(card(page, "Protection and limits"), text);
+    await seeRow(page, "schedule 'yearly'");
     await button(page, "Take snapshot").click();
     await confirm(page, "Take snapshot", { Name: "a/b" });
     await see(page, "The name must be a file name");

@@ -58,8 +58,7 @@ fn report(duties: &Duties, disk: u64, timing: Timing) {
         }
     }
     if timing.is_overdue() {
-        let remedy =
-            "see 'holdfast scrub status'; reduce the disk's load, or raise 'holdfast cluster set --scrub-period'";
+        let remedy = "see 'holdfast scrub status'; reduce the disk's load, or lengthen the period with 'holdfast cluster set --scrub-period DURATION'";
         duties.failed(key, "no pass was completed within two scrub periods", remedy);
     }
 }

@@ -10,7 +10,8 @@ use crate::duty::{Failure, Pass, Report};
 /// Most entries of one reporter. Failures displace successes.
 pub const REPORTS_MAX: usize = 256;
 /// Longest error or remedy.
-const TEXT_BYTES_MAX: usize = 400;
+/// A longer error or remedy is cut.
+pub const TEXT_BYTES_MAX: usize = 400;
 /// Longest name, title or subject.
 const NAME_BYTES_MAX: usize = 128;
 const PASS_REMEDY: &str = "check the load and the log of the process, or of the volume's leader";

@@ -22,13 +22,13 @@ packages!(
 );
 
 pub mod advisory_locks;
+pub mod bucket;
 mod claims;
 pub mod classes;
 mod deduplication;
 mod disks;
 pub mod duties;
 pub mod effects;
-pub mod escaping;
 mod labels;
 mod locks;
 mod master_keys;

@@ -211,3 +211,39 @@ fn the_command_reference_is_up_to_date() {
     let is_current = std::fs::read_to_string(&path).unwrap() == reference();
     assert!(is_current, "docs/reference/commands.md is out of date; run: {REGENERATE}");
 }
+
+/// Reads the sources, because no cluster has all problems at once. Words in capitals are for the user to fill in.
+#[test]
+fn every_remedy_of_status_is_a_complete_command() {
+    let top = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let duties = "datanode/src/scrubbing.rs gateways/s3/src/housekeeping.rs host/src/dedupe/scheduler.rs \
+        host/src/gateways/nbd.rs host/src/replication/sender.rs lib/node/src/file_scrub.rs lib/node/src/security.rs \
+        lib/node/src/witness.rs metanode/src/core/duties.rs metanode/src/core/schedules.rs \
+        volmgr/src/server/backups.rs volmgr/src/server/issuing.rs";
+    let health = std::fs::read_dir(top.join("lib/admin/src/health")).unwrap().map(|it| it.unwrap().path());
+    let (mut count, mut faults) = (0, Vec::new());
+    for file in
+        health.chain(duties.split(' ').map(|it| top.join(it))).filter(|it| it.is_file() && !it.ends_with("tests.rs"))
+    {
+        let source = std::fs::read_to_string(file).unwrap();
+        for rest in source.split("#[cfg(test)]").next().unwrap().split("'holdfast ").skip(1) {
+            let mut words = Vec::from_iter(rest.split_once('\'').unwrap().0.split(' '));
+            for word in
+                words.iter_mut().filter(|it| it.contains('{') || ["NODE", "NEW", "SIZE", "DURATION"].contains(it))
+            {
+                *word = "1";
+            }
+            words.insert(0, "holdfast");
+            count += 1;
+            if let Err(error) = Cli::command().try_get_matches_from(&words)
+                && !matches!(
+                    error.kind(),
+                    clap::error::ErrorKind::DisplayHelp | clap::error::ErrorKind::ValueValidation
+                )
+            {
+                faults.push(words.join(" "));
+            }
+        }
+    }
+    assert!(count > 80 && faults.is_empty(), "of {count}: {faults:#?}");
+}

@@ -12,6 +12,7 @@ use holdfast_admin::Admin;
 use holdfast_client::FileSystem;
 use holdfast_client_fuse::source::Source;
 use holdfast_common::InodeId;
+use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_control::{Address, ShortForm, VolumeAddress};
 use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, tag_of};
 use holdfast_volume::as_path;
@@ -83,6 +84,34 @@ impl Location {
             }
             anyhow::Ok(Self { text, short, is_strict: true })
         })
+    }
+
+    pub(crate) fn text(&self) -> &Path {
+        &self.text
+    }
+
+    fn with_text(&self, parts: &[&[u8]]) -> Self {
+        Self { text: as_path(&parts.concat()).into(), ..self.clone() }
+    }
+
+    /// Splits `DIRECTORY/.snapshots/NAME[/PATH]` into the directory, the name, and `DIRECTORY[/PATH]`.
+    pub(crate) fn split_snapshot(&self) -> Option<(Self, String, Self)> {
+        let (text, index) = (self.text.as_os_str().as_encoded_bytes(), [b"/", DIRECTORY_NAME, b"/"].concat());
+        let text = [if text.starts_with(&index[1..]) { &b"./"[..] } else { b"" }, text].concat();
+        let (top, rest) = text.split_at(text.windows(index.len()).position(|it| it == index)?);
+        let name = rest[index.len()..].split(|byte| *byte == b'/').next().filter(|it| !it.is_empty())?;
+        let (top, below) = (if top.is_empty() { b"/" } else { top }, &rest[index.len() + name.len()..]);
+        Some((self.with_text(&[top]), String::from_utf8(name.to_vec()).ok()?, self.with_text(&[top, below])))
+    }
+
+    /// Splits an address into its volume and an S3 key, if that is no ordinary path.
+    pub(crate) fn split_key(&self) -> Option<(Self, PathBuf)> {
+        let text = self.text.to_str().filter(|it| !it.starts_with(['/', '.']))?.trim_end_matches('/');
+        let has_hosts = text.split_once('/')?.0.ends_with(':');
+        let (end, _) = text.match_indices('/').nth(usize::from(has_hosts))?;
+        let (volume, key) = (self.with_text(&[&text.as_bytes()[..end]]), &text[end + 1..]);
+        let is_odd = key.split('/').any(|name| matches!(name, "" | "." | "..") || name.len() > NAME_BYTES_MAX);
+        (is_odd && matches!(volume.address(), Ok(Address::Volume(_)))).then(|| (volume, key.into()))
     }
 
     pub(crate) fn address(&self) -> Result<Address> {

@@ -43,6 +43,11 @@ impl Place {
         format!("{}/{}", self.volume, show_path(path)).trim_end_matches('/').to_owned()
     }
 
+    /// Its path, or its S3 key.
+    pub(crate) fn name(&self) -> &[u8] {
+        self.path.as_os_str().as_bytes()
+    }
+
     pub(crate) fn existing(&self) -> Result<Attributes> {
         self.found.with_context(|| format!("{self}: no such file or directory"))
     }

@@ -8,16 +8,28 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use holdfast_client_fuse::questions::{Purpose, open_tree};
+use holdfast_proto::bucket::Role;
 use holdfast_volume::explain;
 use holdfast_volume::trees::{Observer, SessionTree, Tree};
 
 use super::admin::AdminArgs;
 use super::location::{Location, full_address};
+use super::objects;
 use super::output::show_path;
-use super::place::{Sessions, with_sessions};
+use super::place::{Place, Sessions, with_sessions};
 use super::progress::Progress;
 
 pub(crate) const PATHS: &str = "Paths on a mount, or [HOST]:/VOLUME/PATH";
+
+fn location_of(path: &Path) -> Location {
+    Location::from(path.as_os_str().to_owned())
+}
+
+/// A key can have `..`, which no path of an address has.
+fn is_address(path: &Path) -> bool {
+    let volume = location_of(path).split_key().filter(|_| path.symlink_metadata().is_err());
+    full_address(volume.as_ref().map_or(path, |(volume, _)| volume.text())).is_some()
+}
 
 pub(crate) struct Walks {
     purpose: Purpose,
@@ -43,20 +55,23 @@ impl Walks {
         Self { is_verbose, ..self }
     }
 
-    /// Opens each path and visits the result. A failure is reported, and does not stop the others.
+    /// Opens each path and visits the result, and for an address its place, which may have only S3 versions and keys. A failure is reported, and does not stop the others.
     pub(crate) async fn each(
         &self,
         admin: &AdminArgs,
         paths: &[PathBuf],
-        mut visit: impl AsyncFnMut(&Path, Result<Box<dyn Tree>>) -> Result<()>,
+        mut visit: impl AsyncFnMut(&Path, Result<Box<dyn Tree>>, Option<&Place>) -> Result<()>,
     ) -> Result<()> {
         let mut visit_all = async |sessions: Option<&Sessions>| {
             for path in paths {
-                let tree = match sessions.filter(|_| full_address(path).is_some()) {
-                    Some(sessions) => Box::pin(self.open_address(sessions, path)).await,
-                    None => self.open_local(path),
+                let (tree, place) = match sessions.filter(|_| is_address(path)) {
+                    Some(sessions) => match Box::pin(objects::locate(sessions, &location_of(path))).await {
+                        Ok(place) => (Box::pin(self.open_address(&place)).await, Some(place)),
+                        Err(error) => (Err(error), None),
+                    },
+                    None => (self.open_local(path), None),
                 };
-                if let Err(error) = visit(path, tree).await {
+                if let Err(error) = visit(path, tree, place.as_ref()).await {
                     self.failed(path, &io::Error::other(format!("{:#}", explain(error))));
                 }
             }
@@ -64,7 +79,7 @@ impl Walks {
             anyhow::Ok(())
         };
         // Without a session to close, signals keep their default action.
-        if paths.iter().all(|path| full_address(path).is_none()) {
+        if paths.iter().all(|path| !is_address(path)) {
             return visit_all(None).await;
         }
         Box::pin(with_sessions(admin.volmgr.clone(), async |sessions| visit_all(Some(sessions)).await)).await
@@ -91,14 +106,13 @@ impl Walks {
         }
     }
 
-    async fn open_address(&self, sessions: &Sessions, path: &Path) -> Result<Box<dyn Tree>> {
-        let place = Box::pin(sessions.locate(&Location::from(path.as_os_str().to_owned()))).await?;
+    async fn open_address(&self, place: &Place) -> Result<Box<dyn Tree>> {
         let top = place.found.ok_or_else(|| io::Error::from(nix::Error::ENOENT))?;
         let link = if self.purpose == Purpose::Remove { Some(place.parent().await?) } else { None };
         let link = link.map(|(parent, name)| (parent, name.to_vec().into()));
         let device = BuildHasherDefault::<DefaultHasher>::default().hash_one((&place.volmgr, &place.volume));
         let first_new_inode = place.fs.summary().await?.next_inode;
-        Ok(Box::new(SessionTree { fs: place.fs, device, first_new_inode, top, link }))
+        Ok(Box::new(SessionTree { fs: place.fs.clone(), device, first_new_inode, top, link }))
     }
 
     /// Must precede other output.
@@ -121,7 +135,11 @@ impl Observer for Walks {
     fn removed(&self, path: &dyn Fn() -> PathBuf, is_directory: bool) {
         if self.is_verbose {
             self.clear();
-            println!("removed {}'{}'", if is_directory { "directory " } else { "" }, show_path(&path()));
+            let path = path();
+            let role = Role::of(path.as_os_str().as_encoded_bytes(), is_directory);
+            if let Some((name, _)) = objects::shown(&role, &path) {
+                println!("removed {}'{}'", if is_directory { "directory " } else { "" }, show_path(name));
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! `holdfast du`: the space that trees use, in the format of du(1).
 
+mod keys;
+
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,6 +12,7 @@ use holdfast_proto::volume::Usage;
 use holdfast_volume::trees::{Counter, Detail};
 use serde_json::json;
 
+use self::keys::Keys;
 use crate::common::admin::AdminArgs;
 use crate::common::output::show_path;
 use crate::common::trees::{PATHS, Walks};
@@ -20,6 +23,7 @@ Sizes are those of du(1), in KiB: before compression and parity, and without sna
 A file with several names counts once. Symbolic links are not followed.
 Directories have no apparent size, as in coreutils 9.2 and later.
 On a mount, your own permissions apply; with an address, those of the credential.
+With an address, a path also counts the S3 keys that begin with it, and their older versions.
 
 The exit status is 1 if a directory cannot be read. The rest is still counted.
 
@@ -78,11 +82,29 @@ pub(crate) struct DuArgs {
 pub(crate) async fn run(args: DuArgs) -> Result<ExitCode> {
     let purpose = if args.one_file_system { Purpose::CountOneFileSystem } else { Purpose::Count };
     let depth_max = if args.summarize { 0 } else { args.max_depth.unwrap_or(usize::MAX) };
-    let mut counter = Counter::new(Detail { shows_files: args.all, depth_max, may_overlap: overlap(&args.paths) });
+    let detail = Detail { shows_files: args.all, depth_max, may_overlap: overlap(&args.paths) };
+    let mut counter = Counter::new(detail);
     let (walks, mut total) = (Walks::begin(purpose, args.admin.json), Usage::default());
     let mut lines = Lines { args: &args, on_terminal: std::io::stdout().is_terminal(), text: Vec::new() };
-    let counting = walks.each(&args.admin, &args.paths, async |path, tree| {
-        total.include(counter.count(&*tree?, path, &walks, &mut |path, usage| lines.add(path, usage)).await?);
+    let counting = walks.each(&args.admin, &args.paths, async |path, tree, place| {
+        let keys = match place {
+            Some(place) => Some(Box::pin(Keys::of(path, place, detail)).await?),
+            None => None,
+        };
+        let outside = keys.as_ref().and_then(Keys::outside);
+        let mut line = |path: &Path, is_directory, usage| match &keys {
+            Some(keys) => {
+                keys.line(path, is_directory, usage).into_iter().for_each(|(path, usage)| lines.add(&path, usage))
+            }
+            None => lines.add(path, usage),
+        };
+        match tree {
+            Err(_) if outside.is_some() && place.is_some_and(|it| it.found.is_none()) => {
+                line(path, false, Usage::default())
+            }
+            tree => total.include(counter.count(&*tree?, path, &walks, &mut line).await?),
+        }
+        total.include(outside.unwrap_or_default());
         walks.clear();
         if !args.admin.json {
             stdio::write(std::mem::take(&mut lines.text))?;

@@ -4,7 +4,6 @@ mod diff;
 mod holds;
 mod rollback;
 mod schedule;
-mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -27,6 +26,7 @@ use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::output::{listing, parse_duration, show_size, show_time_ns, with_path};
 use crate::common::place::{Place, path_of_snapshot, with_place, with_sessions};
 use crate::common::progress::waiting_for_mounts;
+use crate::common::version::{Named, SNAPSHOT, Version};
 
 const SNAPSHOT_HELP: &str = "\
 A snapshot is a read-only view of a volume or directory at one moment, at PATH/.snapshots/NAME.
@@ -54,7 +54,7 @@ Examples:
 const DIFF_HELP: &str = "\
 Each line starts with + (added), - (removed), M (modified) or R (replaced by another file).
 A renamed file is removed and added; --json shows the inode numbers.
-A snapshot may be of PATH or of a directory above it; the nearest one counts.
+S3 objects appear under their keys; older versions only if both snapshots are of the volume.
 
 Examples:
   holdfast snapshot diff demo/project monday
@@ -63,12 +63,12 @@ Examples:
 const ROLLBACK_HELP: &str = "\
 The present state is first saved as a snapshot named before-rollback-*, and all other snapshots stay.
 Stop the programs that use the directory. If the command is interrupted, run it again.
-The snapshot may be of PATH or of a directory above it; only PATH is changed.
+Only PATH is changed. In a directory of a versioned bucket, replaced objects stay as older versions.
 If the result would exceed a quota, the free space or the metanode's memory, nothing is changed.
 
 Examples:
   holdfast snapshot rollback demo/project before-upgrade
-  holdfast snapshot rollback demo/home/ann daily-20260301-000000";
+  holdfast snapshot rollback demo/.snapshots/daily-20260301-000000/home/ann";
 
 const SCHEDULE_HELP: &str = "\
 The cluster takes one snapshot in each period, named NAME-YYYYMMDD-HHMMSS in UTC, and deletes the
@@ -109,8 +109,8 @@ pub(crate) enum SnapshotCommand {
     Delete {
         #[command(flatten)]
         at: PlaceArg,
-        /// Snapshot names
-        #[arg(value_name = "NAME", required = true)]
+        /// Snapshot names; omit them if PATH ends with .snapshots/NAME
+        #[arg(value_name = "NAME")]
         names: Vec<String>,
         /// Do not ask for confirmation
         #[arg(long)]
@@ -130,8 +130,8 @@ pub(crate) enum SnapshotCommand {
     Diff {
         #[command(flatten)]
         at: PlaceArg,
-        /// Snapshot name
-        from: String,
+        #[arg(help = SNAPSHOT)]
+        from: Option<String>,
         /// Snapshot to compare it with [default: the present state]
         to: Option<String>,
     },
@@ -140,8 +140,8 @@ pub(crate) enum SnapshotCommand {
     Rollback {
         #[command(flatten)]
         at: PlaceArg,
-        /// Snapshot name
-        name: String,
+        #[arg(help = SNAPSHOT)]
+        name: Option<String>,
         /// Also restore the S3 bucket's policy, versioning, CORS and lifecycle rules, notifications and tags
         #[arg(long)]
         bucket_settings: bool,
@@ -158,8 +158,8 @@ pub(crate) enum SnapshotCommand {
 pub(crate) struct HoldArgs {
     #[command(flatten)]
     at: PlaceArg,
-    /// Snapshot name
-    name: String,
+    #[arg(help = SNAPSHOT)]
+    name: Option<String>,
     /// Name of the hold
     #[arg(long, default_value = "keep", value_parser = parse_name)]
     tag: String,
@@ -198,27 +198,50 @@ pub(crate) async fn run(SnapshotArgs { command, admin }: SnapshotArgs) -> Result
             with_place(&admin, &at.path, async |place| create(place, name.clone(), json).await).await
         }
         SnapshotCommand::Delete { at, names, yes, force } => {
-            with_place(&admin, &at.path, async |place| {
-                delete(place, &deletable(place, names, *force).await?, *yes, *force, json).await
+            let named = Named::of(&at.path, names.first().map(String::as_str))?;
+            let names = if names.is_empty() { std::slice::from_ref(&named.name) } else { names };
+            with_sessions(admin.volmgr.clone(), async |sessions| {
+                let place = sessions.locate(&named.at).await?;
+                for name in names {
+                    let found = if *name == named.name {
+                        named.find(sessions, &place).await
+                    } else {
+                        Version::nearest(&place, name).await
+                    };
+                    // Other directories would lose it too.
+                    if let Some(above) = found.ok().filter(|it| !it.path_bytes().is_empty()) {
+                        bail!("'{name}' is a snapshot of {}, and can only be deleted there", above.show_top(&place));
+                    }
+                }
+                delete(&place, &deletable(&place, names, *force).await?, *yes, *force, json).await
             })
             .await
         }
-        SnapshotCommand::Hold(HoldArgs { at, name, tag }) => {
-            with_place(&admin, &at.path, async |place| holds::hold(place, name, tag, json).await).await
-        }
-        SnapshotCommand::Release(HoldArgs { at, name, tag }) => {
-            with_place(&admin, &at.path, async |place| holds::release(place, name, tag, json).await).await
+        SnapshotCommand::Hold(args) | SnapshotCommand::Release(args) => {
+            let named = Named::of(&args.at.path, args.name.as_deref())?;
+            with_sessions(admin.volmgr.clone(), async |sessions| {
+                let place = sessions.locate(&named.at).await?;
+                let found = named.find(sessions, &place).await?;
+                match command {
+                    SnapshotCommand::Hold(_) => holds::hold(&place, &found, &args.tag, json).await,
+                    _ => holds::release(&place, &found, &args.tag, json).await,
+                }
+            })
+            .await
         }
         SnapshotCommand::Diff { at, from, to } => {
+            let is_in_path = to.is_none() && at.path.split_snapshot().is_some();
+            let (from, to) = if is_in_path { (&None, from) } else { (from, to) };
+            let from = Named::of(&at.path, from.as_deref())?;
             with_sessions(admin.volmgr.clone(), async |sessions| {
-                Box::pin(diff::run(&sessions.locate_for_job(&at.path).await?, from, to.as_deref(), json)).await
+                Box::pin(diff::run(sessions, &from, to.as_deref(), json)).await
             })
             .await
         }
         SnapshotCommand::Rollback { at, name, bucket_settings, yes } => {
+            let named = Named::of(&at.path, name.as_deref())?;
             with_sessions(admin.volmgr.clone(), async |sessions| {
-                Box::pin(rollback::run(&sessions.locate_for_job(&at.path).await?, name, *bucket_settings, *yes, json))
-                    .await
+                Box::pin(rollback::run(sessions, &named, *bucket_settings, *yes, json)).await
             })
             .await
         }

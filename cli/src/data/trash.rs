@@ -14,14 +14,15 @@ use holdfast_volume::as_path;
 use holdfast_volume::trash::{Entry, Store, entries};
 use serde_json::{Value, json};
 
-use self::scope::Scope;
+use self::scope::{Scope, locate};
 use crate::common::admin::{AdminArgs, cell, print};
 use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
+use crate::common::objects::{shown, with_key};
 use crate::common::output::{listing, show_path, show_size, show_time_ns};
 use crate::common::own::{OwnPlace, suggest_mine};
-use crate::common::place::{Place, with_place, with_sessions};
+use crate::common::place::{Place, Sessions, with_sessions};
 use crate::common::progress::{Progress, bar};
 use crate::common::values::parse_time_ns;
 
@@ -122,6 +123,14 @@ pub(crate) async fn run(TrashArgs { command, admin }: TrashArgs) -> Result<()> {
                 let (value, text) = list_since(&Scope::of_user(&own), *since_ns, json).await?;
                 print(json, value, text)
             }
+            None if path.as_ref().is_some_and(|it| it.split_key().is_some()) => {
+                let at = path.as_ref().expect("it has a key");
+                let list = async |sessions: &Sessions| {
+                    list_since(&Scope::of_volume(&locate(sessions, at).await?), *since_ns, json).await
+                };
+                let (value, text) = with_sessions(admin.volmgr.clone(), list).await.map_err(suggest_mine)?;
+                print(json, value, text)
+            }
             None => {
                 let list = async |place: &Place| list_since(&Scope::of_volume(place), *since_ns, json).await;
                 lists::of_place(&admin, path.as_ref(), list).await.map_err(suggest_mine)
@@ -136,19 +145,22 @@ pub(crate) async fn run(TrashArgs { command, admin }: TrashArgs) -> Result<()> {
             .map_err(suggest_mine),
         },
         TrashCommand::Empty { at, before_ns, yes } => {
-            with_place(&admin, &at.path, async |place| empty(place, before_ns.unwrap_or(i64::MAX), *yes, json).await)
-                .await
+            with_sessions(admin.volmgr.clone(), async |sessions| {
+                empty(&locate(sessions, &at.path).await?, before_ns.unwrap_or(i64::MAX), *yes, json).await
+            })
+            .await
         }
     }
 }
 
 async fn list_since(scope: &Scope<'_, impl Store>, since_ns: Option<i64>, json: bool) -> Result<List> {
-    let found = entries(scope.store, |it| it.path.starts_with(scope.path) && Some(it.removed_ns) >= since_ns).await?;
+    let found = entries(scope.store, |it| it.is_within(scope.path) && Some(it.removed_ns) >= since_ns).await?;
     if found.is_empty() {
         return Ok((json!([]), scope.nothing().await?));
     }
     let (value, text) = list(scope, found.iter(), json);
-    let total = format!("{}, {}", counted(found.len() as u64, "item"), show_size(total_bytes(&found)));
+    let count = found.iter().filter(|it| shown(&it.role(), &it.path).is_some()).count();
+    let total = format!("{}, {}", counted(count as u64, "item"), show_size(total_bytes(&found)));
     Ok((value, format!("{}\n{total}", text.trim_end())))
 }
 
@@ -159,19 +171,20 @@ fn total_bytes(entries: &[Entry]) -> u64 {
 
 /// Builds only the wanted form, because a trash can have millions of entries.
 fn list<'a>(scope: &Scope<'_, impl Store>, entries: impl Iterator<Item = &'a Entry>, json: bool) -> List {
-    let value = |Entry {
-                     id, removed_ns, inode, path, is_directory, uid, size_bytes, remover, was_replaced, ..
-                 }: &Entry| {
+    let value = |entry: &Entry| {
+        let Entry { id, removed_ns, inode, path, is_directory, uid, size_bytes, remover, was_replaced, .. } = entry;
         let value = json!({
             "id": id, "deleted_ns": removed_ns, "inode": inode.0, "is_directory": is_directory, "uid": uid, "size_bytes": size_bytes,
             "program": remover.as_ref().map(|it| String::from_utf8_lossy(&it.program)),
             "pid": remover.as_ref().map(|it| it.pid), "replaced": was_replaced,
         });
-        scope.with_path(value, path)
+        with_key(scope.with_path(value, path), &entry.role())
     };
     let row = |it: &Entry| {
         let (size, slash) = if it.is_directory { (None, "/") } else { (Some(show_size(it.size_bytes)), "") };
-        vec![
+        let role = it.role();
+        let (name, suffix) = shown(&role, &it.path)?;
+        Some(vec![
             it.id.to_string(),
             show_time_ns(it.removed_ns),
             it.uid.to_string(),
@@ -183,18 +196,18 @@ fn list<'a>(scope: &Scope<'_, impl Store>, entries: impl Iterator<Item = &'a Ent
             } else {
                 cell(it.program().map(|name| show_path(as_path(name))))
             },
-            scope.show(&it.path) + slash,
-        ]
+            scope.show(name) + slash + suffix,
+        ])
     };
     if json {
         (entries.map(value).collect(), String::new())
     } else {
-        (Value::Null, listing(["ID", "DELETED", "UID", "SIZE", "BY", "PATH"], entries.map(row)))
+        (Value::Null, listing(["ID", "DELETED", "UID", "SIZE", "BY", "PATH"], entries.filter_map(row)))
     }
 }
 
 async fn empty(place: &Place, before_ns: i64, yes: bool, json: bool) -> Result<()> {
-    let found = entries(&place.fs, |it| it.path.starts_with(&place.path) && it.removed_ns < before_ns).await?;
+    let found = entries(&place.fs, |it| it.is_within(&place.path) && it.removed_ns < before_ns).await?;
     let (count, size_bytes) = (found.len() as u64, total_bytes(&found));
     let what = format!("{} ({}) from the trash of {place}", counted(count, "item"), show_size(size_bytes));
     confirm::require(yes || count == 0, format!("This permanently deletes {what}.")).await?;

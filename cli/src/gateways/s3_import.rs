@@ -117,14 +117,10 @@ impl ImportArgs {
     }
 
     fn pace(&self) -> Pace {
-        let job = self.rate.map(|rate| Arc::new(limited(rate)));
+        let job = Arc::new(limited(self.rate.unwrap_or(0)));
         Arc::new(move |bytes| {
-            let job = job.clone();
-            Box::pin(async move {
-                if let Some(job) = job {
-                    job.admit(bytes).await;
-                }
-            })
+            let job = Arc::clone(&job);
+            Box::pin(async move { job.admit(bytes).await })
         })
     }
 

@@ -1,13 +1,17 @@
 //! `holdfast fsck`: the result of a volume check as text and as JSON.
 
+mod histories;
+
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
 use holdfast_admin::fsck::{self, Fault, Finding, Reason, ReplicaState, Report};
+use holdfast_admin::health::Grade;
 use holdfast_proto::meta::ChunkFile;
 use serde_json::{Value, json};
 
+use self::histories::Histories;
 use crate::common::admin::{AdminArgs, observer, print};
 use crate::common::location::{Access, Location, VOLUME};
 use crate::common::output::listing;
@@ -19,10 +23,13 @@ disk. The volume stays online and is not modified; the cluster rebuilds missing 
 automatically. At most 16 files are listed per chunk. Inline writes have no shards yet; they are
 verified with the metadata.
 
+In a versioned bucket, it also checks that no two versions of a key have the same ID. Only --repair
+modifies the volume: it gives the newer one another ID.
+
 Exit status:
   0  no errors
   1  the check could not be completed
-  3  shards are missing or damaged, but all data is readable
+  3  shards are missing or damaged, but all data is readable; or version IDs are duplicated
   4  some data is unreadable, or the metadata is inconsistent
 
 Examples:
@@ -37,6 +44,9 @@ pub(crate) struct FsckArgs {
     /// Also read all shards and verify their checksums
     #[arg(long)]
     pub(crate) verify_data: bool,
+    /// Repair the histories of S3 keys
+    #[arg(long)]
+    pub(crate) repair: bool,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -47,12 +57,26 @@ const ROWS_MAX: usize = 50;
 /// Files named in each row.
 const FILES_SHOWN_MAX: usize = 3;
 
-pub(crate) async fn run(FsckArgs { admin, volume, verify_data }: FsckArgs) -> Result<ExitCode> {
-    let (cluster, volume) = volume.connect(&admin, Access::Inspect).await?;
+pub(crate) async fn run(FsckArgs { admin, volume: location, verify_data, repair }: FsckArgs) -> Result<ExitCode> {
+    let (cluster, volume) = location.connect(&admin, Access::Inspect).await?;
     let findings_max = if admin.json { usize::MAX } else { ROWS_MAX };
     let report = fsck::check(&cluster, &volume, verify_data, findings_max, &mut observer(admin.json)).await?;
-    print(admin.json, json_of(&report, &volume, verify_data), text_of(&report, &volume, verify_data))?;
-    Ok(exit_code(report.grade()).into())
+    let (mut value, mut text) = (json_of(&report, &volume, verify_data), text_of(&report, &volume, verify_data));
+    let histories = Box::pin(Histories::check(&admin, &location, repair)).await;
+    value["histories"] = histories.as_ref().map_or(Value::Null, Histories::json);
+    text.extend(histories.as_ref().map(|it| it.text(&volume, repair, ROWS_MAX)));
+    print(admin.json, value, text)?;
+    let grade = match histories {
+        Ok(it) if it.is_damaged() => report.grade().max(Grade::Degraded),
+        Ok(_) => report.grade(),
+        Err(error) if repair => return Err(error.context("cannot repair the histories of S3 keys")),
+        // Not every credential that can check a volume can open it.
+        Err(error) => {
+            eprintln!("holdfast: warning: the histories of S3 keys were not checked: {error:#}");
+            report.grade()
+        }
+    };
+    Ok(exit_code(grade).into())
 }
 
 fn text_of(report: &Report, volume: &str, verified: bool) -> String {

@@ -43,5 +43,4 @@ pub use health::Probe;
 pub use server::{Server, StartError};
 pub use settings::cors::is_origin;
 pub use settings::policy::Policy;
-pub use store::has_versions;
 pub use webhook::Webhook;

@@ -22,7 +22,6 @@ pub(crate) use entry::{Entry, Path, signed};
 pub(crate) use histories::{Edit, History, Slot};
 pub(crate) use listing::{Cursor, Scope, Versions};
 pub(crate) use objects::{Actor, Condition};
-pub use protection::has_versions;
 pub(crate) use transaction::now_ms;
 pub(crate) use uploads::Upload;
 

@@ -9,6 +9,11 @@ pub fn nodes_of(cluster: &Cluster, role: Role) -> impl Iterator<Item = &Node> {
     cluster.nodes.iter().filter(move |node| node.role() == role)
 }
 
+/// The disks that a new volume can use.
+pub fn healthy_disks_count(cluster: &Cluster) -> usize {
+    nodes_of(cluster, Role::Datanode).filter(|it| !it.removed).flat_map(|it| &it.disks).filter(|it| it.healthy).count()
+}
+
 /// Every disk of these nodes, with its node.
 pub fn disks_of(nodes: &[Node]) -> impl Iterator<Item = (&Node, &Disk)> + Clone {
     nodes.iter().flat_map(|node| node.disks.iter().map(move |disk| (node, disk)))

@@ -4,7 +4,9 @@ use crate::archive::{Node, Place, Record, Start};
 use crate::error::{Error, Result, shown};
 use bytes::Bytes;
 use holdfast_mirror::names::{join, split};
+use holdfast_proto::bucket::{ESCAPED, Role, VERSIONS, key_below};
 use holdfast_proto::meta::Kind;
+use holdfast_proto::object;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An index of [`Catalog::inodes`].
@@ -23,6 +25,9 @@ pub struct Listed {
     pub gid: u32,
     pub mtime_ns: i64,
     pub size_bytes: u64,
+    /// The ID of an S3 version; empty for `null`, and for other files.
+    pub version: String,
+    pub is_delete_marker: bool,
     pub(crate) largest_bytes: u64,
     /// The numbers of its nodes among all of the input.
     pub(crate) nodes: Vec<u64>,
@@ -68,6 +73,8 @@ impl Catalog {
         let (it, kind) = (&mut self.inodes[inode], node.kind());
         (it.kind, it.mode, it.uid, it.gid, it.mtime_ns) = (kind, node.mode, node.uid, node.gid, node.mtime_ns);
         (it.size_bytes, it.largest_bytes) = (node.size_bytes, it.largest_bytes.max(node.size_bytes));
+        let object = object::Record::read(node.object.clone().unwrap_or_default());
+        (it.version, it.is_delete_marker) = (object.version, object.is_delete_marker);
         it.directory = (kind == Kind::Directory).then_some(node);
         it
     }
@@ -103,12 +110,14 @@ impl Catalog {
         Ok(())
     }
 
-    pub(crate) fn locate(&self, path: &Bytes) -> Result<Id> {
-        descend(&self.names, TOP, path).ok_or_else(|| Error::NotInBackup(shown(path)))
+    /// `None` for a key that is not a path.
+    pub(crate) fn locate(&self, path: &Bytes) -> Option<Id> {
+        let is_path = path.is_empty() || !path.split(|byte| *byte == b'/').any(<[u8]>::is_empty);
+        descend(&self.names, TOP, path).filter(|_| is_path)
     }
 
     /// An inode under this path, and all below it. Each directory precedes its entries, which are in the order of their names.
-    pub(crate) fn walk(&self, top: Id, path: Bytes) -> Result<Vec<(Bytes, Id)>> {
+    fn walk(&self, top: Id, path: Bytes) -> Result<Vec<(Bytes, Id)>> {
         let (mut found, mut left, mut seen) = (Vec::new(), vec![(path, top)], BTreeSet::new());
         while let Some((path, inode)) = left.pop() {
             if self.inodes[inode].kind == Kind::Directory {
@@ -123,9 +132,25 @@ impl Catalog {
         Ok(found)
     }
 
-    /// The file at a path, or a directory and everything below it.
-    pub fn list(&self, path: &Bytes) -> Result<Vec<(Bytes, &Listed)>> {
-        let all = self.walk(self.locate(path)?, path.clone())?;
-        Ok(all.into_iter().map(|(path, inode)| (path, &self.inodes[inode])).collect())
+    /// All that is at or below a path, and then the files elsewhere whose S3 keys are. It fails if there is nothing.
+    pub(crate) fn covered(&self, name: &Bytes) -> Result<Vec<(Bytes, Id)>> {
+        let tree = |path: Bytes| self.locate(&path).map_or(Ok(Vec::new()), |top| self.walk(top, path));
+        let mut all = tree(name.clone())?;
+        let starts = (0..name.len()).filter(|at| *at == 0 || name[at - 1] == b'/');
+        let escaped = starts.map(|start| Bytes::from([&name[..start], ESCAPED.as_bytes()].concat()));
+        for directory in escaped.chain((!name.is_empty()).then(|| VERSIONS.into())) {
+            all.extend(tree(directory)?.into_iter().filter(|(path, inode)| {
+                let is_file = self.inodes[*inode].kind == Kind::File;
+                is_file
+                    && key_below(path, name).is_none()
+                    && key_below(Role::of(path, false).name(path), name).is_some()
+            }));
+        }
+        if all.is_empty() { Err(Error::NotInBackup(shown(name))) } else { Ok(all) }
+    }
+
+    /// The file at a path, or a directory and everything below it, with their older versions. The paths are the stored ones.
+    pub fn list(&self, name: &Bytes) -> Result<Vec<(Bytes, &Listed)>> {
+        Ok(self.covered(name)?.into_iter().map(|(path, inode)| (path, &self.inodes[inode])).collect())
     }
 }

@@ -6,21 +6,25 @@
 
 mod assemble;
 mod content;
+mod part;
 mod source;
 mod walk;
 
 use self::assemble::Assembler;
+use self::part::Part;
 use self::source::Source;
 use crate::archive::{Identity, Node, Place, Record, STAGING, Start, VERSION};
 use crate::error::{Error, Result};
 use crate::files::Destination;
-use crate::inspect::{STORE, describe};
+use crate::inspect::describe;
 use crate::progress::Progress;
+use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, try_join};
 use holdfast_client::FileSystem;
 use holdfast_mirror::names::{find, stat};
 use holdfast_mirror::{hold, hold_lasting, holds, release, settings, snapshots};
+use holdfast_proto::snapshots::live;
 use holdfast_proto::volume::Snapshot;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -36,6 +40,8 @@ pub struct Backup<'a> {
     pub source: String,
     /// The state to save.
     pub snapshot: &'a Snapshot,
+    /// The directory to save, from that of the snapshot.
+    pub path: Bytes,
     /// An older snapshot of the same directory, for an incremental backup.
     pub base: Option<&'a Snapshot>,
     /// The volume's setting, which its table does not have.
@@ -46,14 +52,13 @@ impl<'a> Backup<'a> {
     /// After a failure, the archive lacks its last record.
     pub fn write(self, destination: Destination, progress: Progress) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let start = self.start().boxed_local().await?;
+            let source = Arc::new(self.source().boxed_local().await?);
+            let start = self.start(&source).boxed_local().await?;
             let (wanted, counter) = (start.clone(), progress.clone());
             let Some(output) = tokio::task::spawn_blocking(move || destination.open(&wanted, &counter)).await?? else {
                 return Ok(());
             };
-            let source = Source { fs: self.fs.clone(), target: self.snapshot.clone(), base: self.base.cloned() };
-            let source = Arc::new(source);
-            let top = describe(self.fs, &stat(self.fs, self.snapshot.root()).await?, Place::default()).await?;
+            let top = describe(self.fs, &stat(self.fs, source.target.top).await?, Place::default()).await?;
             let (assembler, writer) = Assembler::start(Arc::clone(&source), output, top.clone(), progress);
             let produced = produce(&source, start, top, assembler).boxed_local().await;
             // If the writer has failed, that is the cause.
@@ -61,28 +66,39 @@ impl<'a> Backup<'a> {
         })
     }
 
-    async fn start(&self) -> Result<Box<Start>> {
-        let Self { fs, snapshot, base, async_dirs, .. } = *self;
-        if base.is_some_and(|base| base.order() >= snapshot.order()) {
+    async fn part(&self, snapshot: &Snapshot) -> Result<Part> {
+        hold(self.fs, snapshot, "backup create").await?;
+        let part = Part::of(self.fs, snapshot, &self.path).await?;
+        if find(self.fs, part.top, STAGING).await?.is_some() { Err(Error::PartialSource) } else { Ok(part) }
+    }
+
+    async fn source(&self) -> Result<Source> {
+        let mut source = Source { fs: self.fs.clone(), target: self.part(self.snapshot).await?, base: None };
+        let Some(base) = self.base else { return Ok(source) };
+        if base.order() >= self.snapshot.order() {
             return Err(Error::BaseNotOlder);
         }
-        for read in base.into_iter().chain([snapshot]) {
-            hold(fs, read, "backup create").await?;
-            if find(fs, read.root(), STAGING).await?.is_some() {
-                return Err(Error::PartialSource);
-            }
+        if base.directory != self.snapshot.directory
+            || live(source.base.insert(self.part(base).await?).top) != live(source.target.top)
+        {
+            return Err(Error::OtherDirectory);
         }
+        Ok(source)
+    }
+
+    async fn start(&self, source: &Source) -> Result<Box<Start>> {
+        let Self { fs, snapshot, base, async_dirs, .. } = *self;
         Ok(Box::new(Start {
             version: VERSION,
-            identity: identity_of(fs, snapshot),
-            base: base.map(|base| identity_of(fs, base)),
+            identity: identity_of(fs, &source.target),
+            base: source.base.as_ref().map(|base| identity_of(fs, base)),
             source: self.source.clone(),
             name: snapshot.name.clone(),
             base_name: base.map(|base| base.name.clone()).unwrap_or_default(),
-            settings: Box::pin(settings::read_with_inherited(fs, snapshot)).await?,
+            settings: settings::within(Box::pin(settings::read_with_inherited(fs, snapshot)).await?, &self.path),
             storage: fs.refresh_storage().await?,
             async_dirs,
-            has_store: find(fs, snapshot.root(), STORE).await?.is_some(),
+            has_store: source.target.has_store(fs).await?,
         }))
     }
 }
@@ -94,9 +110,9 @@ async fn produce(source: &Arc<Source>, start: Box<Start>, top: Box<Node>, mut as
     assembler.put(Record::End(top)).await.map(drop)
 }
 
-fn identity_of(fs: &FileSystem, snapshot: &Snapshot) -> Identity {
+fn identity_of(fs: &FileSystem, Part { snapshot, top, .. }: &Part) -> Identity {
     let ((cluster, volume), mut source) = (fs.identity(), [0; 8]);
-    let hash = blake3::hash(format!("{cluster}/{}/{}", volume.0, snapshot.directory).as_bytes());
+    let hash = blake3::hash(format!("{cluster}/{}/{}", volume.0, live(*top).0).as_bytes());
     source.copy_from_slice(&hash.as_bytes()[..8]);
     Identity { source: u64::from_le_bytes(source), snapshot: snapshot.order(), created_ns: snapshot.created_ns }
 }

@@ -25,6 +25,10 @@ pub enum Error {
     Write(io::Error),
     #[error("cannot use a temporary file: {0}; set TMPDIR to a directory with free space")]
     Scratch(io::Error),
+    #[error("the directory has both older S3 versions and an entry named '.s3'; remove that, or back up the volume")]
+    TwoStores,
+    #[error("the base snapshot is of another directory, or this one has been replaced since; make a full backup")]
+    OtherDirectory,
     #[error("a task has stopped unexpectedly")]
     Stopped,
     #[error("no Holdfast backup begins at byte {0} of the input; it is damaged, compressed, or a later part")]

@@ -8,12 +8,19 @@ use holdfast_common::InodeId;
 use holdfast_mirror::names::Inode;
 use holdfast_proto::classes::Preference;
 use holdfast_proto::meta::{Attr, Kind};
+use holdfast_proto::object::{Record, Settings};
 use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::Snapshot;
 use holdfast_proto::volume::query::Subject;
 
-/// The directory with a bucket's settings and older versions.
-pub(crate) const STORE: &[u8] = b".s3";
+pub(crate) const STORE: &[u8] = holdfast_proto::bucket::STORE.as_bytes();
+
+/// The record of a `.s3` that has only the older versions of a part of a bucket.
+pub(crate) fn store_of_versions(record: Bytes, has_locks: bool) -> Bytes {
+    let Settings { versioning, object_lock, .. } = Record::read(record).settings.unwrap_or_default();
+    let settings = Settings { versioning, object_lock: object_lock.filter(|_| has_locks), ..Settings::default() };
+    Record { settings: Some(settings), ..Record::default() }.to_bytes()
+}
 
 /// Whether gateways keep their running state in this file. It means nothing in another volume.
 pub(crate) fn is_gateway_state(path: &[u8]) -> bool {

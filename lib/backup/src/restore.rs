@@ -18,14 +18,16 @@ use self::tree::Tree;
 use crate::archive::{Identity, Start};
 use crate::error::{Error, Result, shown};
 use crate::reading::Archives;
-use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
+use futures::{FutureExt as _, TryStreamExt as _};
 use holdfast_admin::Admin;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_mirror::locks::Pending;
-use holdfast_mirror::names::{remove, stat, unprotect};
-use holdfast_mirror::{Diff, Job, Rollback, delete_snapshot, locks, policy, require_writable, take_temporary_snapshot};
+use holdfast_mirror::names::{paths_of, remove, stat, unprotect};
+use holdfast_mirror::{
+    Diff, Job, Rollback, bucket, delete_snapshot, locks, policy, require_writable, take_temporary_snapshot,
+};
 use holdfast_proto::volume::{Mode, Snapshot};
 use holdfast_volume::Pages;
 use std::sync::Arc;
@@ -46,6 +48,8 @@ pub struct Restore<'a> {
     /// Puts the Object Locks of the restored versions in force, if the volume is then a bucket with Object Lock.
     /// No further archive can be applied while one is.
     pub enforces_locks: bool,
+    /// No archive can follow, so a directory's older versions can move to its bucket.
+    pub is_final: bool,
 }
 
 /// A complete restore.
@@ -133,10 +137,29 @@ impl Run<'_> {
             drop(fs.sync_all().await);
         }
         let directory = applied?;
+        self.join_bucket().boxed_local().await?;
         seal.open(&tree, start, &directory, self.configuration.is_some()).boxed_local().await?;
         self.marks.complete(start.identity).await?;
         self.applied_count += 1;
         archives.advance().await
+    }
+
+    /// A bucket may still have the restored objects as older versions, under the same IDs.
+    async fn join_bucket(&mut self) -> Result<()> {
+        let Restore { fs, top, job, is_final, .. } = self.target;
+        let Some(name) = paths_of(fs, top).await?.pop().filter(|it| !it.is_empty()) else { return Ok(()) };
+        if !bucket::is_versioned(fs, InodeId::ROOT).await? {
+            return Ok(());
+        }
+        if !is_final && bucket::versions(fs, top, b"").try_next().await?.is_some() {
+            let warning =
+                "S3 does not serve the older versions in the target's .s3; to restore them as versions, add '--path .'";
+            self.warnings.retain(|it| it != warning);
+            self.warnings.push(warning.to_owned());
+        } else if is_final && bucket::is_versioned(fs, top).await? {
+            bucket::adopt(fs, &name, b"", &name).await?;
+        }
+        Ok(bucket::check(fs, &name, Some(job), drop).await.map(drop)?)
     }
 
     /// Marks the target as unfinished, and lifts the settings that would obstruct the work. Returns the state before it.

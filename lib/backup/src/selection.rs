@@ -3,10 +3,12 @@
 //! Each file gets all of its nodes under its final name. All but the last count as partial, so a restore applies them in order.
 
 use crate::archive::{Identity, Item, Link, Node, Place, Record, Start};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Id};
 use crate::error::{Error, Result};
+use crate::inspect::{STORE, store_of_versions};
 use bytes::Bytes;
 use holdfast_mirror::names::split;
+use holdfast_proto::bucket::{Role, escaped_names, history_of, key_below, moved_key};
 use holdfast_proto::meta::Kind;
 use holdfast_proto::volume::{Settings, Span};
 use std::collections::VecDeque;
@@ -40,32 +42,70 @@ fn place(below: Bytes) -> Place {
 }
 
 /// It has no settings, and no incremental archive can follow it.
-fn start_of(last: &Start, path: &[u8]) -> Record {
+fn start_of(last: &Start, path: &[u8], has_store: bool) -> Record {
     let mut source = [0; 8];
     blake3::Hasher::new().update(&last.identity.source.to_le_bytes()).update(path).finalize_xof().fill(&mut source);
     Record::Start(Box::new(Start {
         identity: Identity { source: u64::from_le_bytes(source), ..last.identity },
         base: None,
         settings: Settings::default(),
-        has_store: false,
+        has_store,
         ..last.clone()
     }))
 }
 
+/// The path in the selection for a stored one. Keys become relative to the top, as paths do.
+fn moved(path: &Bytes, role: Role, top: &[u8], has_versions: bool) -> Option<Bytes> {
+    let rest = key_below(path, top).map(|rest| path.slice_ref(rest.strip_prefix(b"/").unwrap_or(rest)));
+    let is_in_store = key_below(path, STORE).is_some() && key_below(top, STORE).is_none();
+    match role {
+        Role::Version(key) if is_in_store && has_versions => {
+            Some([history_of(&moved_key(&key, top, b"")?).as_bytes(), &split(path).1].concat().into())
+        }
+        _ if is_in_store => None,
+        Role::Escaped(key) if rest.is_none() => Some(escaped_names(key.get(top.len() + 1..)?, 0).join("/").into()),
+        _ => rest.filter(|it| !it.is_empty()),
+    }
+}
+
+/// The selected inodes by their new paths, with the directories that those need.
+fn arrange(catalog: &Catalog, name: &Bytes, top: &[u8], has_versions: bool) -> Result<BTreeMap<Bytes, Id>> {
+    let mut all = BTreeMap::new();
+    for (stored, inode) in catalog.covered(name)? {
+        let role = Role::of(&stored, catalog.inodes[inode].kind == Kind::Directory);
+        let Some(path) = moved(&stored, role, top, has_versions) else { continue };
+        for above in (0..path.len()).filter(|end| path[*end] == b'/').map(|end| path.slice(..end)) {
+            if let Entry::Vacant(free) = all.entry(above.clone()) {
+                free.insert(
+                    catalog.locate(&if above == STORE { above } else { split(&stored).0 }).ok_or(Error::Missing)?,
+                );
+            }
+        }
+        all.insert(path, inode);
+    }
+    Ok(all)
+}
+
 impl Selection {
-    /// A directory becomes the top. Any other file stays alone in its directory.
-    pub fn of(catalog: &Catalog, path: &Bytes) -> Result<Self> {
-        let (last, inode) = (catalog.last.as_ref().ok_or(Error::Stopped)?, catalog.locate(path)?);
-        let (top, name) = match catalog.inodes[inode].kind {
-            Kind::Directory => (inode, Bytes::new()),
-            _ => (catalog.locate(&split(path).0)?, split(path).1),
-        };
-        let (mut head, mut tail) = (VecDeque::from([start_of(last, path)]), VecDeque::new());
+    /// A directory becomes the top. Any other file or key stays alone in its directory.
+    /// With `has_versions`, the top gets a `.s3` with the older versions.
+    pub fn of(catalog: &Catalog, name: &Bytes, has_versions: bool) -> Result<Self> {
+        let last = catalog.last.as_ref().ok_or(Error::Stopped)?;
+        let directory =
+            |path: Bytes| Some((catalog.locate(&path).filter(|it| catalog.inodes[*it].kind == Kind::Directory)?, path));
+        let mut above = std::iter::successors(Some(name.clone()), |it| (!it.is_empty()).then(|| split(it).0));
+        let (top, top_path) = above.find_map(directory).ok_or(Error::Missing)?;
+        let all = arrange(catalog, name, &top_path, has_versions)?;
+        let (mut head, mut tail) = (VecDeque::from([start_of(last, name, all.contains_key(STORE))]), VecDeque::new());
         let (mut wanted, mut first_paths) = (BTreeMap::new(), BTreeMap::new());
-        for (path, inode) in catalog.walk(inode, name)?.into_iter().filter(|it| it.1 != top) {
+        for (path, inode) in all {
             let it = &catalog.inodes[inode];
             match (&it.directory, first_paths.entry(inode)) {
-                (Some(node), _) => head.push_back(Record::Node(Box::new(Node { place: place(path), ..*node.clone() }))),
+                (Some(node), _) => {
+                    let object =
+                        node.object.clone().map(|it| if path == STORE { store_of_versions(it, false) } else { it });
+                    head.push_back(Record::Node(Box::new(Node { place: place(path), object, ..*node.clone() })));
+                }
                 (None, Entry::Occupied(first)) => {
                     let (source, kind) = (place(Bytes::clone(first.get())), it.kind.into());
                     tail.push_back(Record::Link(Link { place: place(path), source, kind, attributes: None }));

@@ -77,6 +77,8 @@ pub(crate) struct Applier<'a> {
     /// Locked while it is stored. `None` once the journal is closed.
     bookmark: futures::lock::Mutex<Option<Bookmark>>,
     sent: Mutex<sent::Sent>,
+    /// The objects that it creates get version IDs of their own, because the originals may be older versions of the same keys.
+    makes_versions: bool,
 }
 
 impl<'a> Applier<'a> {
@@ -100,11 +102,17 @@ impl<'a> Applier<'a> {
             journal: None,
             bookmark: futures::lock::Mutex::new(None),
             sent: Mutex::default(),
+            makes_versions: false,
         }
     }
 
+    /// For copies that are current versions in the live bucket.
+    pub(crate) async fn in_bucket(self) -> Result<Self> {
+        Ok(Self { makes_versions: crate::bucket::is_versioned(self.to, InodeId::ROOT).await?, ..self })
+    }
+
     pub(crate) async fn apply(mut self, plan: &'a Plan<'a>) -> Result<()> {
-        (self.diff, self.plan) = (Some(plan.diff), Some(plan));
+        (self.diff, self.plan, self.makes_versions) = (Some(plan.diff), Some(plan), plan.kept.has_versions);
         self.with_journal(self.run_passes(plan).boxed()).await?;
         self.finish().await
     }
@@ -162,6 +170,13 @@ impl<'a> Applier<'a> {
         self.create_all(vec![Creation::name(inode, self.top, name, Position::new())]).await
     }
 
+    /// Copies inodes into the given directories, under the last names of the given paths.
+    pub(crate) async fn copy_all(&self, copies: Vec<(InodeId, InodeId, Bytes)>) -> Result<()> {
+        let task =
+            |(inode, parent, path): (InodeId, InodeId, Bytes)| Creation::name(inode, parent, path, vec![inode.0]);
+        self.create_all(copies.into_iter().map(task).collect()).await
+    }
+
     /// As [`Self::copy`], for a directory whose copy exists.
     pub(crate) async fn continue_copy(&self, source: InodeId, copy: InodeId, name: Bytes) -> Result<()> {
         self.with_journal(self.create_all(vec![self.contents(source, copy, name, Position::new())]).boxed()).await
@@ -174,7 +189,7 @@ impl<'a> Applier<'a> {
         rename_protected(to, top, hidden, name).await
     }
 
-    async fn finish(&self) -> Result<()> {
+    pub(crate) async fn finish(&self) -> Result<()> {
         let protect = |copy, source| async move { self.protect(&stat(self.from, source).await?, copy).await }.boxed();
         self.protections.each(protect).await?;
         self.make_durable().await

@@ -3,6 +3,7 @@
 //! Their origin is `temporary:SESSION:DIRECTORY`. DIRECTORY is where the session builds a clone, or 0.
 
 use crate::error::{Error, Result};
+use crate::gateways::STORE;
 use crate::holds::hold;
 use crate::names::{find, remove};
 use bytes::Bytes;
@@ -118,6 +119,9 @@ pub async fn clean_up(fs: &FileSystem) -> Result<()> {
         let Some((owner, parent)) = owner_of(&snapshot).filter(|(owner, _)| is_over(*owner)) else { continue };
         if parent.0 != 0 && unless(Code::Stale, fs.get_attributes(parent).await)?.is_some() {
             remove_clone(fs, parent, hidden_name(owner), &snapshot).await?;
+        }
+        if let Some(store) = find(fs, InodeId::ROOT, STORE).await? {
+            remove_clone(fs, store.id, hidden_name(owner), &snapshot).await?;
         }
         delete_unless_held(fs, &snapshot).await?;
     }

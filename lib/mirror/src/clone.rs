@@ -1,67 +1,150 @@
 //! Writable copies. Within a volume they share their data.
 
 use crate::apply::{Applier, BOOKMARK_XATTR, Journal, Remote, UNFINISHED_MODE};
-use crate::catalog::{hidden_name, require_writable, session, snapshot, snapshots, take_for_clone};
+use crate::bucket::{is_served, is_versioned, outliers};
+use crate::catalog::{
+    hidden_name, require_writable, session, snapshot, snapshots, take_for_clone, take_temporary_snapshot,
+};
 use crate::error::{Error, Result};
 use crate::holds::{self, hold};
 use crate::job::Job;
-use crate::names::{find, paths_of, require, split, stat};
+use crate::names::{find, join, paths_of, require, split, stat};
+use crate::prefix_copy::{Histories, copy_escaped};
 use bytes::Bytes;
+use futures::{FutureExt as _, TryStreamExt as _};
 use holdfast_client::{FileSystem, NewNode, Owner};
 use holdfast_common::InodeId;
+use holdfast_proto::bucket::Role;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::{Bookmark, Snapshot};
 use holdfast_volume::unless;
 use prost::Message as _;
 
-/// Copies a file or a tree, live or in a snapshot, as of one moment. The new name appears when the copy is complete.
-/// [`clean_up`](crate::clean_up) must follow, also after a failure.
-pub async fn clone(job: &Job, fs: &FileSystem, source: InodeId, parent: InodeId, name: &[u8]) -> Result<()> {
-    check_destination(fs, parent, name).await?;
-    let frozen = freeze(fs, source, parent).await?;
-    let (applier, hidden) = (Applier::new(job, fs, parent, None), hidden_name(session(fs)?));
-    applier.copy(frozen, hidden.clone()).await?;
-    applier.publish(hidden, Bytes::copy_from_slice(name)).await
+/// A clone to make. [`clean_up`](crate::clean_up) must follow, also after a failure.
+#[derive(Clone, Copy)]
+pub struct Cloning<'a> {
+    /// Its progress.
+    pub job: &'a Job,
+    /// The volume.
+    pub fs: &'a FileSystem,
+    /// A file or directory, live or in a snapshot.
+    pub source: InodeId,
+    /// A path that ends with the name by which the source is meant, if it has several.
+    pub source_path: &'a [u8],
+    /// The directory of the clone.
+    pub parent: InodeId,
+    /// Its name there.
+    pub name: &'a [u8],
+    /// Whether the older versions of the source's objects are copied too.
+    pub has_versions: bool,
 }
 
-async fn check_destination(fs: &FileSystem, parent: InodeId, name: &[u8]) -> Result<()> {
-    require_writable(fs).await?;
-    // The lookup also checks the name.
-    if unless(Code::NotFound, fs.lookup(parent, name).await)?.is_some() {
-        return Err(Error::Exists);
+impl Cloning<'_> {
+    /// Copies the source as of one moment. The new name appears when the copy is complete.
+    pub async fn run(self) -> Result<()> {
+        let Self { job, fs, parent, name, .. } = self;
+        self.check_destination().await?;
+        let frozen = self.freeze().await?;
+        let (applier, hidden) = (Applier::new(job, fs, parent, None).in_bucket().await?, hidden_name(session(fs)?));
+        applier.copy(frozen, hidden.clone()).await?;
+        self.copy_outliers(frozen, &hidden).boxed().await?;
+        applier.publish(hidden, Bytes::copy_from_slice(name)).await
     }
-    if stat(fs, parent).await?.protection().is_empty() { Ok(()) } else { Err(Error::Protected) }
-}
 
-/// As [`clone`], for a directory of a snapshot. An unfinished copy stays, and a call with the same arguments continues it.
-/// Returns whether there was such a copy.
-pub async fn clone_resumably(
-    job: &Job,
-    fs: &FileSystem,
-    source: InodeId,
-    parent: InodeId,
-    name: &[u8],
-) -> Result<bool> {
-    check_destination(fs, parent, name).await?;
-    if !stat(fs, source).await?.is_directory() || tag_of(source) == 0 {
-        return Err(Error::NotResumable);
+    /// As [`Self::run`], for a directory of a snapshot. An unfinished copy stays, and an equal clone continues it.
+    /// Returns whether there was such a copy.
+    pub async fn run_resumably(self) -> Result<bool> {
+        let Self { job, fs, source, parent, name, .. } = self;
+        self.check_destination().await?;
+        if !stat(fs, source).await?.is_directory() || tag_of(source) == 0 {
+            return Err(Error::NotResumable);
+        }
+        let snapshot = snapshot_of(fs, source).await?;
+        let numbers = [snapshot.created_ns.cast_unsigned(), source.0, parent.0].map(u64::to_le_bytes);
+        let mut digest = [0; 8];
+        blake3::Hasher::new().update(numbers.as_flattened()).update(name).finalize_xof().fill(&mut digest);
+        let number = u64::from_le_bytes(digest);
+        let (token, hidden) = (format!("clone-{number}"), hidden_name(number));
+        hold_alone(fs, &snapshot, &token).await?;
+        let is_resumed = find(fs, parent, &hidden).await?.is_some();
+        let (directory, bookmark) = open_hidden(fs, parent, &hidden, token).await?;
+        let source_path = paths_of(fs, source).await?.pop().ok_or(Error::SnapshotGone)?;
+        let journal = Journal::Clone { directory, marker: hidden.clone(), source_path };
+        journal.store(fs, &bookmark).await?;
+        let applier = Applier::new(job, fs, parent, None).in_bucket().await?.journaled(journal, bookmark);
+        // First, because a copy that has lost its bookmark cannot be continued.
+        self.copy_versions(source, true).boxed().await?;
+        applier.continue_copy(source, directory, hidden.clone()).await?;
+        copy_escaped(job, fs, snapshot.root(), &self.name_of(source).await?, directory).boxed().await?;
+        applier.publish(hidden, Bytes::copy_from_slice(name)).await.map(|()| is_resumed)
     }
-    let snapshot = snapshot_of(fs, source).await?;
-    let numbers = [snapshot.created_ns.cast_unsigned(), source.0, parent.0].map(u64::to_le_bytes);
-    let mut digest = [0; 8];
-    blake3::Hasher::new().update(numbers.as_flattened()).update(name).finalize_xof().fill(&mut digest);
-    let number = u64::from_le_bytes(digest);
-    let (token, hidden) = (format!("clone-{number}"), hidden_name(number));
-    hold_alone(fs, &snapshot, &token).await?;
-    let is_resumed = find(fs, parent, &hidden).await?.is_some();
-    let (directory, bookmark) = open_hidden(fs, parent, &hidden, token).await?;
-    let source_path = paths_of(fs, source).await?.pop().ok_or(Error::SnapshotGone)?;
-    let journal = Journal::Clone { directory, marker: hidden.clone(), source_path };
-    journal.store(fs, &bookmark).await?;
-    let applier = Applier::new(job, fs, parent, None).journaled(journal, bookmark);
-    applier.continue_copy(source, directory, hidden.clone()).await?;
-    applier.publish(hidden, Bytes::copy_from_slice(name)).await.map(|()| is_resumed)
+
+    async fn check_destination(self) -> Result<()> {
+        let Self { fs, parent, name, .. } = self;
+        require_writable(fs).await?;
+        // The lookup also checks the name.
+        if unless(Code::NotFound, fs.lookup(parent, name).await)?.is_some() {
+            return Err(Error::Exists);
+        }
+        if stat(fs, parent).await?.protection().is_empty() { Ok(()) } else { Err(Error::Protected) }
+    }
+
+    /// The path of the source, from the volume's root or from the directory of its snapshot.
+    async fn path_of(self, source: InodeId) -> Result<Bytes> {
+        let paths = paths_of(self.fs, source).await?;
+        paths.into_iter().max_by_key(|it| (self.source_path.ends_with(it), it.len())).ok_or(Error::Interfered)
+    }
+
+    async fn name_of(self, source: InodeId) -> Result<Bytes> {
+        let (path, is_directory) = (self.path_of(source).await?, stat(self.fs, source).await?.is_directory());
+        Ok(if let Role::Escaped(key) = Role::of(&path, is_directory) { key.into() } else { path })
+    }
+
+    /// The source within a snapshot. One is taken in any case, because it records the unfinished clone.
+    async fn freeze(self) -> Result<InodeId> {
+        let Self { fs, source, parent, .. } = self;
+        if tag_of(source) != 0 {
+            hold(fs, &snapshot_of(fs, source).await?, "clone").await?;
+            return take_for_clone(fs, parent, parent).await.map(|_| source);
+        }
+        let path = self.path_of(source).await?;
+        let (top, rest) = if outliers(fs, InodeId::ROOT, &self.name_of(source).await?).try_next().await?.is_some() {
+            (InodeId::ROOT, path)
+        } else if stat(fs, source).await?.is_directory() {
+            (source, Bytes::new())
+        } else {
+            (require(fs, InodeId::ROOT, &split(&path).0).await?.id, split(&path).1)
+        };
+        Ok(require(fs, take_for_clone(fs, top, parent).await?.root(), &rest).await?.id)
+    }
+
+    async fn copy_outliers(self, frozen: InodeId, hidden: &[u8]) -> Result<()> {
+        let Self { job, fs, parent, .. } = self;
+        let copy = require(fs, parent, hidden).await?;
+        if copy.is_directory() {
+            copy_escaped(job, fs, snapshot_of(fs, frozen).await?.root(), &self.name_of(frozen).await?, copy.id).await?;
+        }
+        self.copy_versions(frozen, false).await
+    }
+
+    /// Only a snapshot of the volume has them.
+    async fn copy_versions(self, frozen: InodeId, needs_snapshot: bool) -> Result<()> {
+        let (fs, snapshot) = (self.fs, snapshot_of(self.fs, frozen).await?);
+        let to = join(&paths_of(fs, self.parent).await?.pop().ok_or(Error::Interfered)?, self.name);
+        if !self.has_versions
+            || snapshot.directory != InodeId::ROOT.0
+            || !is_served(&to)
+            || !is_versioned(fs, InodeId::ROOT).await?
+        {
+            return Ok(());
+        }
+        let histories = Histories::find(fs, snapshot.root(), self.name_of(frozen).await?, to, drop).await?;
+        if needs_snapshot && !histories.is_empty()? {
+            take_temporary_snapshot(fs, self.parent).await?;
+        }
+        histories.copy(self.job, fs).await
+    }
 }
 
 /// Fails if another session has the same hold. Each takes its own first, so two cannot both succeed.
@@ -101,19 +184,4 @@ pub async fn copy_to_volume(job: &Job, from: &FileSystem, source: &Snapshot, to:
     let remote = Remote { fs: to, base: &Snapshot::default(), progress: None };
     let filled = Applier::new(job, from, InodeId::ROOT, Some(remote)).fill(source.root()).await;
     snapshot(from, source.id).await.and(filled)
-}
-
-/// The source within a snapshot. One is taken in any case, because it records the unfinished clone.
-async fn freeze(fs: &FileSystem, source: InodeId, parent: InodeId) -> Result<InodeId> {
-    let is_directory = stat(fs, source).await?.is_directory();
-    if tag_of(source) != 0 {
-        hold(fs, &snapshot_of(fs, source).await?, "clone").await?;
-        return take_for_clone(fs, parent, parent).await.map(|_| source);
-    }
-    if is_directory {
-        return Ok(take_for_clone(fs, source, parent).await?.root());
-    }
-    let (above, name) = split(&paths_of(fs, source).await?.pop().ok_or(Error::Interfered)?);
-    let snapshot = take_for_clone(fs, require(fs, InodeId::ROOT, &above).await?.id, parent).await?;
-    Ok(require(fs, snapshot.root(), &name).await?.id)
 }

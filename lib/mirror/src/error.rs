@@ -41,6 +41,8 @@ pub enum Error {
     SnapshotIndex,
     #[error("directory '{0}' would be removed, but has snapshots or schedules; delete them first")]
     NestedSnapshots(String),
+    #[error("directory '{0}' is missing too; create it, or roll it back instead")]
+    NoParent(String),
     #[error("snapshot '{0}' has no directory at this path")]
     NotInSnapshot(String),
     #[error(

@@ -4,8 +4,7 @@ use crate::error::Result;
 use crate::side::{Side, below};
 use holdfast_proto::object::{Record, Settings};
 
-/// The S3 gateway's directory in a volume's root. Its record has the bucket's settings.
-pub(crate) const STORE: &[u8] = b".s3";
+pub(crate) const STORE: &[u8] = holdfast_proto::bucket::STORE.as_bytes();
 /// The entry of [`STORE`] that holds data.
 pub(crate) const VERSIONS: &[u8] = b"versions";
 /// Its record is a position in one table's events, which means nothing in another table or at another time.
@@ -21,6 +20,8 @@ pub(crate) struct Kept {
     pub(crate) has_xattrs: bool,
     /// Files that an earlier rollback has created, and that still equal the target's.
     pub(crate) has_restored_files: bool,
+    /// The older versions, outside the top. Objects that the plan creates are new versions.
+    pub(crate) has_versions: bool,
     /// The settings that the bucket will have. With them, its uploads and event delivery stay.
     pub(crate) bucket: Option<Settings>,
 }

@@ -5,6 +5,7 @@
 //! [stop on a loss](holdfast_client::FileSystem::stop_on_loss), and should be closed after a failure, which may leave files open.
 
 mod apply;
+pub mod bucket;
 mod catalog;
 mod clone;
 mod contents;
@@ -17,6 +18,7 @@ mod job;
 pub mod locks;
 pub mod names;
 mod plan;
+mod prefix_copy;
 pub mod replication;
 mod rollback;
 mod scratch;
@@ -28,10 +30,11 @@ pub use catalog::{
     clean_up, clean_up_after_others, delete_snapshot, delete_unless_held, policy, require_writable, snapshots,
     take_snapshot, take_temporary_snapshot,
 };
-pub use clone::{clone, clone_resumably, copy_to_volume};
+pub use clone::{Cloning, copy_to_volume};
 pub use diff::{Change, Changes, Cursor, Diff};
 pub use error::{Error, Result};
 pub use holds::{begin_work, end_work, hold, hold_lasting, holds, release};
 pub use job::{Environment, Job, Totals};
+pub use prefix_copy::recreate_parents;
 pub use rollback::{Excess, Rollback, Scope, Shortage};
 pub use side::Node;

@@ -1,13 +1,15 @@
 //! Object Lock in copied trees. A record only describes a lock; the table enforces it on request, once the file is complete.
 
+use crate::bucket::{Stored, list, outliers};
 use crate::error::{Error, Result};
 use crate::gateways::STORE;
-use crate::names::{Inode, find};
+use crate::names::{Inode, find, paths_of};
 use crate::plan::{Link, Plan};
-use futures::FutureExt as _;
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_proto::meta::{Code, KeyEntry, ListKeys, Locking, Resolve, Transact};
+use holdfast_proto::meta::{Code, Locking, Resolve, Transact};
 use holdfast_proto::object::Record;
 use holdfast_volume::unless;
 
@@ -15,10 +17,6 @@ use holdfast_volume::unless;
 const BATCH_MAX: u32 = 1000;
 
 impl Inode {
-    fn object(&self) -> Record {
-        Record::read(self.record.clone().unwrap_or_default().0)
-    }
-
     pub(crate) fn has_lock(&self) -> bool {
         self.object().lock.is_some()
     }
@@ -68,23 +66,24 @@ pub struct Pending {
     pub until_ms: i64,
 }
 
-/// Finds them in a restored directory, if it or its volume is a bucket with Object Lock. With `enforces`, it puts them in force.
+/// Finds them in a restored directory and its older versions, if it or its volume is a bucket with Object Lock. With `enforces`, it puts them in force.
 pub async fn pending_below(fs: &FileSystem, top: InodeId, now_ms: i64, enforces: bool) -> Result<Pending> {
     let has_locks = is_locking_bucket(fs, top).await? || is_locking_bucket(fs, InodeId::ROOT).await?;
-    let due = |it: &KeyEntry| {
-        let lock = Record::read(it.record.clone()).lock.filter(|it| it.is_in_force(now_ms))?;
-        (!it.is_retained && !it.is_modified).then_some((it.attr?.inode, lock.until_ms))
+    let (mut pending, name) = (Pending::default(), paths_of(fs, top).await?.pop());
+    let Some(name) = name.filter(|_| has_locks) else { return Ok(pending) };
+    let due = |it: &Stored| {
+        let lock = it.inode.object().lock.filter(|it| it.is_in_force(now_ms))?;
+        (!it.is_retained && matches!(it.inode.record, Some((_, false)))).then_some((it.inode.id.0, lock.until_ms))
     };
-    let (mut next, mut pending) = (has_locks.then(bytes::Bytes::new), Pending::default());
-    while let Some(from) = next {
-        let page = fs.list_keys(ListKeys { inode: top.0, from, max_entries: BATCH_MAX, ..ListKeys::default() }).await?;
-        let (inodes, ends): (Vec<_>, Vec<_>) = page.entries.iter().filter_map(due).unzip();
+    let all = list(fs, top, Bytes::new(), String::new()).chain(outliers(fs, InodeId::ROOT, &name));
+    let mut pages = all.try_chunks(BATCH_MAX as usize);
+    while let Some(page) = pages.try_next().await.map_err(|it| it.1)? {
+        let (inodes, ends): (Vec<_>, Vec<_>) = page.iter().filter_map(due).unzip();
         pending.count += inodes.len() as u64;
         pending.until_ms = ends.into_iter().fold(pending.until_ms, i64::max);
         if enforces {
             enforce(fs, &inodes, Some(now_ms)).await?;
         }
-        next = page.next;
     }
     Ok(pending)
 }
@@ -95,7 +94,10 @@ pub(crate) async fn check_rollback(plan: &Plan<'_>) -> Result<()> {
     if summary.locked_count() == 0 || summary.policy.is_some_and(|it| it.incoming().is_some()) {
         return Ok(());
     }
-    plan.removals.each(|_, link| require_unretained(fs, link).boxed()).await?;
+    // Otherwise removed objects become older versions, which keep their locks.
+    if !plan.kept.has_versions {
+        plan.removals.each(|_, link| require_unretained(fs, link).boxed()).await?;
+    }
     plan.updates.each(|inode, pair| check_update(plan, inode, pair.old).boxed()).await
 }
 

@@ -256,7 +256,9 @@ impl<'a> Plan<'a> {
             }
             if are_lone
                 && self.kept.has_restored_files
-                && is_restored(self.diff.fs, self.base.id(before), self.target.id(after)).boxed().await?
+                && is_restored(self.diff.fs, self.base.id(before), self.target.id(after), self.kept.has_versions)
+                    .boxed()
+                    .await?
             {
                 return Ok(());
             }

@@ -2,18 +2,23 @@
 
 mod ledger;
 mod notes;
+mod prefix;
 mod room;
 mod usage;
 
 pub use self::ledger::Excess;
+use self::prefix::Prefix;
 use crate::apply::Applier;
+use crate::bucket::{is_served, is_versioned};
 use crate::catalog::{policy, snapshots};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
 use crate::gateways::{Kept, bucket_settings};
 use crate::job::Job;
+use crate::names::paths_of;
 use crate::plan::Plan;
 use crate::side::Side;
+use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_common::InodeId;
 use holdfast_proto::object::Settings;
@@ -44,6 +49,8 @@ pub enum Shortage {
 pub struct Rollback<'a> {
     plan: Plan<'a>,
     bucket_notes: Vec<String>,
+    /// For a directory below the root.
+    prefix: Option<Prefix>,
 }
 
 impl<'a> Rollback<'a> {
@@ -60,8 +67,14 @@ impl<'a> Rollback<'a> {
             true => choose_settings(bucket_settings(base).await?, bucket_settings(target).await?, scope),
             false => (None, Vec::new()),
         };
-        let kept = Kept { has_xattrs: true, has_restored_files: true, bucket };
-        Self::checked(Plan::between(diff, base, target, kept).await?, notes).await
+        let name = paths_of(diff.fs, base.top).await?.pop().filter(|it| !it.is_empty() && is_served(it));
+        let has_versions = name.is_some() && is_versioned(diff.fs, InodeId::ROOT).await?;
+        let kept = Kept { has_xattrs: true, has_restored_files: true, has_versions, bucket };
+        let mut rollback = Self::checked(Plan::between(diff, base, target, kept).await?, notes).await?;
+        if let Some(name) = name {
+            rollback.prefix = Some(Prefix::of(&rollback.plan, name, Bytes::copy_from_slice(scope.path)).boxed().await?);
+        }
+        Ok(rollback)
     }
 
     async fn checked(plan: Plan<'a>, bucket_notes: Vec<String>) -> Result<Self> {
@@ -79,29 +92,38 @@ impl<'a> Rollback<'a> {
                 return Err(Error::NestedSnapshots(String::from_utf8_lossy(&path).into()));
             }
         }
-        Ok(Self { plan, bucket_notes })
+        Ok(Self { plan, bucket_notes, prefix: None })
     }
 
     /// Whether the directory is in that state already.
     pub fn is_empty(&self) -> bool {
-        self.plan.is_empty()
+        self.plan.is_empty() && self.prefix.as_ref().is_none_or(Prefix::is_empty)
     }
 
     /// A limit that the result would exceed.
     pub async fn shortage(&self, job: &Job) -> Result<Option<Shortage>> {
-        usage::shortage(job, &self.plan).boxed().await
+        let ledger = self.prefix.as_ref().map(|it| it.ledger.lock().clone()).unwrap_or_default();
+        usage::shortage(job, &self.plan, ledger).boxed().await
     }
 
     /// The effects on access, protection and gateways, one sentence each.
     pub async fn notes(&self) -> Result<Vec<String>> {
         let mut notes = notes::of(&self.plan).boxed().await?;
         notes.extend(self.bucket_notes.clone());
+        if self.prefix.as_ref().map(Prefix::retires).transpose()? == Some(true) {
+            notes.push("the S3 objects that are replaced or removed stay as older versions".to_owned());
+        }
         Ok(notes)
     }
 
     /// It is not atomic. After a failure, a new plan with a new base continues the work.
     pub async fn run(self, job: &Job) -> Result<()> {
-        Applier::new(job, self.plan.diff.fs, self.plan.base.top, None).apply(&self.plan).boxed().await
+        let Self { plan, prefix, .. } = &self;
+        if let Some(prefix) = prefix {
+            prefix.begin(job, plan).boxed().await?;
+        }
+        Applier::new(job, plan.diff.fs, plan.base.top, None).apply(plan).boxed().await?;
+        if let Some(prefix) = prefix { prefix.finish(job, plan).boxed().await } else { Ok(()) }
     }
 }
 

@@ -84,6 +84,23 @@ pub async fn read(fs: &FileSystem, snapshot: &Snapshot) -> Result<Settings> {
     Ok(settings)
 }
 
+/// Those of one directory, under their paths in it.
+pub fn within(all: Settings, top: &[u8]) -> Settings {
+    if top.is_empty() {
+        return all;
+    }
+    let within = |path: &Bytes| below(path, top).map(Bytes::copy_from_slice);
+    Settings {
+        quotas: all.quotas.into_iter().filter_map(|it| Some(PathQuota { path: within(&it.path)?, ..it })).collect(),
+        schedules: all
+            .schedules
+            .into_iter()
+            .filter_map(|it| Some(PathSchedule { path: within(&it.path)?, ..it }))
+            .collect(),
+        ..Settings::default()
+    }
+}
+
 /// As [`read`]. A replica also has the settings of its source that a promotion would apply.
 pub async fn read_with_inherited(fs: &FileSystem, snapshot: &Snapshot) -> Result<Settings> {
     let (mut own, policy) = (read(fs, snapshot).await?, crate::policy(fs).await?);

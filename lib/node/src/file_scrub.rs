@@ -30,7 +30,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(3600);
 /// Damage that is repaired within the tolerance is no problem.
 const SCRUB: Duty = Duty::new("log_scrub", "scrubbing the Raft log").tolerating_ms(120_000);
 const OVERDUE_MS: u64 = 3_600_000;
-const REMEDY: &str = "check the node's disk; see 'holdfast metanode replace' or 'holdfast volmgr replace'";
+const REMEDY: &str =
+    "check the node's disk; see 'holdfast metanode replace --help' or 'holdfast volmgr replace --help'";
 
 /// Wishes of people.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Restores a tree from a volume's trash as it stood before its deletion (decision 27).
 
 mod journals;
+mod keys;
 mod mark;
 mod plan;
 mod rebuild;
@@ -10,11 +11,12 @@ mod temporary;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::as_path;
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::bucket::{Role, key_below};
 use holdfast_proto::volume::{Remover, TrashEntry, Trashed};
 
 pub use plan::{Left, Plan, Request};
@@ -58,6 +60,19 @@ impl Entry {
     #[must_use]
     pub fn program(&self) -> Option<&[u8]> {
         self.remover.as_ref().map(|it| &it.program[..])
+    }
+
+    /// Its meaning for S3.
+    #[must_use]
+    pub fn role(&self) -> Role {
+        Role::of(self.path.as_os_str().as_encoded_bytes(), self.is_directory)
+    }
+
+    /// Whether it was at or below a path, or was a version of a key that is.
+    #[must_use]
+    pub fn is_within(&self, top: &Path) -> bool {
+        let [path, top] = [&self.path, top].map(|it| it.as_os_str().as_encoded_bytes());
+        key_below(path, top).is_some() || key_below(self.role().name(path), top).is_some()
     }
 
     fn is_by_tool(&self) -> bool {

@@ -5,7 +5,7 @@ use super::clock;
 use super::view::View;
 use holdfast_common::{ChunkId, DiskId, OrderedMap, Term};
 use holdfast_proto::data::Status;
-use holdfast_proto::duties::{Duty, DutyLog, PassState};
+use holdfast_proto::duties::{Duty, DutyLog, PassState, TEXT_BYTES_MAX};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::snapshots::{RESTORE_HOLD, ROLLBACK_HOLD};
@@ -45,7 +45,7 @@ pub(crate) const SPILL: Duty = Duty::new("spill", "moving small writes to the di
 pub(crate) const REPACK: Duty = Duty::new("repack", "repacking").tolerating_ms(REWRITE_TOLERANCE_MS);
 pub(crate) const CONVERSION: Duty = Duty::new("conversion", "conversion").tolerating_ms(REWRITE_TOLERANCE_MS);
 
-pub(crate) const RESTART_LEADER: &str = "check the log of the volume's leader (see 'holdfast volume show'), and run 'systemctl restart holdfast' on its host";
+pub(crate) const RESTART_LEADER: &str = "check the log of the volume's leader (see 'holdfast volume show :/VOLUME'), and run 'systemctl restart holdfast' on its host";
 pub(crate) const CHECK_DISKS: &str = "check 'holdfast disk list', and the network between the nodes";
 
 /// The outcomes of one term. Those of earlier terms are void, because another replica may have led since.
@@ -160,27 +160,46 @@ pub(crate) fn refusal_of(answer: &MutateResponse) -> &str {
 
 /// Reports directories that a command has left incomplete.
 pub(crate) fn report_unfinished(view: &impl View) {
-    for (duty, hold, command) in
-        [(ROLLBACK, ROLLBACK_HOLD, "snapshot rollback"), (RESTORE, RESTORE_HOLD, "backup restore")]
-    {
-        let error = view.table(|table| {
-            let (path, snapshot) = table.unfinished_rewrite(hold)?;
-            Some(format!(
-                "it stopped, and left '/{}' incomplete (snapshot '{}')",
-                String::from_utf8_lossy(&path),
-                snapshot.name
+    for (duty, hold) in [(ROLLBACK, ROLLBACK_HOLD), (RESTORE, RESTORE_HOLD)] {
+        let failure = view.table(|table| {
+            let (path, snapshot, top) = table.unfinished_rewrite(hold)?;
+            let (shown, name) = (String::from_utf8_lossy(&path), &snapshot.name);
+            let error = format!("it stopped, and left '/{shown}' incomplete (snapshot '{name}')");
+            let [path, top, name] = [&path[..], &top[..], name.as_bytes()].map(shell_word);
+            let again = match hold {
+                ROLLBACK_HOLD => format!("run 'holdfast snapshot rollback :/VOLUME/{path} {name}'"),
+                _ => "repeat the restore".to_owned(),
+            };
+            let accept =
+                format!("accept this state with 'holdfast snapshot release :/VOLUME/{top} {name} --tag {hold}'");
+            let remedy = Some(format!("{again}, or {accept}")).filter(|it| it.len() <= TEXT_BYTES_MAX);
+            Some((
+                error,
+                remedy.unwrap_or_else(|| "repeat the command, or see 'holdfast snapshot release --help'".into()),
             ))
         });
-        view.duties(|log, now_ms| match error {
-            Some(error) => {
-                let remedy = format!(
-                    "run 'holdfast {command}' again, or accept this state with 'holdfast snapshot release --tag {hold}'"
-                );
-                log.failed(now_ms, duty, error, remedy);
-            }
+        view.duties(|log, now_ms| match failure {
+            Some((error, remedy)) => log.failed(now_ms, duty, error, remedy),
             None => log.remove(duty),
         });
     }
+}
+
+/// Escapes a path for a command that is shown within single quotes.
+fn shell_word(bytes: &[u8]) -> String {
+    let escape = |byte: &u8| format!("$'\\x{byte:02x}'");
+    let mut word = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for it in chunk.valid().chars() {
+            match it {
+                _ if it.is_control() => word.extend(it.to_string().as_bytes().iter().map(escape)),
+                _ if it.is_ascii_alphanumeric() || !it.is_ascii() || "/.-_".contains(it) => word.push(it),
+                _ => word.extend(['\\', it]),
+            }
+        }
+        word.extend(chunk.invalid().iter().map(escape));
+    }
+    word
 }
 
 /// The duties that consist of log entries only, in one round of upkeep.

@@ -71,7 +71,7 @@ impl Scheduler {
             code => {
                 let reason = refusal_of(answer);
                 tracing::warn!(volume = %view.volume(), name, ?code, reason, "cannot take a scheduled snapshot");
-                let remedy = "run 'holdfast snapshot delete', or keep fewer with 'holdfast snapshot schedule'";
+                let remedy = "delete some snapshots, or keep fewer: see 'holdfast snapshot list :/VOLUME' and 'holdfast snapshot schedule :/VOLUME'";
                 view.duties(|log, now_ms| {
                     log.failed(now_ms, SCHEDULES, format!("cannot take '{name}': {reason}"), remedy)
                 });

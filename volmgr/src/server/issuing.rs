@@ -114,7 +114,7 @@ impl Issuer {
             }
             if let Err(error) = block_in_place(|| keys.update(fetched, first.number)) {
                 tracing::warn!(%error, "cannot store the CA keys");
-                duties.failed(KEYS, error, "check the node's directory, or run 'holdfast volmgr replace'");
+                duties.failed(KEYS, error, "check the node's directory, or see 'holdfast volmgr replace --help'");
             } else if is_complete {
                 duties.succeeded(KEYS);
             } else {

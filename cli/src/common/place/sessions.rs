@@ -73,10 +73,7 @@ pub(crate) async fn with_place<T>(
 
 /// A place whose session is closed again. Unlike [`with_place`], it leaves signals their default action for the rest of the command.
 pub(crate) async fn look_up(args: &AdminArgs, at: &Location) -> Result<Place> {
-    let sessions = Sessions { volmgr: args.volmgr(), pool: Default::default(), working: Mutex::default() };
-    let place = Box::pin(sessions.locate(at)).await;
-    sessions.pool.close().await;
-    place.map_err(explain)
+    Sessions::briefly(args, async |sessions| sessions.locate(at).await).await
 }
 
 impl std::ops::Deref for Sessions {
@@ -88,6 +85,14 @@ impl std::ops::Deref for Sessions {
 }
 
 impl Sessions {
+    /// As [`with_sessions`], but signals keep their default action.
+    pub(crate) async fn briefly<T>(args: &AdminArgs, work: impl AsyncFnOnce(&Self) -> Result<T>) -> Result<T> {
+        let sessions = Self { volmgr: args.volmgr(), pool: Default::default(), working: Mutex::default() };
+        let outcome = Box::pin(work(&sessions)).await;
+        sessions.pool.close().await;
+        outcome.map_err(explain)
+    }
+
     /// As [`Self::locate`], for work that must not outlive its session, and whose temporary snapshot is removed at the end.
     pub(crate) async fn locate_for_job(&self, location: &Location) -> Result<Place> {
         let place = self.locate(location).await?;

@@ -6,10 +6,16 @@ use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use futures::TryStreamExt as _;
 use holdfast_admin::Admin;
 use holdfast_backup::{Backup, Destination, keep_as_base};
+use holdfast_common::InodeId;
+use holdfast_mirror::bucket::versions;
+use holdfast_mirror::names::find;
 use holdfast_process::units::parse_bandwidth;
 use holdfast_proto::control::ShowVolumeRequest;
+use holdfast_proto::snapshots::live;
 use nix::fcntl::{FcntlArg, fcntl};
 use serde_json::json;
 
@@ -18,6 +24,7 @@ use crate::common::admin::print;
 use crate::common::location::PlaceArg;
 use crate::common::output::parse_size;
 use crate::common::place::{Place, Sessions};
+use crate::common::version::{Named, SNAPSHOT, Version};
 use crate::identity::MountIdentity;
 
 const CREATE_HELP: &str = "\
@@ -37,8 +44,8 @@ const PIPE_BYTES: i32 = 1 << 20;
 pub(crate) struct CreateArgs {
     #[command(flatten)]
     at: PlaceArg,
-    /// Snapshot name
-    snapshot: String,
+    #[arg(help = SNAPSHOT)]
+    snapshot: Option<String>,
     /// Write only the changes since this older snapshot
     #[arg(long, value_name = "SNAPSHOT")]
     since: Option<String>,
@@ -63,15 +70,17 @@ pub(crate) struct CreateArgs {
 }
 
 pub(super) async fn run(sessions: &Sessions, args: CreateArgs, json: bool) -> Result<()> {
+    let named = Named::of(&args.at.path, args.snapshot.as_deref())?;
     let output = args.output.filter(|path| !["-", "/dev/stdout"].map(Path::new).contains(&path.as_path()));
     let (is_piped, split) = (output.is_none(), args.split);
     // Opening a named pipe blocks.
     let destination = tokio::task::spawn_blocking(move || destination(output, split)).await??;
-    let place = sessions.locate(&args.at.path).await?;
-    let (fs, snapshot) = (&place.fs, place.snapshot(&args.snapshot).await?);
+    let place = sessions.locate(&named.at).await?;
+    let (fs, found) = (&place.fs, named.find(sessions, &place).await?);
+    let (path, snapshot) = (Bytes::copy_from_slice(found.path_bytes()), found.snapshot);
     fs.stop_on_loss();
     let base = match &args.since {
-        Some(name) => Some(place.snapshot(name).await?),
+        Some(name) => Some(Version::nearest(&place, name).await?.snapshot),
         None => None,
     };
     ensure!(
@@ -80,13 +89,23 @@ pub(super) async fn run(sessions: &Sessions, args: CreateArgs, json: bool) -> Re
         place.volume
     );
     let async_dirs = async_dirs(&place).await?;
-    let backup = Backup { fs, source: place.to_string(), snapshot: &snapshot, base: base.as_ref(), async_dirs };
+    if snapshot.directory != InodeId::ROOT.0 && versions(fs, InodeId::ROOT, place.name()).try_next().await?.is_some() {
+        eprintln!(
+            "holdfast: warning: the archive will lack the older S3 versions of {place}; only a snapshot of the volume has them"
+        );
+    }
+    // Each directory that is backed up from a common snapshot needs its own base.
+    let hold = match find(fs, snapshot.root(), &path).await?.filter(|_| !path.is_empty()) {
+        Some(top) => format!("{}-{}", args.hold, live(top.id)),
+        None => args.hold,
+    };
+    let backup = Backup { fs, source: place.to_string(), snapshot: &snapshot, path, base: base.as_ref(), async_dirs };
     let done = paced(args.rate);
     watch(&done, json, backup.write(destination, done.clone()))
         .await
         .with_context(|| format!("cannot back up {place}"))?;
     if !args.no_hold
-        && let Err(error) = keep_as_base(fs, &snapshot, base.as_ref(), &args.hold).await
+        && let Err(error) = keep_as_base(fs, &snapshot, base.as_ref(), &hold).await
     {
         eprintln!("holdfast: warning: cannot hold '{}' for the next incremental backup: {error}", snapshot.name);
     }

@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use holdfast_backup::{Archives, Catalog, Progress, Selection, concatenate};
+use holdfast_proto::bucket::Role;
 
 use super::report::watch;
 
@@ -17,8 +18,12 @@ pub(crate) struct InputArgs {
     archives: Vec<PathBuf>,
 }
 
-/// As archives name it: without `.`, and without a slash at either end.
-pub(super) fn archived(path: &Path) -> Bytes {
+/// An S3 key that the backup has, or else a path as archives name it: without `.`, and without a slash at either end.
+pub(super) fn archived(catalog: &Catalog, path: &Path) -> Bytes {
+    let key = Bytes::copy_from_slice(path.as_os_str().as_bytes());
+    if !key.ends_with(b"/") && catalog.list(&key).is_ok() {
+        return key;
+    }
     let names = path.components().filter(|it| !matches!(it, Component::RootDir | Component::CurDir));
     Bytes::copy_from_slice(PathBuf::from_iter(names).as_os_str().as_bytes())
 }
@@ -42,10 +47,19 @@ impl InputArgs {
         Ok(watch(&done, json, Box::pin(self.open(None, &done).await?.into_catalog())).await?)
     }
 
-    pub(super) async fn select(&self, path: &Path, json: bool) -> Result<Selection> {
+    pub(super) async fn select(&self, path: &Path, has_versions: bool, json: bool) -> Result<Selection> {
         let is_stream = |it: &PathBuf| it == Path::new("-") || it.metadata().is_ok_and(|it| !it.is_file());
         let are_files = !self.archives.is_empty() && !self.archives.iter().any(is_stream);
         ensure!(are_files, "--path reads the archives twice, so they must be regular files");
-        Ok(Selection::of(&self.catalog(json).await?, &archived(path))?)
+        let catalog = self.catalog(json).await?;
+        let name = archived(&catalog, path);
+        if !has_versions
+            && catalog.list(&name)?.iter().any(|(path, _)| matches!(Role::of(path, false), Role::Version(_)))
+        {
+            eprintln!(
+                "holdfast: warning: older S3 versions are left out, because the target is not in a versioned bucket"
+            );
+        }
+        Ok(Selection::of(&catalog, &name, has_versions)?)
     }
 }

@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use anyhow::Result;
 use bytes::Bytes;
 use holdfast_backup::Listed;
+use holdfast_proto::bucket::Role;
 use holdfast_proto::meta::Kind;
 use holdfast_volume::as_path;
 use serde_json::json;
 
 use super::input::{InputArgs, archived};
 use crate::common::admin::print_all;
+use crate::common::objects::{shown, with_key};
 use crate::common::output::{listing, show_path, show_size, show_time_ns, with_path};
 
 const LIST_HELP: &str = "\
@@ -24,7 +26,7 @@ Examples:
 pub(crate) struct ListArgs {
     #[command(flatten)]
     input: InputArgs,
-    /// Only this file or directory, relative to the top of the backup
+    /// Only this file, directory or S3 key, relative to the top of the backup
     #[arg(long, value_name = "PATH")]
     path: Option<PathBuf>,
 }
@@ -40,9 +42,12 @@ fn kind_of(it: &Listed) -> &'static str {
 
 pub(super) async fn run(args: ListArgs, json: bool) -> Result<()> {
     let catalog = args.input.catalog(json).await?;
-    let mut all = catalog.list(&archived(&args.path.unwrap_or_default()))?;
-    all.retain(|(path, _)| !path.is_empty());
-    let row = |(path, it): &(Bytes, &Listed)| {
+    let mut all = catalog.list(&archived(&catalog, &args.path.unwrap_or_default()))?;
+    let role = |(path, it): &(Bytes, &Listed)| Role::of(path, it.kind == Kind::Directory);
+    all.retain(|entry| !entry.0.is_empty() && !matches!(role(entry), Role::Container(_)));
+    let row = |entry @ (path, it): &(Bytes, &Listed)| {
+        let role = role(entry);
+        let (name, suffix) = shown(&role, as_path(path)).unwrap_or((as_path(path), ""));
         let (mode, owner) = (format!("{:04o}", it.mode), format!("{}:{}", it.uid, it.gid));
         vec![
             kind_of(it).into(),
@@ -50,13 +55,18 @@ pub(super) async fn run(args: ListArgs, json: bool) -> Result<()> {
             owner,
             show_size(it.size_bytes),
             show_time_ns(it.mtime_ns),
-            show_path(as_path(path)),
+            show_path(name) + if it.is_delete_marker { " (delete marker)" } else { suffix },
         ]
     };
-    let value = |(path, it): &(Bytes, &Listed)| {
+    let value = |entry @ (path, it): &(Bytes, &Listed)| {
         let Listed { mode, uid, gid, size_bytes, mtime_ns, .. } = it;
         let facts = json!({ "kind": kind_of(it), "mode": mode, "uid": uid, "gid": gid, "size_bytes": size_bytes, "mtime_ns": mtime_ns });
-        with_path(facts, "path", as_path(path))
+        let mut facts = with_key(with_path(facts, "path", as_path(path)), &role(entry));
+        if !it.version.is_empty() {
+            facts["version"] = it.version.as_str().into();
+            facts["is_delete_marker"] = it.is_delete_marker.into();
+        }
+        facts
     };
     print_all(json, &all, value, listing(["KIND", "MODE", "OWNER", "SIZE", "MODIFIED", "PATH"], all.iter().map(row)))
 }

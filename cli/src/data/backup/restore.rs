@@ -8,6 +8,7 @@ use holdfast_backup::archive::Start;
 use holdfast_backup::{Progress, Restore, Restored};
 use holdfast_client::{NewNode, Owner};
 use holdfast_common::InodeId;
+use holdfast_mirror::bucket::is_versioned;
 use holdfast_process::units::parse_bandwidth;
 use holdfast_proto::snapshots::tag_of;
 use serde_json::{Value, json};
@@ -37,7 +38,7 @@ pub(crate) struct RestoreArgs {
     at: PlaceArg,
     #[command(flatten)]
     input: InputArgs,
-    /// Restore only this file, or the contents of this directory, into the target; without settings
+    /// Restore only this file or S3 key, or the contents of this directory, with their older versions; without settings
     #[arg(long = "path", value_name = "PATH")]
     only: Option<PathBuf>,
     /// Leave the quotas, schedules and volume settings of the target as they are
@@ -99,7 +100,11 @@ pub(super) async fn verify(input: InputArgs, json: bool) -> Result<()> {
 pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> Result<()> {
     let (done, job) = (paced(args.rate), job::unlimited());
     let selection = match &args.only {
-        Some(path) => Some(args.input.select(path, json).await?),
+        Some(path) => {
+            let place = sessions.locate(&args.at.path).await?;
+            let has_versions = place.name().is_empty() || is_versioned(&place.fs, InodeId::ROOT).await?;
+            Some(args.input.select(path, has_versions, json).await?)
+        }
         None => None,
     };
     let archives = args.input.open(selection, &done).await?;
@@ -118,6 +123,7 @@ pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> R
         settings,
         force: args.force,
         enforces_locks: !args.no_locks,
+        is_final: args.only.is_some(),
         job: &job,
     };
     let Restored { last, applied_count, mut warnings, locks, is_locked } =

@@ -8,30 +8,31 @@ use serde_json::{Value, json};
 
 use crate::common::admin::print;
 use crate::common::place::Place;
+use crate::common::version::Version;
 
-pub(super) async fn hold(place: &Place, name: &str, tag: &str, json: bool) -> Result<()> {
-    let snapshot = place.snapshot(name).await?;
-    hold_lasting(&place.fs, &snapshot, tag).await?;
+pub(super) async fn hold(place: &Place, found: &Version, tag: &str, json: bool) -> Result<()> {
+    let (snapshot, name, top) = (&found.snapshot, &found.snapshot.name, found.show_top(place));
+    hold_lasting(&place.fs, snapshot, tag).await?;
     ensure!(
-        !on(&holds(&place.fs).await?, &snapshot).is_empty(),
+        !on(&holds(&place.fs).await?, snapshot).is_empty(),
         "volume '{}' does not support holds yet; finish the upgrade of its metanodes (see 'holdfast status')",
         place.volume
     );
-    print(json, json!({ "held": name, "tag": tag }), format!("snapshot '{name}' of {place} has the hold '{tag}'"))
+    print(json, json!({ "held": name, "tag": tag }), format!("snapshot '{name}' of {top} has the hold '{tag}'"))
 }
 
-pub(super) async fn release(place: &Place, name: &str, tag: &str, json: bool) -> Result<()> {
-    let all = on(&holds(&place.fs).await?, &place.snapshot(name).await?);
+pub(super) async fn release(place: &Place, found: &Version, tag: &str, json: bool) -> Result<()> {
+    let (all, name, top) = (on(&holds(&place.fs).await?, &found.snapshot), &found.snapshot.name, found.show_top(place));
     let (chosen, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.is_lasting && it.name == tag);
     if chosen.is_empty() {
         let others = show(&others).map(|it| format!("; it is held by {it}")).unwrap_or_default();
-        bail!("snapshot '{name}' of {place} has no hold '{tag}' to release{others}");
+        bail!("snapshot '{name}' of {top} has no hold '{tag}' to release{others}");
     }
     end(place, chosen).await?;
     print(
         json,
         json!({ "released": name, "tag": tag }),
-        format!("released the hold '{tag}' on snapshot '{name}' of {place}"),
+        format!("released the hold '{tag}' on snapshot '{name}' of {top}"),
     )
 }
 

@@ -5,7 +5,7 @@ use holdfast_admin::text::counted;
 use holdfast_client::NodeKind;
 use holdfast_common::InodeId;
 use holdfast_mirror::{
-    Diff, Excess, Job, Rollback, Scope, Shortage, begin_work, delete_unless_held, end_work, hold, holds,
+    Cloning, Diff, Excess, Job, Rollback, Scope, Shortage, begin_work, delete_unless_held, end_work, hold, holds,
     require_writable, snapshots, take_snapshot,
 };
 use holdfast_proto::Origin;
@@ -14,11 +14,11 @@ use holdfast_proto::volume::{AccountKind, Snapshot};
 use holdfast_volume::find;
 use serde_json::json;
 
-use super::version::Version;
 use crate::common::admin::print;
 use crate::common::output::{show_size, show_time_ns};
-use crate::common::place::{Place, path_of};
+use crate::common::place::{Place, Sessions, path_of};
 use crate::common::progress::waiting_for_mounts;
+use crate::common::version::{Named, Version};
 use crate::common::{confirm, job};
 
 const SAVED_PREFIX: &str = "before-rollback-";
@@ -34,12 +34,19 @@ struct Command<'a> {
     original: Option<String>,
 }
 
-pub(super) async fn run(place: &Place, name: &str, has_bucket_settings: bool, yes: bool, json: bool) -> Result<()> {
+pub(super) async fn run(
+    sessions: &Sessions,
+    named: &Named,
+    has_bucket_settings: bool,
+    yes: bool,
+    json: bool,
+) -> Result<()> {
+    let (place, name) = (&sessions.locate_for_job(&named.at).await?, &named.name);
     let failed = || format!("cannot roll {place} back; nothing was changed");
     require_writable(&place.fs).await.with_context(failed)?;
     ensure!(!has_bucket_settings || place.path.as_os_str().is_empty(), "--bucket-settings needs a whole volume");
     ensure!(place.found.is_none_or(|it| it.kind == NodeKind::Directory), "{place} is not a directory; {FILE_ADVICE}");
-    let target = Version::named(place, name, ROLLBACK_HOLD).await?;
+    let target = named.hold(sessions, place, ROLLBACK_HOLD).await?;
     ensure!(
         !(place.path.starts_with(".s3") && target.path == place.path),
         "{place} belongs to the S3 gateway; roll the whole volume back"
@@ -51,6 +58,10 @@ pub(super) async fn run(place: &Place, name: &str, has_bucket_settings: bool, ye
     }
     if !yes {
         confirm::require(false, Box::pin(command.warning()).await.with_context(failed)?).await?;
+    }
+    // The target has them too, if it is of the root.
+    if command.target.snapshot.directory == InodeId::ROOT.0 {
+        Box::pin(holdfast_mirror::bucket::gather(&place.fs, place.name())).await.with_context(failed)?;
     }
     let saved = save(place, if command.original.is_some() { Origin::PartialRollback } else { Origin::User })
         .await
@@ -73,9 +84,12 @@ impl Command<'_> {
         let source = find(&place.fs, snapshot.root(), path).await?;
         let source = source.ok_or_else(|| holdfast_mirror::Error::NotInSnapshot(snapshot.name.clone()))?;
         ensure!(source.kind == NodeKind::Directory, "it was not a directory; {FILE_ADVICE}");
+        // S3 removes a directory with its last object.
+        holdfast_mirror::recreate_parents(&place.fs, snapshot.root(), self.target.path_bytes(), place.name()).await?;
         let (parent, name) = place.parent().await?;
-        let cloning = holdfast_mirror::clone(&self.job, &place.fs, source.inode, parent, name);
-        job::watch(&self.job, self.json, Box::pin(cloning)).await?;
+        let (job, fs, source_path) = (&self.job, &place.fs, place.name());
+        let cloning = Cloning { job, fs, source: source.inode, source_path, parent, name, has_versions: true };
+        job::watch(job, self.json, Box::pin(cloning.run())).await?;
         let note = "a deleted directory comes back without any quotas and credentials that it had";
         if !self.json {
             eprintln!("note: {note}");

@@ -3,11 +3,14 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use futures::TryStreamExt as _;
 use holdfast_admin::text::counted;
+use holdfast_common::InodeId;
+use holdfast_mirror::bucket::versions;
 use holdfast_volume::trash::{Left, Report, Request, Store};
 use serde_json::json;
 
-use super::scope::Scope;
+use super::scope::{Scope, locate};
 use super::{RestoreArgs, list};
 use crate::common::admin::print;
 use crate::common::confirm;
@@ -17,15 +20,14 @@ use crate::common::place::{Place, Sessions};
 use crate::common::progress::{Progress, bar, waiting_for_mounts};
 
 pub(super) async fn as_administrator(sessions: &Sessions, args: &RestoreArgs, json: bool) -> Result<()> {
-    let place = sessions.locate(&args.at.path).await?;
+    let place = locate(sessions, &args.at.path).await?;
     // Mounts may still hold deletions back.
     waiting_for_mounts(place.fs.flush_all_mounts()).await?;
-    let target = sessions.locate(args.to.as_ref().unwrap_or(&args.at.path)).await?;
+    let target = if let Some(to) = &args.to { sessions.locate(to).await? } else { place.clone() };
     ensure!(target.fs.identity() == place.fs.identity(), "--to must be in volume '{}'", place.volume);
     if args.to.is_some() && target.found.is_none() {
         target.parent().await?;
     }
-    #[cfg(feature = "s3")]
     mention_versions(&place).await;
     let to = args.to.is_some().then_some(target.path.as_path());
     Box::pin(run(&Scope::of_volume(&place), to, args, json)).await
@@ -53,12 +55,14 @@ async fn run(scope: &Scope<'_, impl Store>, to: Option<&Path>, args: &RestoreArg
     if plan.is_resumed {
         eprintln!("holdfast: resuming an unfinished restore; repeat the command for later deletions");
     } else if let Some(found) = found.filter(|_| !args.dry_run) {
-        ensure!(plan.is_tree && found.is_directory, "{target} exists; give a new name with --to");
+        let has_only_keys = to.is_none() && !plan.chosen.values().any(|it| it.is_stored_in(scope.path));
+        ensure!(has_only_keys || (plan.is_tree && found.is_directory), "{target} exists; give a new name with --to");
         // The last deletion in a directory that exists may be long ago, as it is after a restore.
         if let Some(since) = plan.chosen.values().map(|it| it.removed_ns).min().map(show_time_ns) {
             let what = counted(plan.chosen.len() as u64, "item");
             let warning = format!("{target} exists. This adds {what} deleted since {since}.");
-            confirm::require(args.yes || request.is_explicit(), warning).await?;
+            confirm::require(args.yes || request.is_explicit() || (has_only_keys && !found.is_directory), warning)
+                .await?;
         }
     }
     if plan.may_be_incomplete {
@@ -90,9 +94,8 @@ async fn run(scope: &Scope<'_, impl Store>, to: Option<&Path>, args: &RestoreArg
     conclude(scope, top, &report, &plan.left, json)
 }
 
-#[cfg(feature = "s3")]
 async fn mention_versions(place: &Place) {
-    if holdfast_s3::has_versions(&place.fs, &place.path.to_string_lossy()).await.unwrap_or(false) {
+    if matches!(versions(&place.fs, InodeId::ROOT, place.name()).try_next().await, Ok(Some(_))) {
         let (bucket, is_root) = (&place.volume, place.path.as_os_str().is_empty());
         let prefix = if is_root { String::new() } else { format!(" --prefix {}", shell_quoted(&place.path)) };
         eprintln!(

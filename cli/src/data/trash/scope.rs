@@ -5,12 +5,25 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use holdfast_client::FileSystem;
 use holdfast_client_fuse::questions::Channel;
-use holdfast_volume::trash::Store;
+use holdfast_proto::bucket::Role;
+use holdfast_volume::trash::{Store, entries};
 use serde_json::Value;
 
+use crate::common::location::Location;
+use crate::common::objects::{has_outliers, literal, shown};
 use crate::common::output::{show_path, with_path};
 use crate::common::own::OwnPlace;
-use crate::common::place::Place;
+use crate::common::place::{Place, Sessions};
+
+/// A key such as `a//b` goes before the path, if the trash or the bucket has it.
+pub(super) async fn locate(sessions: &Sessions, location: &Location) -> Result<Place> {
+    if let Some(place) = literal(sessions, location).await?
+        && (has_outliers(&place).await? || !entries(&place.fs, |it| it.is_within(&place.path)).await?.is_empty())
+    {
+        return Ok(place);
+    }
+    sessions.locate(location).await
+}
 
 pub(super) struct Scope<'a, S> {
     pub(super) store: &'a S,
@@ -36,7 +49,11 @@ impl<S: Store> Scope<'_, S> {
     /// A path as the next command would take it.
     pub(super) fn show(&self, path: &Path) -> String {
         let top = self.own.map_or(Path::new(self.volume), |it| &it.channel.top);
-        show_path(&PathBuf::from_iter(top.iter().chain(path)))
+        let role = Role::of(path.as_os_str().as_encoded_bytes(), false);
+        let name = shown(&role, path).map_or(path, |it| it.0);
+        // A key is not normalized.
+        let slash = if name.as_os_str().is_empty() || top == Path::new("/") { "" } else { "/" };
+        format!("{}{slash}{}", show_path(top), show_path(name))
     }
 
     /// Adds a path from the volume's root to a JSON object.

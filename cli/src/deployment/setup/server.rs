@@ -148,7 +148,7 @@ async fn complete(layout: &Layout, is_new: bool) -> Result<Outlook> {
     let is_spare = !member_volmgrs(&cluster).any(|node| node.alive && node.address.parse().ok() == layout.volmgr());
     let reinstalled =
         superseded(&cluster).find(|node| node.address.parse().ok() == layout.volmgr()).map(|node| node.host.clone());
-    let disks_count = nodes_of(&cluster, Role::Datanode).flat_map(|it| &it.disks).filter(|it| it.healthy).count();
+    let disks_count = holdfast_admin::cluster::healthy_disks_count(&cluster);
     Ok(Outlook { awaited, token, reinstalled, is_spare, lacks_volume: cluster.volumes_count == 0, disks_count })
 }
 

@@ -29,6 +29,6 @@ pub(super) fn json_of(duty: &DutyStatus) -> Value {
         "state": duty.state(),
         "success_age_ms": report.success_age_ms,
         "failing_ms": report.failing_ms(),
-        "last_error": report.failure.as_ref().map(|it| json!({ "text": it.error, "remedy": it.remedy, "age_ms": it.age_ms })),
+        "last_error": report.failure.as_ref().map(|it| json!({ "text": it.error, "remedy": duty.remedy(), "age_ms": it.age_ms })),
     })
 }

@@ -146,6 +146,10 @@ pub(super) async fn versions(
         entries.push((entry.abridged(), is_latest));
     }
     let last = cursor.next().await?.and(entries.last()).map(|(last, _)| last);
+    let next_version_id_marker = match last.filter(|last| !last.is_prefix()) {
+        Some(last) => Some(Box::pin(Versions::marker_after(context.bucket(), last)).await?),
+        None => None,
+    };
     let (mut versions, mut markers) = (Vec::new(), Vec::new());
     let listed = entries.iter().filter(|(it, _)| !it.is_prefix());
     context.admitted.version_order.set(listed.clone().map(|(it, _)| it.record.is_delete_marker).collect());
@@ -177,7 +181,7 @@ pub(super) async fn versions(
         max_keys: input.max_keys.or(Some(PAGE_MAX)),
         is_truncated: Some(last.is_some()),
         next_key_marker: last.and_then(|last| listing.show(&last.key)),
-        next_version_id_marker: last.filter(|last| !last.is_prefix()).map(|last| last.version().to_owned()),
+        next_version_id_marker,
         versions: Some(versions),
         delete_markers: Some(markers),
         common_prefixes: listing.prefixes(entries.iter().map(|(entry, _)| entry)),

@@ -43,11 +43,11 @@ async fn samples(bucket: &Bucket) -> Result<Option<Vec<Entry>>> {
     Ok(found)
 }
 
-/// A source can have several addresses.
-async fn is_any_at_source(run: &Run, samples: &[Entry]) -> Result<bool> {
+/// A source can have several addresses. Without `is_exact`, any version of a sample's key counts.
+async fn is_any_at_source(run: &Run, samples: &[Entry], is_exact: bool) -> Result<bool> {
     for entry in samples.iter().take(LOOKUPS_MAX) {
         let listed = listed_history(run, &entry.key).await?.unwrap_or_default();
-        if listed.iter().any(|it| it.matches(entry) && it.time_ns == entry.attr.mtime_ns) {
+        if listed.iter().any(|it| !is_exact || (it.matches(entry) && it.time_ns == entry.attr.mtime_ns)) {
             return Ok(true);
         }
     }
@@ -64,12 +64,13 @@ impl Ledger {
             && !run.options.only_verifies
             && let Some(samples) = Box::pin(samples(bucket)).await?
         {
-            if ledger.tags.is_empty() && !samples.is_empty() {
-                // Release 0.2.0 kept no ledger. It imported the policy before the objects, so a missing one may have been removed.
-                ledger.tags.push(Tag { key: "policy".into(), value: String::new() });
-            } else if !(run.options.merges || Box::pin(is_any_at_source(run, &samples)).await?) {
+            // Release 0.2.0 kept no ledger.
+            let is_released = ledger.tags.is_empty() && !samples.is_empty();
+            if !(run.options.merges || Box::pin(is_any_at_source(run, &samples, !is_released)).await?) {
                 return Err(Error::Occupied(run.volume.clone()));
             }
+            // It imported the policy before the objects, so a missing one may have been removed.
+            ledger.tags.extend(is_released.then(|| Tag { key: "policy".into(), value: String::new() }));
         }
         ledger.set(run, SOURCE, source).await?;
         Ok(ledger)

@@ -1,7 +1,8 @@
 //! Checks the options of an import against its volume, or against the cluster if the volume is to be created.
 
 use holdfast_admin::Admin;
-use holdfast_proto::control::{Role, Volume};
+use holdfast_admin::cluster::healthy_disks_count;
+use holdfast_proto::control::Volume;
 use holdfast_proto::security::Mode;
 
 use super::error::{Error, Result};
@@ -9,9 +10,7 @@ use super::{Options, Report};
 
 /// Predicts the reasons for which the volume managers refuse a new volume.
 pub(super) async fn check_creation(admin: &Admin, options: &Options) -> Result<()> {
-    let (nodes, (data, parity)) = (admin.cluster().await?.nodes, options.shards());
-    let datanodes = nodes.iter().filter(|it| it.role() == Role::Datanode && !it.removed);
-    let disks_count = datanodes.flat_map(|it| &it.disks).filter(|it| it.healthy).count();
+    let (disks_count, (data, parity)) = (healthy_disks_count(&admin.cluster().await?), options.shards());
     if disks_count < (data + parity) as usize {
         let needs = format!("code {data}+{parity} needs {} disks", data + parity);
         return Err(Error::Impossible(format!("{needs}, the cluster has {disks_count}; choose another with --code")));

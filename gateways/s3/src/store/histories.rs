@@ -2,10 +2,10 @@
 
 use holdfast_client::{SetAttributes, SetTime};
 use holdfast_common::InodeId;
+use holdfast_proto::bucket::history_of;
 use holdfast_proto::object::Record;
 use tokio::sync::MutexGuard;
 
-use super::objects::history_of;
 use super::transaction::Transaction;
 use super::{Bucket, Cursor, Entry, Path};
 use crate::error::{Result, require};

@@ -100,9 +100,9 @@ impl<'a> Cursor<'a> {
             Source::Objects(settings) => entry.current(settings),
             Source::Directory(key) => Some(Entry { name: entry.key, key: key.clone(), ..entry }),
             Source::Index(Scope { prefix, delimiter, after, .. }) => {
-                let (mut key, name) = key::decode(&entry.key)?;
+                let (mut key, name) = key::decode(&entry.key).filter(|(_, name)| !name.is_empty())?;
                 let Some(position) = key.strip_prefix(prefix)?.find(delimiter).filter(|_| !delimiter.is_empty()) else {
-                    return Some(Entry { key, name, ..entry });
+                    return Some(Entry { key, name: name.to_owned(), ..entry });
                 };
                 key.truncate(prefix.len() + position + delimiter.len());
                 self.from =
@@ -175,7 +175,10 @@ impl<'a> Versions<'a> {
     /// Continues after a version of the key `scope.after`. If that has been deleted, it begins with the key's newest one.
     pub(crate) async fn new(bucket: &'a Bucket, mut scope: Scope, after_version: Option<&str>) -> Result<Self> {
         let (mut current, mut last_key) = (Cursor::objects(bucket, &scope), scope.after.clone());
-        if let Some(version) = after_version {
+        let is_slot = |name: &str| name.len() == 16 && name.bytes().all(|it| it.is_ascii_hexdigit());
+        if let Some((_, name)) = after_version.and_then(|it| it.rsplit_once('@')).filter(|(_, name)| is_slot(name)) {
+            scope.after_name = Some(name.to_owned());
+        } else if let Some(version) = after_version {
             let found = bucket.find(&scope.after, Some(version)).await?;
             if found.is_none() {
                 current.from = Some(std::mem::take(&mut last_key).into());
@@ -183,6 +186,15 @@ impl<'a> Versions<'a> {
             scope.after_name = Some(found.unwrap_or_default().name);
         }
         Ok(Self { current, older: Cursor::indexed(bucket, key::VERSIONS, &scope).await?, last: (last_key, 0) })
+    }
+
+    /// The marker that continues after this version. Its ID would lead back to a newer one that has the same,
+    /// as after a rename through a mount.
+    pub(crate) async fn marker_after(bucket: &Bucket, entry: &Entry) -> Result<String> {
+        let (version, name) = (entry.version(), &entry.name);
+        let is_shared =
+            !name.is_empty() && bucket.find(&entry.key, Some(version)).await?.is_some_and(|it| it.name != *name);
+        Ok(if is_shared { format!("{version}@{name}") } else { version.to_owned() })
     }
 
     /// An entry, and whether it is the latest version. A key whose file a mount has removed has none.

@@ -2,6 +2,7 @@
 
 use holdfast_client::tree::File;
 use holdfast_common::InodeId;
+use holdfast_proto::bucket::{history_of, name_before};
 use holdfast_proto::meta::{Attr, Kind};
 use holdfast_proto::object::{Record, Versioning};
 use s3s::dto::ETagCondition;
@@ -12,7 +13,6 @@ use super::transaction::Transaction;
 use super::uploads::Upload;
 use super::{Bucket, random_id};
 use crate::error::{Result, require};
-use crate::key;
 
 /// What must hold of the object that a change replaces or deletes.
 #[derive(Debug, Default, PartialEq)]
@@ -48,15 +48,6 @@ impl Condition {
 pub(crate) struct Actor<'a> {
     pub(crate) principal: &'a str,
     pub(crate) condition: Condition,
-}
-
-/// Newer versions have lower names, so they are listed first.
-pub(super) fn name_before(name: &str) -> String {
-    format!("{:016x}", u64::from_str_radix(name, 16).map_or(u64::MAX, |number| number.saturating_sub(1)))
-}
-
-pub(super) fn history_of(key: &str) -> String {
-    format!("{}/{}", key::VERSIONS, key::directory_of(key))
 }
 
 impl Bucket {

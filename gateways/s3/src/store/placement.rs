@@ -1,10 +1,10 @@
 //! Chooses and prepares the place of a key's current version: a file at its path, a directory, or an escaped file.
 
 use holdfast_common::InodeId;
+use holdfast_proto::bucket::name_before;
 use holdfast_proto::meta::{Kind, Resolve};
 
 use super::entry::Places;
-use super::objects::name_before;
 use super::transaction::{Transaction, path_conflict};
 use super::{Bucket, Path};
 use crate::error::Result;

@@ -1,6 +1,6 @@
 //! The places at which a key's current version can be: its plain path, and an escaped path in each directory of that. Pure.
 
-use holdfast_proto::escaping;
+use holdfast_proto::bucket;
 use holdfast_proto::meta::{KeyPage, Kind};
 
 use super::entry::{Entry, Path, Places};
@@ -60,7 +60,7 @@ impl Places {
         let Path { key, names, found, .. } = &self.plain;
         Path {
             key: key.clone(),
-            names: names.iter().take(depth).cloned().chain(escaping::names(key, depth)).collect(),
+            names: names.iter().take(depth).cloned().chain(bucket::escaped_names(key, depth)).collect(),
             found: found.iter().take(depth + 1).chain(self.escaped.get(depth).into_iter().flatten()).cloned().collect(),
             places: None,
         }
@@ -97,6 +97,6 @@ impl Path {
     }
 
     pub(super) fn is_escaped(&self) -> bool {
-        self.names.iter().any(|name| name == escaping::DIRECTORY)
+        self.names.iter().any(|name| name == bucket::ESCAPED)
     }
 }

@@ -1,15 +1,15 @@
 //! The effects of the volume's mode, snapshots and trash on a bucket.
 
-use holdfast_client::{Error, FileSystem};
+use holdfast_client::Error;
 use holdfast_common::InodeId;
-use holdfast_proto::meta::{Attr, Code, ListKeys};
+use holdfast_proto::meta::{Attr, Code};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{AccountKind, Mode, Summary};
 
 use super::Bucket;
 use crate::error::{Result, require};
-use crate::key::{self, STORE};
+use crate::key::STORE;
 
 /// A table below feature level 17 answers no queries.
 fn or_default<T: Default>(answer: std::result::Result<T, Error>) -> Result<T> {
@@ -55,25 +55,4 @@ impl Bucket {
             found => Ok(found?.inode.0 == store.inode),
         }
     }
-}
-
-/// Whether the bucket keeps older versions of the object at `path`, or of objects below it. Their deletion bypasses the trash.
-///
-/// # Errors
-/// The volume cannot be read.
-pub async fn has_versions(fs: &FileSystem, path: &str) -> std::result::Result<bool, Error> {
-    let mut index = InodeId::ROOT;
-    for name in key::VERSIONS.split('/') {
-        index = match fs.lookup(index, name.as_bytes()).await {
-            Err(Error::Refused { code: Code::NotFound | Code::NotDirectory, .. }) => return Ok(false),
-            found => found?.inode,
-        };
-    }
-    for prefix in [key::directory_of(path), key::encode(format!("{path}/").trim_start_matches('/').as_bytes())] {
-        let range = ListKeys { inode: index.0, prefix, max_entries: 1, ..ListKeys::default() };
-        if !fs.list_keys(range).await?.entries.is_empty() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

@@ -3,7 +3,7 @@
 use holdfast_client::{Error, NodeKind};
 use holdfast_common::mode::SET_GID;
 use holdfast_common::{AclKind, InodeFlags, InodeId};
-use holdfast_proto::escaping;
+use holdfast_proto::bucket;
 use holdfast_proto::meta::{Attr, Code, ListKeys};
 use holdfast_volume::Pages;
 
@@ -90,7 +90,7 @@ impl Bucket {
             && let [.., parent, last] = &path.found[..]
             && path.found.len() > kept_count
             && last.is_empty
-            && (path.names[..path.found.len() - 1].iter().any(|name| name == escaping::DIRECTORY)
+            && (path.names[..path.found.len() - 1].iter().any(|name| name == bucket::ESCAPED)
                 || (last.record.is_implicit && (ignores_settings || self.is_disposable(&path).await.unwrap_or(false))))
         {
             let mut transaction = Transaction::unconditional(&self.fs, self.known_settings());

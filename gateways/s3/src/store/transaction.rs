@@ -12,7 +12,7 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::object::{self, Record};
 use holdfast_proto::volume::Remover;
-use holdfast_proto::{CREATED_INODE, escaping};
+use holdfast_proto::{CREATED_INODE, bucket};
 use hyper::StatusCode;
 
 use super::entry::{Entry, Path};
@@ -66,9 +66,9 @@ impl<'a> Transaction<'a> {
         let Some(places) = &path.places else { return };
         for (depth, (directory, entries)) in plain.found.iter().zip(&places.escaped).enumerate() {
             if !entries.is_empty() {
-                self.guard_names(directory, &escaping::names(&path.key, depth), entries);
+                self.guard_names(directory, &bucket::escaped_names(&path.key, depth), entries);
             } else if places.can_escape {
-                self.guard_names(directory, &[escaping::DIRECTORY.to_owned()], &[]);
+                self.guard_names(directory, &[bucket::ESCAPED.to_owned()], &[]);
             }
         }
     }

@@ -109,7 +109,7 @@ fn of_unusable_path(node: &Node, detail: &DiskDetail) -> Option<Problem> {
         return Some(denied);
     }
     let text = format!(
-        "a configured disk of {} cannot be used: {reason}; mount its file system, format it with 'holdfast disk add' if it is new, or remove it from the configuration",
+        "a configured disk of {} cannot be used: {reason}; mount its file system, format it with 'holdfast disk add --dir DATANODE_DIR --disk DISK' if it is new, or remove it from the configuration",
         owner(node, Some(detail))
     );
     Some(Degraded.of("unusable_disk", text))
@@ -119,7 +119,7 @@ fn of_unusable_path(node: &Node, detail: &DiskDetail) -> Option<Problem> {
 fn of_denied_path(node: &Node, detail: &DiskDetail) -> Option<Problem> {
     let (name, error) = (owner(node, Some(detail)), &detail.error);
     let text = format!(
-        "a configured disk of {name} cannot be used: {error}; mount its file system, give it to the datanode's user with 'chown -R', or format it with 'holdfast disk add' if it is new"
+        "a configured disk of {name} cannot be used: {error}; mount its file system, give it to the datanode's user with 'chown -R', or format it with 'holdfast disk add --dir DATANODE_DIR --disk DISK' if it is new"
     );
     detail.is_denied.then(|| Degraded.of("unusable_disk", text))
 }
@@ -127,7 +127,7 @@ fn of_denied_path(node: &Node, detail: &DiskDetail) -> Option<Problem> {
 fn of_kept_segments(node: &Node, detail: &DiskDetail) -> Option<Problem> {
     let (files, name) = (kept_files(detail)?, disk_name(node, detail.disk()));
     let text = format!(
-        "{name} has segments with damaged headers, which were kept: {files}; their shards are rebuilt from other disks; delete these files once 'holdfast fsck' finds every volume intact"
+        "{name} has segments with damaged headers, which were kept: {files}; their shards are rebuilt from other disks; delete these files once 'holdfast fsck VOLUME' finds every volume intact"
     );
     Some(Degraded.of("unreadable_segments", text))
 }

@@ -49,6 +49,12 @@ impl DutyStatus {
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
     }
 
+    /// The remedy for its last failure. A metanode does not know the names of volumes, and writes `:/VOLUME`.
+    pub fn remedy(&self) -> Option<String> {
+        let remedy = &self.report.failure.as_ref()?.remedy;
+        Some(self.volume().map_or_else(|| remedy.clone(), |name| remedy.replace(" :/VOLUME", &format!(" :/{name}"))))
+    }
+
     fn problem(&self) -> Option<Problem> {
         let failure = self.report.problem()?;
         let grade = match failure.severity() {
@@ -59,7 +65,7 @@ impl DutyStatus {
         };
         let (scope, title, time) = (self.scope(), &self.report.title, show_ms(failure.failing_ms()));
         let state = if self.report.duty == "gateway_stopped" { "offline" } else { "failing" };
-        let text = format!("{scope}: {title} has been {state} for {time}: {}; {}", failure.error, failure.remedy);
+        let text = format!("{scope}: {title} has been {state} for {time}: {}; {}", failure.error, self.remedy()?);
         let (volume, duty) = (self.volume().map(str::to_owned), Some(self.report.duty.clone()));
         Some(Problem { volume, duty, node: self.node, disk: self.disk(), ..grade.of("duty_failed", text) })
     }

@@ -16,7 +16,7 @@ pub(super) fn of_cluster(cluster: &Cluster) -> impl Iterator<Item = Problem> {
 
 fn without_space(host: &str) -> Problem {
     let text = format!(
-        "offline host {host} is not being rebuilt, because the other disks would be over 90% full; start it, add disks with the same labels in its zone, or force the rebuild with 'holdfast node remove'"
+        "offline host {host} is not being rebuilt, because the other disks would be over 90% full; start it, add disks with the same labels in its zone, or force the rebuild with 'holdfast host remove {host}'"
     );
     Grade::Degraded.of("held_back", text)
 }

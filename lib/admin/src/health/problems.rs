@@ -36,7 +36,7 @@ pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume], tasks: &[Task]) 
     problems.extend(blocked.map(|task| {
         Degraded.of(
             "held_back_task",
-            format!("{}; see 'holdfast disk add', or run 'holdfast task cancel {}'", sentence(task), task.task),
+            format!("{}; see 'holdfast disk add --help', or run 'holdfast task cancel {}'", sentence(task), task.task),
         )
     }));
     let about = |node: &Node, disk, problem| Problem { node: Some(node.node), disk, ..problem };
@@ -84,7 +84,10 @@ fn of_volume(volume: &Volume, nodes: &[Node], healing: &Healing) -> Vec<Problem>
 }
 
 fn of_restoring(volume: &Volume) -> Option<Problem> {
-    let text = "restore in progress; if it was interrupted, run 'holdfast volume import-metadata' with the same file";
+    let text = format!(
+        "restore in progress; if it was interrupted, run 'holdfast volume import-metadata {} FILE' with the same file",
+        volume.name
+    );
     (state_name(volume) == "restoring").then(|| Unavailable.of("restoring", text))
 }
 
@@ -93,7 +96,10 @@ fn of_replicas(volume: &Volume) -> Option<Problem> {
         let text = "metadata replicas are inconsistent; the bad one is replaced once all are online and two agree: see 'holdfast metanode list'";
         return Some(AtRisk.of("replicas_differ", text));
     }
-    let text = "a metadata replica is being copied; keep the other metanodes running until it is complete: see 'holdfast volume show'";
+    let text = format!(
+        "a metadata replica is being copied; keep the other metanodes running until it is complete: see 'holdfast volume show {}'",
+        volume.name
+    );
     volume.replicas_change.then(|| Degraded.of("replicas_change", text))
 }
 
@@ -192,7 +198,7 @@ fn of_rebuild(volume: &Volume, healing: &Healing) -> Option<Problem> {
         reason if volume.unreadable_groups > 0 => {
             format!("rebuild of {what} is blocked: {reason}; new disks cannot restore the unreadable block groups")
         }
-        reason => format!("rebuild of {what} is blocked: {reason}; see 'holdfast disk add'"),
+        reason => format!("rebuild of {what} is blocked: {reason}; see 'holdfast disk add --help'"),
     };
     (volume.open_slots > 0).then(|| Degraded.of("open_slots", text))
 }
@@ -252,7 +258,7 @@ fn of_healing(healing: &Healing) -> Option<Problem> {
         }
         "" => return None,
         reason => format!(
-            "{reason}. Offline nodes are not replaced until some return: restart them, or run 'holdfast node remove' for any that is lost"
+            "{reason}. Offline nodes are not replaced until some return: restart them, or run 'holdfast node remove NODE' for any that is lost"
         ),
     };
     Some(Degraded.of("held_back", text))
@@ -312,7 +318,7 @@ fn of_silence(offline: &str, node: &Node, nodes: &[Node], volumes: &[Volume], pr
     }
     if node.role() == Role::Volmgr && node.part() != VolmgrPart::Waiting {
         let text = format!(
-            "{offline}; {START}, or read its log if it is running; replace a lost or damaged one with 'holdfast volmgr replace'"
+            "{offline}; {START}, or read its log if it is running; replace a lost or damaged one with 'holdfast volmgr replace NODE --by NEW'"
         );
         return Degraded.of("silent_volume_manager", text);
     }

@@ -41,7 +41,7 @@ pub(super) fn of_lost_quorum(volume: &Volume) -> Option<Problem> {
     }
     let remedy = match intact.iter().max_by_key(|it| it.alive) {
         Some(survivor) => format!("run 'holdfast volume recover {} --from {}'", volume.name, survivor.node),
-        None => "restore an export with 'holdfast volume import-metadata'".to_owned(),
+        None => format!("restore an export with 'holdfast volume import-metadata {} FILE'", volume.name),
     };
     let text = format!(
         "unavailable: the metadata is damaged on {} of {}; the files are kept: put back intact copies and restart, or {remedy}",
@@ -74,6 +74,6 @@ mod tests {
     fn damage_that_costs_the_quorum_names_what_is_left() {
         assert_eq!([remedy(3, &[]), remedy(3, &[1]), remedy(5, &[1, 2])], [None, None, None]);
         assert_eq!(remedy(3, &[1, 3]).unwrap(), "holdfast volume recover demo --from 2");
-        assert_eq!(remedy(1, &[1]).unwrap(), "holdfast volume import-metadata");
+        assert_eq!(remedy(1, &[1]).unwrap(), "holdfast volume import-metadata demo FILE");
     }
 }

@@ -61,12 +61,12 @@ fn of_restore(found: &Findings) -> Option<Problem> {
     let keys = match &found.lost_keys[..] {
         [] => String::new(),
         names => format!(
-            "; create these lost S3 keys again with 'holdfast s3 key create': {}",
+            "; create these lost S3 keys again with 'holdfast s3 key create NAME --buckets PATTERN': {}",
             names.join(", ").escape_debug()
         ),
     };
     let text = format!(
-        "the cluster state was restored {ago} ago; start all nodes to recover later revocations and settings, and run 'holdfast volmgr backup'{keys}"
+        "the cluster state was restored {ago} ago; start all nodes to recover later revocations and settings, and run 'holdfast volmgr backup FILE'{keys}"
     );
     Some(Grade::Note.of("restored", text))
 }

@@ -26,7 +26,7 @@ fn of_waiting(cluster: &Cluster) -> Option<Problem> {
             ids[..2].join(" ")
         ),
         ([_], [spare]) => format!(
-            "{} has no replica of the cluster state; start a third one, then run 'holdfast volmgr add' ('holdfast setup server' does both)",
+            "{} has no replica of the cluster state; start a third one, then run 'holdfast volmgr add' (for both at once, see 'holdfast setup server --help')",
             name_of(spare)
         ),
         _ => format!(

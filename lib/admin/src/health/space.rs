@@ -47,7 +47,7 @@ pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume]) -> Vec<Problem> 
     if problems.is_empty() {
         problems.extend(full_disks().map(|(node, disk)| {
             let text = format!(
-                "disk {} of {} is full, and new data goes to the others; free space on it, or run 'holdfast disk add'",
+                "disk {} of {} is full, and new data goes to the others; free space on it, or add a disk: see 'holdfast disk add --help'",
                 disk.disk,
                 name_of(node)
             );
@@ -106,6 +106,6 @@ fn remedy(volumes: &[&Volume]) -> String {
     let holds = largest(|it| it.retained_bytes > 0).map(|Volume { name, retained_bytes, .. }| {
         format!("export holds keep {}: see 'holdfast volume holds {name}'", show_size(*retained_bytes))
     });
-    let general = Some("delete files, or run 'holdfast disk add'".to_owned());
+    let general = Some("delete files, or add a disk: see 'holdfast disk add --help'".to_owned());
     [trash, snapshots, holds, general].into_iter().flatten().collect::<Vec<_>>().join("; ")
 }

@@ -9,25 +9,25 @@ use crate::text::{counted, show_size};
 
 pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
     let Some(storage) = &volume.storage else { return Vec::new() };
-    let mut problems = Vec::from_iter(volume.conversion.as_ref().and_then(of_conversion));
+    let mut problems = Vec::from_iter(volume.conversion.as_ref().and_then(|it| of_conversion(&volume.name, it)));
     for (number, class) in storage.live_classes() {
         let (name, Some(layout)) = (&class.name, volume.layouts.get(class.layout as usize)) else { continue };
         if !layout.unplaceable.is_empty() {
             let text = format!(
-                "class '{name}' cannot grow: {}; run 'holdfast disk add', 'holdfast disk label' or 'holdfast class set'",
+                "class '{name}' cannot grow: {}; see 'holdfast disk add --help', 'holdfast disk label --help' or 'holdfast class set --help'",
                 layout.unplaceable
             );
             problems.push(Degraded.of("class_unplaceable", text));
         } else if layout.available_bytes < super::space::FULL_BYTES && number != 0 {
             let text = format!(
-                "class '{name}' has no free space; delete files, or run 'holdfast disk add' and 'holdfast disk label'"
+                "class '{name}' has no free space; delete files, or add disks: see 'holdfast disk add --help' and 'holdfast disk label --help'"
             );
             problems.push(Degraded.of("class_full", text));
         }
         if layout.misplaced_slots > 0 {
             let slots = counted(layout.misplaced_slots, "slot");
             let text = format!(
-                "class '{name}' has {slots} on disks with another label or in the wrong zone; rebalancing moves them when a suitable disk has space: see 'holdfast disk label'"
+                "class '{name}' has {slots} on disks with another label or in the wrong zone; rebalancing moves them when a suitable disk has space: see 'holdfast disk label --help'"
             );
             problems.push(Degraded.of("misplaced_slots", text));
         }
@@ -35,12 +35,15 @@ pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
     problems
 }
 
-fn of_conversion(Conversion { pending_bytes, exposed_bytes, held_back, .. }: &Conversion) -> Option<Problem> {
+fn of_conversion(
+    volume: &str,
+    Conversion { pending_bytes, exposed_bytes, held_back, .. }: &Conversion,
+) -> Option<Problem> {
     let state = if held_back.is_empty() { "in progress".to_owned() } else { format!("waiting: {held_back}") };
     if *exposed_bytes > 0 {
         let size = show_size(*exposed_bytes);
         let text = format!(
-            "{size} written during a zone outage would not survive the loss of a zone; the rewrite is {state}; see 'holdfast volume show'"
+            "{size} written during a zone outage would not survive the loss of a zone; the rewrite is {state}; see 'holdfast volume show {volume}'"
         );
         return Some(AtRisk.of("exposed_data", text));
     }
@@ -55,7 +58,7 @@ mod tests {
     #[test]
     fn a_conversion_is_a_note_unless_data_has_reduced_parity() {
         let grade = |(pending_bytes, exposed_bytes)| {
-            Some(of_conversion(&Conversion { pending_bytes, exposed_bytes, ..Conversion::default() })?.grade)
+            Some(of_conversion("demo", &Conversion { pending_bytes, exposed_bytes, ..Conversion::default() })?.grade)
         };
         assert_eq!([(0, 0), (9, 0), (9, 1)].map(grade), [None, Some(Note), Some(AtRisk)]);
     }

@@ -1,22 +1,23 @@
 //! The snapshots that are backed up, and the questions about one inode or name that can be asked ahead.
 
 use super::content::Content;
+use super::part::Part;
 use crate::archive::{Detach, Link, Node, Place, Record};
 use crate::error::Result;
-use crate::inspect::{describe, path_in};
+use crate::inspect::describe;
 use bytes::Bytes;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_mirror::names::{find, join, stat};
 use holdfast_mirror::{Cursor, Diff};
 use holdfast_proto::snapshots::{live, tagged};
-use holdfast_proto::volume::{Difference, Snapshot, Span};
+use holdfast_proto::volume::{Difference, Span};
 use std::sync::Arc;
 
 pub(super) struct Source {
     pub(super) fs: FileSystem,
-    pub(super) target: Snapshot,
-    pub(super) base: Option<Snapshot>,
+    pub(super) target: Part,
+    pub(super) base: Option<Part>,
 }
 
 /// An inode that has a new name at this place, or has changed.
@@ -29,6 +30,9 @@ pub(super) struct Visit {
     /// It is a directory that the base lacks.
     #[prost(bool, tag = "3")]
     pub(super) descends: bool,
+    /// It is [gathered](Part::gathered), so it is stored whole, and with this record, whatever other names it has.
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub(super) gathered: Option<Bytes>,
 }
 
 pub(super) enum Entry {
@@ -50,23 +54,23 @@ pub(super) enum Entry {
 
 impl Source {
     pub(super) fn diff(&self) -> Option<Diff<'_>> {
-        self.base.as_ref().map(|base| Diff { fs: &self.fs, base, target: &self.target })
+        self.base.as_ref().map(|base| Diff { fs: &self.fs, base: &base.snapshot, target: &self.target.snapshot })
     }
 
     pub(super) async fn base_path(&self, inode: InodeId) -> Result<Option<Bytes>> {
         match &self.base {
-            Some(base) => path_in(&self.fs, base, inode).await,
+            Some(base) => base.path_of(&self.fs, inode).await,
             None => Ok(None),
         }
     }
 
     async fn is_in_target(&self, inode: InodeId) -> Result<bool> {
-        Ok(path_in(&self.fs, &self.target, inode).await?.is_some())
+        Ok(self.target.path_of(&self.fs, inode).await?.is_some())
     }
 
     pub(super) async fn visit(&self, inode: InodeId, is_directory: bool, place: Place) -> Result<Visit> {
         let descends = is_directory && self.base_path(inode).await?.is_none();
-        Ok(Visit { inode: inode.0, place, descends })
+        Ok(Visit { inode: inode.0, place, descends, gathered: None })
     }
 
     /// The effect on the archive of one change in the volume.
@@ -79,11 +83,19 @@ impl Source {
             let is_updated = remains && !path.is_empty();
             return Ok((
                 None,
-                is_updated.then(|| Visit { inode: inode.0, place: Place::in_base(path), descends: false }),
+                is_updated.then(|| Visit {
+                    inode: inode.0,
+                    place: Place::in_base(path),
+                    descends: false,
+                    gathered: None,
+                }),
             ));
         }
-        let old = find(&self.fs, tagged(base.id, inode), &name).await?.map(|it| live(it.id));
-        let new = if remains { find(&self.fs, tagged(self.target.id, inode), &name).await? } else { None };
+        if base.is_gathered(&join(&path, &name)) {
+            return Ok((None, None));
+        }
+        let old = find(&self.fs, tagged(base.snapshot.id, inode), &name).await?.map(|it| live(it.id));
+        let new = if remains { find(&self.fs, tagged(self.target.snapshot.id, inode), &name).await? } else { None };
         if old == new.as_ref().map(|it| live(it.id)) {
             return Ok((None, None));
         }
@@ -97,9 +109,12 @@ impl Source {
         Ok((detach, Some(self.visit(new.id, new.is_directory(), Place { anchor: path, below: name }).await?)))
     }
 
-    pub(super) async fn entry(&self, inode: InodeId, place: Place) -> Result<Entry> {
-        let inode = stat(&self.fs, tagged(self.target.id, inode)).await?;
+    pub(super) async fn entry(&self, inode: InodeId, place: Place, gathered: Option<Bytes>) -> Result<Entry> {
+        let (mut inode, is_gathered) =
+            (stat(&self.fs, tagged(self.target.snapshot.id, inode)).await?, gathered.is_some());
+        inode.record = inode.record.map(|(record, is_modified)| (gathered.unwrap_or(record), is_modified));
         if place.is_new()
+            && !is_gathered
             && let Some(path) = self.base_path(inode.id).await?
         {
             let link = Link { place, source: Place::in_base(path), kind: inode.attr.kind, attributes: None };
@@ -108,7 +123,7 @@ impl Source {
         let node = describe(&self.fs, &inode, place).await?;
         let content = if node.size_bytes > 0 { Some(Content::open(&self.fs, inode.id, &node).await?) } else { None };
         if node.place.is_new() {
-            let linked = (inode.attr.nlink > 1 && !inode.is_directory()).then_some(inode.id);
+            let linked = (inode.attr.nlink > 1 && !inode.is_directory() && !is_gathered).then_some(inode.id);
             return Ok(Entry::New { node, content, linked });
         }
         let Some(content) = content else { return Ok(Entry::Complete(Record::Node(node))) };

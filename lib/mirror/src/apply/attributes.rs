@@ -111,7 +111,7 @@ impl Applier<'_> {
         Ok(self.to.set_attributes(copy, set).await.map(drop)?)
     }
 
-    async fn set_record(&self, wanted: &Inode, copy: InodeId) -> Result<()> {
+    pub(super) async fn set_record(&self, wanted: &Inode, copy: InodeId) -> Result<()> {
         let Some((record, is_modified)) = wanted.record.clone() else {
             return Ok(self.to.remove_xattr(copy, RECORD_XATTR).await?);
         };

@@ -2,6 +2,7 @@
 
 use super::frontier::{LAST, Position, below};
 use super::{Applier, Journal, UNFINISHED_MODE};
+use crate::bucket::new_version;
 use crate::error::{Error, Result};
 use crate::names::{Inode, find, join, link, paths_of, remove, split, stat, unprotect};
 use bytes::Bytes;
@@ -170,7 +171,13 @@ impl Applier<'_> {
         if wanted.attr.kind() == Kind::File && wanted.attr.size_bytes > 0 {
             self.create_content(wanted, copy, adopted_bytes.unwrap_or(0)).await?;
         }
-        self.set_attributes(wanted, copy, path, adopted_bytes.is_none()).await?;
+        if self.makes_versions && wanted.was_put() {
+            // The record comes last, so that a repeated rollback does not keep an unfinished copy as a version.
+            self.set_attributes(&Inode { record: None, ..wanted.clone() }, copy, path, adopted_bytes.is_none()).await?;
+            self.set_record(&wanted.as_version(new_version(self.job)), copy).await?;
+        } else {
+            self.set_attributes(wanted, copy, path, adopted_bytes.is_none()).await?;
+        }
         self.protect(wanted, copy).await?;
         Ok(copy)
     }

@@ -8,8 +8,18 @@ use holdfast_common::InodeId;
 use holdfast_proto::meta::{Attr, Kind};
 
 /// Whether two files of snapshots, each with one name, have equal attributes and share all their data.
-pub(super) async fn is_restored(fs: &FileSystem, present: InodeId, wanted: InodeId) -> Result<bool> {
-    let (old, new) = (stat(fs, present).await?, stat(fs, wanted).await?);
+/// With `has_versions`, the copy of an object has another version ID and no lock.
+pub(super) async fn is_restored(
+    fs: &FileSystem,
+    present: InodeId,
+    wanted: InodeId,
+    has_versions: bool,
+) -> Result<bool> {
+    let (old, mut new) = (stat(fs, present).await?, stat(fs, wanted).await?);
+    let are_versions = has_versions && old.was_put() && new.was_put();
+    if are_versions {
+        new = new.as_version(old.object().version);
+    }
     let essence = |it: &Inode| {
         let Attr { kind, nlink, mode, uid, gid, flags, size_bytes, mtime_ns, .. } = it.attr;
         (kind, nlink, mode, uid, gid, flags, size_bytes, mtime_ns, it.record.clone())
@@ -19,7 +29,8 @@ pub(super) async fn is_restored(fs: &FileSystem, present: InodeId, wanted: Inode
     Ok(is_plain
         && essence(&old) == essence(&new)
         && xattrs_of(fs, present).await? == xattrs_of(fs, wanted).await?
-        && shares_data(fs, present, wanted, new.attr.size_bytes).await?)
+        // The ETags are equal.
+        && (are_versions || shares_data(fs, present, wanted, new.attr.size_bytes).await?))
 }
 
 async fn shares_data(fs: &FileSystem, one: InodeId, other: InodeId, size_bytes: u64) -> Result<bool> {

@@ -27,18 +27,20 @@ pub struct Excess {
 }
 
 /// A file with several names. It counts once in every account that has one of them.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Linked {
     attr: Attr,
     names_count: u32,
     directories: BTreeSet<InodeId>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Ledger {
     /// Bytes and inodes.
     growth: BTreeMap<Key, (i128, i128)>,
     linked: BTreeMap<(InodeId, Tree), Linked>,
+    /// Those of them that stay as older versions.
+    retired: BTreeSet<InodeId>,
 }
 
 impl Ledger {
@@ -52,11 +54,24 @@ impl Ledger {
         linked.directories.extend(directories);
     }
 
+    /// Counts an inode that is added to the older versions of a bucket.
+    pub(super) fn add_version(&mut self, attr: Attr) {
+        self.book(Tree::Target, attr, BTreeSet::from([InodeId::ROOT]));
+    }
+
+    /// A file of the base moves there, and so leaves only the quotas of its directories.
+    pub(super) fn retire(&mut self, attr: Attr) {
+        if attr.nlink == 1 { self.add_version(attr) } else { _ = self.retired.insert(live(InodeId(attr.inode))) }
+    }
+
     /// Must follow the last name. A file frees nothing if it has other names than those counted.
     pub(super) fn close(&mut self) {
-        for ((_, tree), Linked { attr, names_count, directories }) in std::mem::take(&mut self.linked) {
+        for ((inode, tree), Linked { attr, names_count, directories }) in std::mem::take(&mut self.linked) {
             if tree == Tree::Target || names_count >= attr.nlink {
                 self.book(tree, attr, directories);
+                if tree == Tree::Base && self.retired.contains(&inode) {
+                    self.add_version(attr);
+                }
             }
         }
     }

@@ -26,7 +26,8 @@ use std::time::Duration;
 const STEADY_PAUSES: usize = 12;
 const PAUSE: Duration = Duration::from_millis(250);
 
-pub(super) async fn shortage(job: &Job, plan: &Plan<'_>) -> Result<Option<Shortage>> {
+/// `ledger` has the changes outside the plan.
+pub(super) async fn shortage(job: &Job, plan: &Plan<'_>, ledger: Ledger) -> Result<Option<Shortage>> {
     let fs = plan.diff.fs;
     let (all, volume, usage) = (quotas(fs).await?, fs.summary().await?, fs.volume_usage().await?);
     // If the quota is what limits the available space, the disks have more, and the ledger decides.
@@ -37,7 +38,7 @@ pub(super) async fn shortage(job: &Job, plan: &Plan<'_>) -> Result<Option<Shorta
     if all.is_empty() && !is_tight {
         return Ok(None);
     }
-    let (ledger, demand) = Survey::new(plan, &all).await?.run().await?;
+    let (ledger, demand) = Survey::new(plan, &all, ledger).await?.run().await?;
     match demand.shortage(&volume, free_bytes) {
         None => Ok(excess(job, plan, &ledger).await?.map(Shortage::Quota)),
         found => Ok(found),
@@ -98,7 +99,7 @@ struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    async fn new(plan: &'a Plan<'a>, quotas: &[Quota]) -> Result<Self> {
+    async fn new(plan: &'a Plan<'a>, quotas: &[Quota], ledger: Ledger) -> Result<Self> {
         let path = paths_of(plan.diff.fs, plan.base.top).await?.pop().ok_or(Error::Interfered)?;
         let mut around = trail(plan.diff.fs, InodeId::ROOT, &path).await?.ok_or(Error::Interfered)?.above;
         around.push(plan.base.top);
@@ -111,7 +112,7 @@ impl<'a> Survey<'a> {
         plan.moves
             .visit(|_, it| named.insert(&(false, it.old.path), &()).and(named.insert(&(true, it.new.path), &())))
             .await?;
-        Ok(Self { plan, around, limited, named, ledger: Mutex::default(), demand: Mutex::default() })
+        Ok(Self { plan, around, limited, named, ledger: ledger.into(), demand: Mutex::default() })
     }
 
     async fn run(self) -> Result<(Ledger, Demand)> {

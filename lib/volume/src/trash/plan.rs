@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::as_path;
 use anyhow::Result;
 use holdfast_common::limits::NAME_BYTES_MAX;
+use holdfast_proto::bucket::STORE;
 use holdfast_proto::volume::Trashed;
 
 use super::journals::{Journals, database_of, doubtful};
@@ -73,8 +74,12 @@ impl<S: Store> Request<'_, S> {
     /// The entries above and below the path, and its journals.
     pub async fn related(&self) -> Result<Vec<Entry>> {
         let path = self.path;
-        let is_related =
-            |it: &Entry| it.path.starts_with(path) || path.starts_with(&it.path) || database_of(&it.path) == Some(path);
+        let is_related = |it: &Entry| {
+            it.is_within(path)
+                || it.is_container_for(path)
+                || path.starts_with(&it.path)
+                || database_of(&it.path) == Some(path)
+        };
         entries(self.store, is_related).await
     }
 
@@ -82,15 +87,32 @@ impl<S: Store> Request<'_, S> {
     pub async fn plan<'a>(&self, related: &'a [Entry]) -> Result<Option<Plan<'a>>> {
         // Under another name, the S3 gateway would publish its deleted versions.
         let hides_s3 = self.to.is_some() && self.path.as_os_str().is_empty();
-        let is_below = |it: &&Entry| it.path.starts_with(self.path) && !(hides_s3 && it.path.starts_with(".s3"));
-        let below = Vec::from_iter(related.iter().filter(is_below));
+        let is_within = |it: &&Entry| {
+            it.is_within(self.path) && !it.is_container_for(self.path) && !(hides_s3 && it.path.starts_with(STORE))
+        };
+        let within = Vec::from_iter(related.iter().filter(is_within));
+        // Lifecycle rules remove older versions at any time, which must not count as the last deletion.
+        let (mut versions, mut below): (Vec<&Entry>, Vec<&Entry>) =
+            within.iter().partition(|it| it.is_older_version_of(self.path));
+        if below.is_empty() || versions.iter().any(|it| Some(it.id) == self.id) {
+            below = std::mem::take(&mut versions);
+            below.retain(|it| self.is_explicit() || !it.is_by_gateway);
+        }
         let mark = Mark::read(self.store, self.target()).await?;
-        let unfinished = latest(&Vec::from_iter(below.iter().copied().filter(|it| mark.contains(it.id))));
+        let unfinished = latest(&Vec::from_iter(within.iter().copied().filter(|it| mark.contains(it.id))));
         let is_resumed = !unfinished.is_empty() && (!self.is_explicit() || self.id == mark.last());
         let candidates = &below[..below.partition_point(|it| self.id.is_none_or(|id| it.id <= id))];
         let selected =
             if is_resumed { Some((unfinished, BTreeSet::new())) } else { self.select(candidates, unfinished).await? };
         let Some((mut chosen, temporary)) = selected else { return Ok(None) };
+        if !is_resumed {
+            let pids = BTreeSet::from_iter(chosen.values().filter_map(|it| Some(it.remover.as_ref()?.pid)));
+            let is_part = |it: &&Entry| match self.since_ns {
+                Some(since_ns) => it.removed_ns >= since_ns,
+                None => self.all || it.remover.as_ref().is_some_and(|it| pids.contains(&it.pid)),
+            };
+            chosen.extend(latest(&Vec::from_iter(versions.into_iter().filter(is_part))));
+        }
         let ids = BTreeSet::from_iter(chosen.values().map(|it| it.id));
         if let Some(&file) = chosen.get(self.path).filter(|it| !it.is_directory && !self.all && self.id.is_none()) {
             let journals = Journals::beside(&file.path, related).of(self.store, &chosen).await?;
@@ -110,7 +132,7 @@ impl<S: Store> Request<'_, S> {
                 .any(|it| it.is_directory && it.path.as_os_str().len() + NAME_BYTES_MAX >= Trashed::PATH_BYTES_MAX),
             chosen,
             related,
-            mark: Mark::new(&below, &ids),
+            mark: Mark::new(&within, &ids),
         }))
     }
 
@@ -119,7 +141,14 @@ impl<S: Store> Request<'_, S> {
         let Some(last) = plan.mark.last() else { return Ok(Report::default()) };
         let mut rebuild = Rebuild::new(self.store, self.target(), self.to.is_some());
         for (path, entry) in &plan.chosen {
-            rebuild.add(&moved(path, self.path, self.target()), entry);
+            if entry.is_stored_in(self.path) || !entry.is_within(self.path) {
+                rebuild.add(&moved(path, self.path, self.target()), entry);
+            } else if let Some(path) = entry.moved_by_key(self.path, self.target()) {
+                rebuild.add(&path, entry);
+            }
+        }
+        for entry in plan.related.iter().rev().filter(|it| self.to.is_none() && it.is_container_for(self.path)) {
+            rebuild.offer(&entry.path, entry);
         }
         // The first later removal of each directory above is that of the directory which had these entries.
         for entry in plan.related.iter().filter(|it| self.to.is_none() && it.is_directory && it.id > last) {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::{Rest, walk};
 use anyhow::{Context as _, Result};
 use holdfast_common::InodeId;
+use holdfast_proto::bucket::Role;
 use holdfast_proto::volume::{Inspection, Restore};
 use nix::libc;
 
@@ -187,7 +188,9 @@ impl Report {
                 Some(inode)
             }
             Outcome::Created(inode) => {
-                self.created.push(path.into());
+                if Role::of(path.as_os_str().as_bytes(), true) == Role::Plain {
+                    self.created.push(path.into());
+                }
                 Some(inode)
             }
             Outcome::Found(inode) => Some(inode),

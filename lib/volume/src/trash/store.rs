@@ -66,7 +66,8 @@ impl Store for FileSystem {
     }
 
     async fn find(&self, path: &Path) -> Result<Option<Found>> {
-        let found = find(self, InodeId::ROOT, path).await?;
+        // A key can have longer names than a path.
+        let found = unless(Code::NameTooLong, find(self, InodeId::ROOT, path).await)?.flatten();
         Ok(found.map(|it| Found {
             inode: it.inode,
             is_directory: it.kind == NodeKind::Directory,

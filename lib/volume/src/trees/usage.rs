@@ -43,13 +43,14 @@ impl Counter {
         Self { detail, seen: HashSet::new() }
     }
 
-    /// Returns the usage of a tree that is named `path`. Calls `line` for each directory, after those below it.
+    /// Returns the usage of a tree that is named `path`. Calls `line` for each entry that gets one, after those below it, and
+    /// tells whether it is a directory.
     pub fn count<'a>(
         &'a mut self,
         tree: &'a dyn Tree,
         path: &'a Path,
         observer: &'a dyn Observer,
-        line: &'a mut dyn FnMut(&Path, Usage),
+        line: &'a mut dyn FnMut(&Path, bool, Usage),
     ) -> Pending<'a, Usage> {
         Box::pin(async move {
             let lists_files = self.detail.shows_files || self.detail.may_overlap;
@@ -62,7 +63,7 @@ impl Counter {
     }
 
     /// Goes in the order of readdir(3), so that a hard link counts where du(1) counts it.
-    fn sum(&mut self, mut nodes: Nodes<Contents>, path: &Path, line: &mut dyn FnMut(&Path, Usage)) -> Usage {
+    fn sum(&mut self, mut nodes: Nodes<Contents>, path: &Path, line: &mut dyn FnMut(&Path, bool, Usage)) -> Usage {
         let mut stack = Vec::from_iter(self.enter(&mut nodes, 0));
         while let Some(&index) = stack.last() {
             if let Some(child) = nodes.0[index].state.children.pop() {
@@ -72,7 +73,7 @@ impl Counter {
             stack.pop();
             let (usage, is_directory) = (nodes.0[index].state.usage, nodes.0[index].entry.listed.is_directory);
             if stack.len() <= self.detail.depth_max && (is_directory || self.detail.shows_files || index == 0) {
-                line(&nodes.path(path, index), usage);
+                line(&nodes.path(path, index), is_directory, usage);
             }
             let Some(&parent) = stack.last() else { return usage };
             nodes.0[parent].state.usage.include(usage);

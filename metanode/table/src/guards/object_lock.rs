@@ -9,7 +9,7 @@ use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::meta::{Locking, Rename, SessionKind, Transact};
 use holdfast_proto::object::{Lock, LockMode, Record, Versioning};
 use holdfast_proto::volume::Policy;
-use holdfast_proto::{S3_GATEWAY, escaping};
+use holdfast_proto::{S3_GATEWAY, bucket};
 
 const RETAINED: &str = "the version is under retention or a legal hold";
 const REPLICATED: &str = "the replica retains a version that this round would remove or change";
@@ -37,8 +37,8 @@ fn key_at(path: &[u8]) -> Option<String> {
         let (encoded, name) = below.strip_prefix("versions/")?.split_once("-/")?;
         return (!name.contains('/')).then(|| encoded.to_owned());
     }
-    let is_escaped = text.split('/').any(|name| name == escaping::DIRECTORY);
-    Some(if is_escaped { escaping::encode(&escaping::key_at(path)?) } else { escaping::encode(path) })
+    let is_escaped = text.split('/').any(|name| name == bucket::ESCAPED);
+    Some(if is_escaped { bucket::encode(&bucket::escaped_key(path)?) } else { bucket::encode(path) })
 }
 
 /// Commits, batches and removals are checked file by file. Operations that only move data are allowed.

@@ -17,11 +17,15 @@ const OF_MOUNTS_MAX: usize = 2048;
 const MOUNT_HOLD: &str = "mount";
 
 impl Table {
-    /// The path and the snapshot of a directory that was left incomplete under a hold of this name.
-    pub fn unfinished_rewrite(&self, name: &str) -> Option<(Bytes, &Snapshot)> {
+    /// The path of a directory that was left incomplete under a hold of this name, the held snapshot, and the path of its directory.
+    pub fn unfinished_rewrite(&self, name: &str) -> Option<(Bytes, &Snapshot, Bytes)> {
         let mut abandoned =
             self.volume.rewrites().filter(|it| it.name == name && !self.has_session(SessionId(it.session)));
-        abandoned.find_map(|it| self.view().path_of(InodeId(it.directory)).zip(self.snapshots.get(it.snapshot)))
+        abandoned.find_map(|it| {
+            let (path, snapshot) = (self.view().path_of(InodeId(it.directory))?, self.snapshots.get(it.snapshot)?);
+            let top = self.view().path_of(InodeId(snapshot.directory));
+            Some((path, snapshot, top.unwrap_or_else(|| snapshot.former_path.clone())))
+        })
     }
 
     pub(super) fn hold_snapshot(&mut self, wanted: &SnapshotHold, session: SessionId) -> Outcome<()> {

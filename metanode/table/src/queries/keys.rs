@@ -11,7 +11,7 @@ use crate::state::{Quotas, View};
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::Wire as _;
-use holdfast_proto::escaping;
+use holdfast_proto::bucket;
 use holdfast_proto::meta::{Code, KeyEntry, KeyPage, Kind, ListKeys, Resolve};
 use std::iter::Peekable;
 use std::ops::Bound::{Included, Unbounded};
@@ -95,7 +95,7 @@ impl<'a> Keys<'a> {
     /// Whether listings of objects omit it.
     fn is_internal(self, name: &[u8], dentry: &Dentry) -> Result<bool, Code> {
         let name = name.strip_suffix(b"/").unwrap_or(name);
-        Ok(name == escaping::DIRECTORY.as_bytes() || self.view.directory_record(dentry)?.is_private(name))
+        Ok(name == bucket::ESCAPED.as_bytes() || self.view.directory_record(dentry)?.is_private(name))
     }
 
     /// Whether the tree has only implicit directories, which were kept for their settings. Adds those that it reads to `searched`.

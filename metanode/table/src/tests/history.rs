@@ -7,7 +7,7 @@ use crate::state::{PiecesMax, STEPS_MAX};
 use bytes::Bytes;
 use holdfast_common::meter::records_read;
 use holdfast_common::{FileOffset, InodeId};
-use holdfast_proto::escaping;
+use holdfast_proto::bucket;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{
     Code, Commit, CopyRange, Fallocate, FallocateMode, FreeDead, Kind, Link, ListKeys, ReapOrphans, SetAttr, Unlink,
@@ -180,9 +180,9 @@ fn a_listing_does_not_pass_all_escaped_keys_that_its_snapshot_lacks() {
 fn check_listing(unescapes: bool) {
     let mut fixture = Fixture::new();
     let inode = fixture.create(ROOT, b"z", Kind::File);
-    let parent = if unescapes { fixture.create(ROOT, escaping::DIRECTORY.as_bytes(), Kind::Directory) } else { ROOT };
+    let parent = if unescapes { fixture.create(ROOT, bucket::ESCAPED.as_bytes(), Kind::Directory) } else { ROOT };
     let name = |key: u32| {
-        Bytes::from(if unescapes { escaping::encode(key.to_string().as_bytes()) + "-" } else { key.to_string() })
+        Bytes::from(if unescapes { bucket::encode(key.to_string().as_bytes()) + "-" } else { key.to_string() })
     };
     let link = |key: u32| Op::Link(Link { inode, parent, name: name(key) });
     let unlink = |key: u32| Op::Unlink(Unlink { parent, name: name(key), ..Unlink::default() });

@@ -4,10 +4,18 @@ use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, claims, random, suite_folder};
 
 pub(crate) fn claims() -> Vec<Claim> {
-    claims![1520 => random_commands_agree_with_the_model].to_vec()
+    claims![1520 => random_commands_agree_with_the_model, 1520 => commands_on_prefixes_agree_with_the_model].to_vec()
 }
 
 fn random_commands_agree_with_the_model(_: &mut Room) {
+    run("model");
+}
+
+fn commands_on_prefixes_agree_with_the_model(_: &mut Room) {
+    run("buckets");
+}
+
+fn run(name: &str) {
     let seed = random::fresh("steps").bits().to_string();
-    eprintln!("{}", crate::pytest::command(&suite_folder!(), "model").env("SEED", seed).limit(seconds(1500)).ok());
+    eprintln!("{}", crate::pytest::command(&suite_folder!(), name).env("SEED", seed).limit(seconds(1500)).ok());
 }

@@ -16,6 +16,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => requests_destroy_and_expose_only_what_they_name,
     420 => configured_directories_stay_and_private_ones_are_hidden,
     420 => modes_quotas_and_snapshots_apply_to_buckets,
+    420 => commands_cover_the_versions_and_keys_of_a_prefix,
     420 => storage_classes_transitions_and_the_disk_cache_work,
     420 => no_route_removes_a_locked_version,
     420 => signatures_forms_and_archives_are_verified,
@@ -70,6 +71,10 @@ fn configured_directories_stay_and_private_ones_are_hidden(_: &mut Room) {
 
 fn modes_quotas_and_snapshots_apply_to_buckets(_: &mut Room) {
     pytest("protection");
+}
+
+fn commands_cover_the_versions_and_keys_of_a_prefix(_: &mut Room) {
+    pytest("prefixes");
 }
 
 fn storage_classes_transitions_and_the_disk_cache_work(_: &mut Room) {

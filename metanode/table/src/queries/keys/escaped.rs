@@ -5,8 +5,8 @@ use crate::level::ESCAPING_LEVEL;
 use bytes::Bytes;
 use holdfast_common::{InodeId, OrderedMap};
 use holdfast_proto::Wire as _;
-use holdfast_proto::escaping;
-use holdfast_proto::escaping::{DIRECTORY, SEGMENT_BYTES};
+use holdfast_proto::bucket;
+use holdfast_proto::bucket::{ESCAPED, SEGMENT_BYTES};
 use holdfast_proto::meta::{Code, EscapedPath, KeyEntry, KeyPage, Kind, ListKeys};
 use std::cmp::Reverse;
 
@@ -36,12 +36,12 @@ impl Merge<'_> {
     /// After too many absent names it returns one of those, with inode 0.
     fn seek(&mut self, directory: InodeId, stem: &[u8], from: &[u8]) -> Result<Option<(String, InodeId)>, Code> {
         let Some(rest) = from.strip_prefix(stem).or((from < stem).then_some(&[][..])) else { return Ok(None) };
-        let (keys, start) = (self.keys, escaping::encode(&rest[..rest.len().min(SEGMENT_BYTES)]));
+        let (keys, start) = (self.keys, bucket::encode(&rest[..rest.len().min(SEGMENT_BYTES)]));
         self.read.push(directory);
         for (mut name, dentry) in keys.children(directory, start.as_bytes()) {
             // An absent name of this length is a directory's.
             name.extend((dentry.kind == Kind::Unknown && name.len() == 2 * SEGMENT_BYTES).then_some(b'/'));
-            let key = escaping::decode_name(&name).map(|piece| [stem, &piece[..]].concat());
+            let key = bucket::decode_name(&name).map(|piece| [stem, &piece[..]].concat());
             let found = match (key.filter(|key| key.len() <= KEY_BYTES_MAX), dentry.kind) {
                 (Some(key), Kind::Directory) => self.seek(dentry.inode, &key, from)?,
                 (Some(key), Kind::File) if !key.contains(&0) => String::from_utf8(key).ok().zip(Some(dentry.inode)),
@@ -98,7 +98,7 @@ impl Merge<'_> {
 
 impl Keys<'_> {
     pub(super) fn escaped_source(self, op: &ListKeys, key: &[u8], directory: InodeId) -> Option<Source> {
-        let dentry = op.unescapes.then(|| self.view.dentry(directory, DIRECTORY.as_bytes()))??;
+        let dentry = op.unescapes.then(|| self.view.dentry(directory, ESCAPED.as_bytes()))??;
         (dentry.kind == Kind::Directory).then(|| (key.to_vec(), dentry.inode))
     }
 
@@ -107,8 +107,8 @@ impl Keys<'_> {
         page.can_escape = self.view.volume.feature_level() >= ESCAPING_LEVEL;
         let plain: Vec<_> = page.entries.iter().filter_map(|entry| Some(InodeId(entry.attr?.inode))).collect();
         for (depth, directory) in (0_u32..).zip(plain) {
-            if self.view.dentry(directory, DIRECTORY.as_bytes()).is_some() {
-                let entries = self.entries_along(directory, &escaping::names(key, depth as usize));
+            if self.view.dentry(directory, ESCAPED.as_bytes()).is_some() {
+                let entries = self.entries_along(directory, &bucket::escaped_names(key, depth as usize));
                 page.escaped.push(EscapedPath { depth, entries_count: entries.len().try_into().unwrap_or(u32::MAX) });
                 page.entries.extend(entries);
             }

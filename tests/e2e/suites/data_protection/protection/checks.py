@@ -13,7 +13,7 @@ from pathlib import Path, PurePath
 from typing import Any
 from urllib.parse import quote
 
-from support import refused
+from support import Bucket, refused
 
 from model import DEFAULT_SETTINGS, Named
 from tree import TOP, Acl, Node
@@ -143,18 +143,33 @@ def check_snapshot(site: Site, key: Named) -> None:
     check_tree(site.mount / path / ".snapshots" / key[1], site.model.snapshots[key].top, is_root=path == TOP)
 
 
+def version_rows(bucket: Bucket, page_size: int) -> list[dict[str, Any]]:
+    """The entries of a paged listing, which must end, and equal one without pages."""
+    whole, rows = bucket.list_object_versions(), list[dict[str, Any]]()
+    wanted = whole.get("Versions", []) + whole.get("DeleteMarkers", [])
+    for page in bucket.client.get_paginator("list_object_versions").paginate(
+        Bucket=bucket.name, PaginationConfig={"PageSize": page_size}
+    ):
+        rows += page.get("Versions", []) + page.get("DeleteMarkers", [])
+        assert len(rows) <= len(wanted)
+    assert sorted(rows, key=lambda it: "Size" not in it) == wanted
+    return rows
+
+
 def check_objects(site: Site) -> None:
     root, bucket = site.model.root, site.bucket
     files = {path: [node] for path, node in root.walk() if node.is_file}
     wanted = {str(key): files.get(key, []) + root.versions.get(key, []) for key in [*files, *root.versions]}
-    listing = bucket.list_object_versions()
-    markers = Counter(it["Key"] for it in listing.get("DeleteMarkers", []))
+    rows = version_rows(bucket, 7)
+    markers = Counter(it["Key"] for it in rows if "Size" not in it)
     assert markers == Counter({key: nodes.count(None) for key, nodes in wanted.items()})
-    listed = [it for it in listing.get("Versions", []) if not it["Key"].endswith("/")]
+    listed = [it for it in rows if "Size" in it and not it["Key"].endswith("/")]
     versions = [(key, node) for key in sorted(wanted) for node in wanted[key] if node]
     assert [(it["Key"], it["Size"]) for it in listed] == [(key, len(node.data)) for key, node in versions]
+    # A rename through a mount can bring an ID to a key that has it. Only the newest of those can be read.
+    readable = {(it["Key"], it["VersionId"]): it for it in reversed(listed)}
     for row, (key, node) in zip(listed, versions):
-        if node.metadata or root.find(PurePath(key)) is not node:
+        if readable[key, row["VersionId"]] is row and (node.metadata or root.find(PurePath(key)) is not node):
             found = bucket.get_object(Key=key, VersionId=row["VersionId"])
             assert (found["Body"].read(), found["Metadata"]) == (node.data, node.metadata), key
             assert node.etag in (None, found["ETag"]), key

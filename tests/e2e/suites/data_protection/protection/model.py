@@ -2,6 +2,7 @@
 
 import copy
 import stat
+from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import NamedTuple, Self
@@ -160,6 +161,32 @@ class Volume:
         else:
             self.link(path, target.clone())
         self.drop_orphaned_quotas()
+
+    def copy_histories(self, source: Node, top: PurePath, to: PurePath) -> None:
+        """Gives the versions below `top` to the keys below `to` that have none at all."""
+        for key, nodes in copy.deepcopy(source.versions).items():
+            new = to / key.relative_to(top) if key.is_relative_to(top) else None
+            present = new and self.root.find(new)
+            if new and self.bucket.is_versioned and new not in self.root.versions and not (present and present.is_file):
+                self.root.versions[new] = nodes
+                for node in filter(None, nodes):
+                    node.renew()
+
+    def retire_for(self, path: PurePath, target: Node) -> None:
+        """Keeps the objects that the rollback of a directory removes as older versions."""
+        top, wanted = self.root[path], target.nodes()
+        links = Counter(it.identity for it in self.root.links())
+        for below, node in top.walk():
+            new = target.find(below)
+            is_restored = new == node and links[node.identity] == 1 == sum(it is new for it in target.links())
+            if node.etag and node.identity not in wanted and not is_restored:
+                marker = [] if new and new.is_file else [None]
+                self.root.versions[path / below] = [*marker, node, *self.root.versions.get(path / below, [])]
+
+    def doubled_keys(self) -> list[PurePath]:
+        """The keys that have one file as two versions, which a hard link allows."""
+        every = {key: [self.root.find(key), *nodes] for key, nodes in self.root.versions.items()}
+        return [key for key, nodes in every.items() if len({it.identity for it in nodes if it}) < sum(map(bool, nodes))]
 
     def receive(self, base: "Volume", source: "Volume") -> None:
         self.root.become(base.root, source.root)

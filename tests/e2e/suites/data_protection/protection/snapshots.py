@@ -118,6 +118,7 @@ def clone(world: World) -> None:
     path, node = world.pick((path, it) for path, it in top.walk(place) if it.is_file or it.is_directory)
     destination = world.free_path(len(node.links()))
     require(all(len(it.parts) <= DEPTH_MAX + 2 for it, _ in node.walk(destination)))
+    after.copy_histories(top, path.relative_to(place), destination)
     after.link(destination, node.clone())
     words = ["clone", site.at(path), site.at(destination)]
     if after.exceeded_since(site.model):
@@ -161,7 +162,14 @@ def roll_back(world: World) -> None:
     # The command takes the nearest snapshot of that name.
     above = [it for it, other in before.snapshots if other == name and path.is_relative_to(paths[it])]
     require(max(above, key=paths.__getitem__) == identity)
+    is_prefix = path != TOP and before.bucket.is_versioned
+    if is_prefix:
+        after.copy_histories(snapshot.top, path, path)
+        if present:
+            after.retire_for(path, target)
     after.roll_back(path, target)
+    # The command repairs some of these; `test_prefixes.py` covers that.
+    require(not is_prefix or not after.doubled_keys())
     words = ["snapshot", "rollback", site.at(path), name, "--yes"]
     if path == TOP and snapshot.bucket.is_versioned:
         after.bucket = after.bucket._replace(is_versioned=True)
@@ -175,7 +183,12 @@ def roll_back(world: World) -> None:
             before.root[path.parent].mtime_ns = None
         return
     earlier = listed_trash(site)
-    world.complete(site, *words)
+    # A repetition can add versions: those of keys that the first attempt has emptied, and its copies with several names.
+    has_links = len(target.nodes()) < len(target.links())
+    if is_prefix and (has_links or snapshot.top.versions.keys() - before.root.versions.keys()):
+        site.run(*words)
+    else:
+        world.complete(site, *words)
     site.model = after
     note_saved(site, "before-rollback-", (before if present else after).capture(path), is_needed=bool(present))
     note_discarded(site, before, earlier)

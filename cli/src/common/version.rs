@@ -1,0 +1,111 @@
+//! Finds a place in a snapshot of itself, or of a directory above it. Every command that takes a snapshot does so here.
+
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use holdfast_client::NodeKind;
+use holdfast_common::InodeId;
+use holdfast_mirror::{Changes, Diff, hold, snapshots, take_temporary_snapshot};
+use holdfast_proto::volume::Snapshot;
+
+use super::location::{BadArgument, Location};
+use super::place::{Place, Sessions, path_of_snapshot};
+use super::progress::waiting_for_mounts;
+
+pub(crate) const SNAPSHOT: &str =
+    "Snapshot of PATH or of a directory above it; omit it if PATH leads through .snapshots/NAME";
+
+/// A place and a snapshot, as the arguments name them.
+pub(crate) struct Named {
+    /// The live place.
+    pub(crate) at: Location,
+    /// The snapshot's directory, if the path tells it.
+    top: Option<Location>,
+    pub(crate) name: String,
+}
+
+impl Named {
+    /// Takes `PATH NAME` or `DIRECTORY/.snapshots/NAME[/PATH]`.
+    pub(crate) fn of(at: &Location, name: Option<&str>) -> Result<Self> {
+        if let Some(name) = name {
+            return Ok(Self { at: at.clone(), top: None, name: name.to_owned() });
+        }
+        let missing = || {
+            anyhow!("give the name of a snapshot, or a path through .snapshots/NAME")
+                .context(BadArgument(at.text().into()))
+        };
+        let (top, name, at) = at.split_snapshot().ok_or_else(missing)?;
+        Ok(Self { at, top: Some(top), name })
+    }
+
+    /// The snapshot of the nearest directory that has one of this name.
+    pub(crate) async fn find(&self, sessions: &Sessions, place: &Place) -> Result<Version> {
+        let Some(top) = &self.top else { return Version::nearest(place, &self.name).await };
+        let top = sessions.locate(top).await?;
+        let rest = place.name().strip_prefix(top.name()).with_context(|| format!("{place} is not in {top}"))?;
+        let path =
+            holdfast_volume::as_path(if top.name().is_empty() { rest } else { rest.get(1..).unwrap_or_default() });
+        Ok(Version { snapshot: top.snapshot(&self.name).await?, path: path.into() })
+    }
+
+    /// As [`Self::find`], for a directory. The session then holds the snapshot.
+    pub(crate) async fn hold(&self, sessions: &Sessions, place: &Place, purpose: &str) -> Result<Version> {
+        ensure!(place.found.is_none_or(|it| it.kind == NodeKind::Directory), "{place} is not a directory");
+        let found = self.find(sessions, place).await?;
+        hold(&place.fs, &found.snapshot, purpose).await?;
+        Ok(found)
+    }
+}
+
+/// A place at the time of a snapshot. It need not exist there.
+pub(crate) struct Version {
+    pub(crate) snapshot: Snapshot,
+    /// From the snapshot's directory.
+    pub(crate) path: PathBuf,
+}
+
+impl Version {
+    pub(crate) async fn nearest(place: &Place, name: &str) -> Result<Self> {
+        let mut found = Vec::new();
+        for snapshot in snapshots(&place.fs).await? {
+            if snapshot.name == name
+                && let Some(top) = path_of_snapshot(&place.fs, &snapshot).await?
+                && let Some(rest) = holdfast_proto::bucket::key_below(place.name(), top.as_os_str().as_bytes())
+            {
+                let path = if top.as_os_str().is_empty() { rest } else { rest.get(1..).unwrap_or_default() };
+                found.push(Self { snapshot, path: holdfast_volume::as_path(path).into() });
+            }
+        }
+        let nearest = found.into_iter().rev().min_by_key(|it| (it.path_bytes().len(), it.snapshot.is_detached()));
+        nearest
+            .with_context(|| format!("{place} has no snapshot '{name}'; see 'holdfast snapshot list {}'", place.volume))
+    }
+
+    /// The same place now.
+    pub(crate) async fn present(&self, place: &Place) -> Result<Self> {
+        let (directory, path) = match place.found {
+            _ if !self.snapshot.is_detached() => (InodeId(self.snapshot.directory), self.path.clone()),
+            Some(found) => (found.inode, PathBuf::new()),
+            None => (InodeId::ROOT, place.path.clone()),
+        };
+        Ok(Self { snapshot: waiting_for_mounts(Box::pin(take_temporary_snapshot(&place.fs, directory))).await?, path })
+    }
+
+    pub(crate) fn path_bytes(&self) -> &[u8] {
+        self.path.as_os_str().as_bytes()
+    }
+
+    /// The snapshot's directory, as `VOLUME[/PATH]`.
+    pub(crate) fn show_top(&self, place: &Place) -> String {
+        let top = place.path.ancestors().nth(self.path.iter().count());
+        place.show(top.unwrap_or(&place.path))
+    }
+
+    pub(crate) async fn changes_until(&self, later: &Self, place: &Place) -> Result<Changes> {
+        let diff = Diff { fs: &place.fs, base: &self.snapshot, target: &later.snapshot };
+        Box::pin(diff.all_changes(self.path_bytes(), later.path_bytes()))
+            .await
+            .with_context(|| format!("cannot compare {place}"))
+    }
+}

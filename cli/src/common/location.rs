@@ -111,7 +111,7 @@ impl Location {
         let (end, _) = text.match_indices('/').nth(usize::from(has_hosts))?;
         let (volume, key) = (self.with_text(&[&text.as_bytes()[..end]]), &text[end + 1..]);
         let is_odd = key.split('/').any(|name| matches!(name, "" | "." | "..") || name.len() > NAME_BYTES_MAX);
-        (is_odd && matches!(volume.address(), Ok(Address::Volume(_)))).then(|| (volume, key.into()))
+        (is_odd && key != "." && matches!(volume.address(), Ok(Address::Volume(_)))).then(|| (volume, key.into()))
     }
 
     pub(crate) fn address(&self) -> Result<Address> {

@@ -4,8 +4,9 @@ use std::path::Path;
 
 use anyhow::Result;
 use futures::TryStreamExt as _;
+use holdfast_admin::text::counted;
 use holdfast_common::InodeId;
-use holdfast_mirror::bucket::outliers;
+use holdfast_mirror::bucket::{count_overlong, outliers};
 use holdfast_proto::bucket::Role;
 use holdfast_volume::as_path;
 use serde_json::Value;
@@ -49,4 +50,16 @@ pub(crate) fn with_key(mut object: Value, role: &Role) -> Value {
         object["is_older_version"] = matches!(role, Role::Version(_)).into();
     }
     object
+}
+
+/// After a copy to a longer path.
+pub(crate) async fn warn_of_overlong_keys(place: &Place) -> Result<()> {
+    let count = count_overlong(&place.fs, place.name()).await?;
+    if count > 0 {
+        let keys = counted(count as u64, "key");
+        eprintln!(
+            "holdfast: warning: {place} has {keys} of over 1,024 bytes, which S3 does not serve, and whose older versions were left out; use a shorter path"
+        );
+    }
+    Ok(())
 }

@@ -73,6 +73,7 @@ pub(crate) async fn run(
         };
         let is_resumed =
             job::watch(&job, admin.json, cloning).await.with_context(|| format!("cannot clone {from} to {to}"))?;
+        objects::warn_of_overlong_keys(&to).await?;
         let value = job::with_totals(with_path(json!({ "resumed": is_resumed }), "path", &to.path), &job);
         let scope = if is_resumed { ", continuing an earlier attempt; in this run" } else { "" };
         print(admin.json, value, format!("cloned {from} to {to}{scope}: {}", job::summary(&job)))

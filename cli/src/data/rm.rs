@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use holdfast_admin::text::counted;
 use holdfast_client_fuse::questions::Purpose;
 use holdfast_common::InodeId;
-use holdfast_mirror::bucket::{self, Stored, escaped, outliers};
+use holdfast_mirror::bucket::{self, Stored, escaped, is_versioned, outliers};
 use holdfast_proto::bucket::Role;
 use holdfast_proto::volume::Remover;
 use holdfast_volume::trees::{Observer as _, remove};
@@ -18,6 +18,8 @@ use nix::errno::Errno;
 use serde_json::json;
 
 use crate::common::admin::AdminArgs;
+use crate::common::job;
+use crate::common::location::Location;
 use crate::common::place::Place;
 use crate::common::trees::{PATHS, Walks};
 
@@ -66,11 +68,21 @@ pub(crate) async fn run(args: RmArgs) -> Result<ExitCode> {
             args.recursive || !tree.as_ref().is_ok_and(|it| it.top().listed.is_directory),
             "it is a directory; use -r"
         );
+        if let Some(place) =
+            place.filter(|it| it.found.is_some() && Location::from(path.as_os_str().to_owned()).split_key().is_some())
+        {
+            // A repeated command would otherwise remove another key, with all its versions.
+            ensure!(
+                !is_versioned(&place.fs, InodeId::ROOT).await?,
+                "there is no such S3 key; for the path, write :/{place}"
+            );
+        }
         let had_keys = match place {
             Some(place) => Box::pin(remove_outliers(&args, place, path, &walks)).await?,
             None => false,
         };
         match tree {
+            Ok(tree) if had_keys && ends_with_slash(path) && !tree.top().listed.is_directory => Ok(()),
             Ok(tree) => Ok(remove(&*tree, path, &walks).await?),
             Err(_) if args.force || had_keys => Ok(()),
             Err(error) => Err(error),
@@ -87,7 +99,10 @@ pub(crate) async fn run(args: RmArgs) -> Result<ExitCode> {
 async fn remove_outliers(args: &RmArgs, place: &Place, path: &Path, walks: &Walks) -> Result<bool> {
     let (fs, name, mut has_any, mut versions_count) = (&place.fs, place.name(), false, 0);
     let all = if args.keep_versions { escaped(fs, InodeId::ROOT, name) } else { outliers(fs, InodeId::ROOT, name) };
-    let is_named = |it: &Stored| args.recursive || it.role.name(&it.path).len() <= name.len();
+    let is_named = |it: &Stored| match it.role.name(&it.path).len() > name.len() {
+        true => args.recursive,
+        false => !ends_with_slash(path),
+    };
     let remover = Remover { pid: std::process::id(), program: "holdfast".into() };
     let report = |it: &Stored, errno| {
         let rest = it.role.name(&it.path).get(name.len()..).unwrap_or_default();
@@ -101,15 +116,23 @@ async fn remove_outliers(args: &RmArgs, place: &Place, path: &Path, walks: &Walk
                 walks.removed(&|| shown.clone(), false);
             }
             Errno::ENOENT | Errno::ESTALE => {}
+            Errno::EPERM if it.inode.is_directory() => {
+                walks.failed(&shown, &io::Error::other("Object Lock retains a version"))
+            }
             errno => walks.failed(&shown, &errno.into()),
         }
     };
-    bucket::remove(fs, all.try_filter(|it| ready(is_named(it))).boxed(), remover, report).await?;
+    bucket::remove(&job::unlimited(), fs, all.try_filter(|it| ready(is_named(it))).boxed(), remover, report).await?;
     if versions_count > 0 && !args.admin.json {
         walks.clear();
         eprintln!("holdfast: also removed {} of {place}", counted(versions_count, "older version"));
     }
     Ok(has_any)
+}
+
+/// It then does not mean the key of the same name.
+fn ends_with_slash(path: &Path) -> bool {
+    path.as_os_str().as_encoded_bytes().ends_with(b"/")
 }
 
 /// `Path` would drop a final `.`.

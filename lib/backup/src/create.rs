@@ -22,9 +22,8 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, try_join};
 use holdfast_client::FileSystem;
-use holdfast_mirror::names::{find, stat};
+use holdfast_mirror::names::{find, join};
 use holdfast_mirror::{hold, hold_lasting, holds, release, settings, snapshots};
-use holdfast_proto::snapshots::live;
 use holdfast_proto::volume::Snapshot;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -58,7 +57,7 @@ impl<'a> Backup<'a> {
             let Some(output) = tokio::task::spawn_blocking(move || destination.open(&wanted, &counter)).await?? else {
                 return Ok(());
             };
-            let top = describe(self.fs, &stat(self.fs, source.target.top).await?, Place::default()).await?;
+            let top = describe(self.fs, &source.target.attributes(self.fs).await?, Place::default()).await?;
             let (assembler, writer) = Assembler::start(Arc::clone(&source), output, top.clone(), progress);
             let produced = produce(&source, start, top, assembler).boxed_local().await;
             // If the writer has failed, that is the cause.
@@ -69,7 +68,11 @@ impl<'a> Backup<'a> {
     async fn part(&self, snapshot: &Snapshot) -> Result<Part> {
         hold(self.fs, snapshot, "backup create").await?;
         let part = Part::of(self.fs, snapshot, &self.path).await?;
-        if find(self.fs, part.top, STAGING).await?.is_some() { Err(Error::PartialSource) } else { Ok(part) }
+        if find(self.fs, snapshot.root(), &join(&self.path, STAGING)).await?.is_some() {
+            Err(Error::PartialSource)
+        } else {
+            Ok(part)
+        }
     }
 
     async fn source(&self) -> Result<Source> {
@@ -78,9 +81,7 @@ impl<'a> Backup<'a> {
         if base.order() >= self.snapshot.order() {
             return Err(Error::BaseNotOlder);
         }
-        if base.directory != self.snapshot.directory
-            || live(source.base.insert(self.part(base).await?).top) != live(source.target.top)
-        {
+        if !source.target.can_follow(self.fs, source.base.insert(self.part(base).await?)).await? {
             return Err(Error::OtherDirectory);
         }
         Ok(source)
@@ -110,9 +111,9 @@ async fn produce(source: &Arc<Source>, start: Box<Start>, top: Box<Node>, mut as
     assembler.put(Record::End(top)).await.map(drop)
 }
 
-fn identity_of(fs: &FileSystem, Part { snapshot, top, .. }: &Part) -> Identity {
+fn identity_of(fs: &FileSystem, part @ Part { snapshot, .. }: &Part) -> Identity {
     let ((cluster, volume), mut source) = (fs.identity(), [0; 8]);
-    let hash = blake3::hash(format!("{cluster}/{}/{}", volume.0, live(*top).0).as_bytes());
+    let hash = blake3::hash(&[format!("{cluster}/{}/", volume.0).into_bytes(), part.name()].concat());
     source.copy_from_slice(&hash.as_bytes()[..8]);
     Identity { source: u64::from_le_bytes(source), snapshot: snapshot.order(), created_ns: snapshot.created_ns }
 }

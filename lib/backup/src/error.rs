@@ -25,9 +25,11 @@ pub enum Error {
     Write(io::Error),
     #[error("cannot use a temporary file: {0}; set TMPDIR to a directory with free space")]
     Scratch(io::Error),
-    #[error("the directory has both older S3 versions and an entry named '.s3'; remove that, or back up the volume")]
+    #[error(
+        "the directory has both older S3 versions and the '.s3' of another volume; remove that, or use the whole volume"
+    )]
     TwoStores,
-    #[error("the base snapshot is of another directory, or this one has been replaced since; make a full backup")]
+    #[error("the base snapshot is of another directory, or from before the bucket's versioning; make a full backup")]
     OtherDirectory,
     #[error("a task has stopped unexpectedly")]
     Stopped,

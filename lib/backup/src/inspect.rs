@@ -6,6 +6,7 @@ use bytes::Bytes;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_mirror::names::Inode;
+use holdfast_proto::bucket::{Role, escaped_names};
 use holdfast_proto::classes::Preference;
 use holdfast_proto::meta::{Attr, Kind};
 use holdfast_proto::object::{Record, Settings};
@@ -14,6 +15,18 @@ use holdfast_proto::volume::Snapshot;
 use holdfast_proto::volume::query::Subject;
 
 pub(crate) const STORE: &[u8] = holdfast_proto::bucket::STORE.as_bytes();
+
+/// Whether a gateway has made the `.s3` that has this record.
+pub(crate) fn is_store_record(record: Bytes) -> bool {
+    Record::read(record).settings.is_some()
+}
+
+/// The escaped place in the top directory for the file at a path.
+pub(crate) fn escaped_at_top(path: &[u8]) -> Option<Bytes> {
+    let role = Role::of(path, false);
+    let key = if let Role::Escaped(key) = &role { key } else { str::from_utf8(path).ok()? };
+    Some(escaped_names(key, 0).join("/").into())
+}
 
 /// The record of a `.s3` that has only the older versions of a part of a bucket.
 pub(crate) fn store_of_versions(record: Bytes, has_locks: bool) -> Bytes {

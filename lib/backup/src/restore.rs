@@ -48,7 +48,7 @@ pub struct Restore<'a> {
     /// Puts the Object Locks of the restored versions in force, if the volume is then a bucket with Object Lock.
     /// No further archive can be applied while one is.
     pub enforces_locks: bool,
-    /// No archive can follow, so a directory's older versions can move to its bucket.
+    /// No archive can follow, so a directory's older versions can move to its bucket, and no snapshot stays.
     pub is_final: bool,
 }
 
@@ -152,8 +152,7 @@ impl Run<'_> {
             return Ok(());
         }
         if !is_final && bucket::versions(fs, top, b"").try_next().await?.is_some() {
-            let warning =
-                "S3 does not serve the older versions in the target's .s3; to restore them as versions, add '--path .'";
+            let warning = "S3 does not serve the older versions in the target's .s3; for that, restore from files with '--path .'";
             self.warnings.retain(|it| it != warning);
             self.warnings.push(warning.to_owned());
         } else if is_final && bucket::is_versioned(fs, top).await? {
@@ -225,7 +224,7 @@ impl Run<'_> {
     }
 
     async fn finish(&mut self, last: &Start) -> Result<(Pending, bool)> {
-        let Restore { fs, top, enforces_locks, force, .. } = self.target;
+        let Restore { fs, top, enforces_locks, force, is_final, .. } = self.target;
         if self.marks.state().done != Some(last.identity) {
             return Err(Error::Superseded(shown(last.name.as_bytes())));
         }
@@ -240,11 +239,17 @@ impl Run<'_> {
         }
         // A directory must not make an ordinary volume undeletable.
         let enforces = enforces_locks && locks::is_locking_bucket(fs, InodeId::ROOT).await?;
-        let pending = pending_locks(fs, top, enforces).await?;
+        // The backup of a whole volume has the setting if it has locks.
+        let has_none = last.settings.policy.is_some() && !locks::is_locking_bucket(fs, top).await?;
+        let pending = if has_none { Pending::default() } else { pending_locks(fs, top, enforces).await? };
         if let Some(configuration) = self.configuration.as_ref().filter(|_| self.marks.state().begun.is_some()) {
             self.warnings.extend(configuration.apply(last).boxed_local().await?);
         }
-        self.marks.end().await.map(|()| (pending, enforces))
+        self.marks.end().await?;
+        if is_final {
+            self.marks.forget().await?;
+        }
+        Ok((pending, enforces))
     }
 }
 

@@ -5,14 +5,14 @@
 use crate::archive::{Identity, Item, Link, Node, Place, Record, Start};
 use crate::catalog::{Catalog, Id};
 use crate::error::{Error, Result};
-use crate::inspect::{STORE, store_of_versions};
+use crate::inspect::{STORE, escaped_at_top, is_store_record, store_of_versions};
 use bytes::Bytes;
-use holdfast_mirror::names::split;
+use holdfast_mirror::names::{join, split};
 use holdfast_proto::bucket::{Role, escaped_names, history_of, key_below, moved_key};
 use holdfast_proto::meta::Kind;
 use holdfast_proto::volume::{Settings, Span};
-use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::collections::{BTreeSet, VecDeque};
 
 /// The use of one node.
 struct Wanted {
@@ -33,6 +33,7 @@ pub struct Selection {
     nodes_count: u64,
     /// Whether the data of the current node is wanted.
     passes_data: bool,
+    own_keys: BTreeSet<String>,
     /// The last archive's identity, until that has begun.
     awaited: Option<Identity>,
 }
@@ -70,10 +71,22 @@ fn moved(path: &Bytes, role: Role, top: &[u8], has_versions: bool) -> Option<Byt
 
 /// The selected inodes by their new paths, with the directories that those need.
 fn arrange(catalog: &Catalog, name: &Bytes, top: &[u8], has_versions: bool) -> Result<BTreeMap<Bytes, Id>> {
-    let mut all = BTreeMap::new();
-    for (stored, inode) in catalog.covered(name)? {
+    let (mut all, covered) = (BTreeMap::new(), catalog.covered(name)?);
+    let needs_store = has_versions && covered.iter().any(|(path, _)| matches!(Role::of(path, false), Role::Version(_)));
+    let own_store = catalog.locate(&join(top, STORE)).filter(|_| !top.is_empty() && needs_store);
+    if own_store.and_then(|it| catalog.inodes[it].directory.as_ref()?.object.clone()).is_some_and(is_store_record) {
+        return Err(Error::TwoStores);
+    }
+    for (stored, inode) in covered {
         let role = Role::of(&stored, catalog.inodes[inode].kind == Kind::Directory);
-        let Some(path) = moved(&stored, role, top, has_versions) else { continue };
+        let Some(mut path) = moved(&stored, role, top, has_versions) else { continue };
+        // As in a volume's root, such keys must be escaped.
+        if own_store.is_some() && key_below(&stored, &join(top, STORE)).is_some() {
+            let Some(escaped) = escaped_at_top(&path).filter(|_| catalog.inodes[inode].kind == Kind::File) else {
+                continue;
+            };
+            path = escaped;
+        }
         for above in (0..path.len()).filter(|end| path[*end] == b'/').map(|end| path.slice(..end)) {
             if let Entry::Vacant(free) = all.entry(above.clone()) {
                 free.insert(
@@ -96,6 +109,17 @@ impl Selection {
         let mut above = std::iter::successors(Some(name.clone()), |it| (!it.is_empty()).then(|| split(it).0));
         let (top, top_path) = above.find_map(directory).ok_or(Error::Missing)?;
         let all = arrange(catalog, name, &top_path, has_versions)?;
+        let key_of = |(path, _): (Bytes, Id)| match Role::of(&path, false) {
+            Role::Version(key) if has_versions => moved_key(&key, &top_path, b"").is_none().then_some(key),
+            Role::Escaped(key) => (key.as_bytes() == top_path).then_some(key),
+            _ => None,
+        };
+        let own_keys = catalog
+            .covered(name)?
+            .into_iter()
+            .filter(|it| catalog.inodes[it.1].kind == Kind::File)
+            .filter_map(key_of)
+            .collect();
         let (mut head, mut tail) = (VecDeque::from([start_of(last, name, all.contains_key(STORE))]), VecDeque::new());
         let (mut wanted, mut first_paths) = (BTreeMap::new(), BTreeMap::new());
         for (path, inode) in all {
@@ -121,7 +145,12 @@ impl Selection {
         }
         let top = catalog.inodes[top].directory.clone().ok_or(Error::Missing)?;
         tail.push_back(Record::End(Box::new(Node { place: Place::default(), ..*top })));
-        Ok(Self { head, wanted, tail, nodes_count: 0, passes_data: false, awaited: Some(last.identity) })
+        Ok(Self { head, wanted, tail, nodes_count: 0, passes_data: false, own_keys, awaited: Some(last.identity) })
+    }
+
+    /// The keys that name the top itself, and whose versions it therefore lacks.
+    pub fn own_keys(&self) -> impl Iterator<Item = &str> {
+        self.own_keys.iter().map(String::as_str)
     }
 
     fn convert(&mut self, mut node: Box<Node>) -> Option<Box<Node>> {

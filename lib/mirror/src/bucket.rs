@@ -7,13 +7,15 @@ mod histories;
 mod outliers;
 mod removal;
 mod repair;
+mod undeletion;
 
-pub(crate) use self::histories::{Edit, KEYS_MAX, escaped_within, has_key, new_version, retire};
+pub(crate) use self::histories::{KEYS_MAX, escaped_within, has_key, new_version, provide, retire};
 pub use self::histories::{adopt, gather};
-pub use self::outliers::{Listing, Stored, differences, escaped, list, outliers, versions};
+pub use self::outliers::{Listing, Stored, count_overlong, differences, escaped, list, outliers, own_keys, versions};
 pub use self::removal::remove;
 pub(crate) use self::repair::repair;
 pub use self::repair::{Duplicate, check};
+pub use self::undeletion::undelete;
 use crate::error::Result;
 use crate::gateways::STORE;
 use crate::names::{Inode, find};

@@ -1,7 +1,7 @@
 //! Writable copies. Within a volume they share their data.
 
 use crate::apply::{Applier, BOOKMARK_XATTR, Journal, Remote, UNFINISHED_MODE};
-use crate::bucket::{is_served, is_versioned, outliers};
+use crate::bucket::{Stored, escaped_within, is_served, is_versioned, outliers};
 use crate::catalog::{
     hidden_name, require_writable, session, snapshot, snapshots, take_for_clone, take_temporary_snapshot,
 };
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _};
 use holdfast_client::{FileSystem, NewNode, Owner};
 use holdfast_common::InodeId;
-use holdfast_proto::bucket::Role;
+use holdfast_proto::bucket::{Role, escaped_names, moved_key};
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::{Bookmark, Snapshot};
@@ -48,7 +48,8 @@ impl Cloning<'_> {
         let frozen = self.freeze().await?;
         let (applier, hidden) = (Applier::new(job, fs, parent, None).in_bucket().await?, hidden_name(session(fs)?));
         applier.copy(frozen, hidden.clone()).await?;
-        self.copy_outliers(frozen, &hidden).boxed().await?;
+        self.copy_versions(frozen, false).boxed().await?;
+        self.copy_escaped(frozen, &hidden).boxed().await?;
         applier.publish(hidden, Bytes::copy_from_slice(name)).await
     }
 
@@ -76,7 +77,7 @@ impl Cloning<'_> {
         // First, because a copy that has lost its bookmark cannot be continued.
         self.copy_versions(source, true).boxed().await?;
         applier.continue_copy(source, directory, hidden.clone()).await?;
-        copy_escaped(job, fs, snapshot.root(), &self.name_of(source).await?, directory).boxed().await?;
+        self.copy_escaped(source, &hidden).boxed().await?;
         applier.publish(hidden, Bytes::copy_from_slice(name)).await.map(|()| is_resumed)
     }
 
@@ -119,13 +120,20 @@ impl Cloning<'_> {
         Ok(require(fs, take_for_clone(fs, top, parent).await?.root(), &rest).await?.id)
     }
 
-    async fn copy_outliers(self, frozen: InodeId, hidden: &[u8]) -> Result<()> {
-        let Self { job, fs, parent, .. } = self;
-        let copy = require(fs, parent, hidden).await?;
-        if copy.is_directory() {
-            copy_escaped(job, fs, snapshot_of(fs, frozen).await?.root(), &self.name_of(frozen).await?, copy.id).await?;
-        }
-        self.copy_versions(frozen, false).await
+    /// Into the copy if that can have them, and otherwise beside it.
+    async fn copy_escaped(self, frozen: InodeId, hidden: &[u8]) -> Result<()> {
+        let Self { job, fs, parent, name, .. } = self;
+        let (root, from, is_directory) = (
+            snapshot_of(fs, frozen).await?.root(),
+            self.name_of(frozen).await?,
+            stat(fs, frozen).await?.is_directory(),
+        );
+        let place = |it: &Stored| {
+            let key = it.key().filter(|_| it.inode.id != frozen)?;
+            let within = escaped_within(key, &from).filter(|_| is_directory).map(|path| join(hidden, &path));
+            within.or_else(|| Some(escaped_names(&moved_key(key, &from, name)?, 0).join("/").into()))
+        };
+        copy_escaped(job, fs, (root, &from), parent, place).await
     }
 
     /// Only a snapshot of the volume has them.

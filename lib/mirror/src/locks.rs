@@ -66,11 +66,10 @@ pub struct Pending {
     pub until_ms: i64,
 }
 
-/// Finds them in a restored directory and its older versions, if it or its volume is a bucket with Object Lock. With `enforces`, it puts them in force.
+/// Finds them in a restored directory and its older versions. With `enforces`, it puts them in force.
 pub async fn pending_below(fs: &FileSystem, top: InodeId, now_ms: i64, enforces: bool) -> Result<Pending> {
-    let has_locks = is_locking_bucket(fs, top).await? || is_locking_bucket(fs, InodeId::ROOT).await?;
     let (mut pending, name) = (Pending::default(), paths_of(fs, top).await?.pop());
-    let Some(name) = name.filter(|_| has_locks) else { return Ok(pending) };
+    let Some(name) = name else { return Ok(pending) };
     let due = |it: &Stored| {
         let lock = it.inode.object().lock.filter(|it| it.is_in_force(now_ms))?;
         (!it.is_retained && matches!(it.inode.record, Some((_, false)))).then_some((it.inode.id.0, lock.until_ms))

@@ -1,7 +1,7 @@
 //! Copies the older versions and escaped keys of a name out of a snapshot.
 
 use crate::apply::Applier;
-use crate::bucket::{Edit, KEYS_MAX, adopt, escaped, escaped_within, has_key, versions};
+use crate::bucket::{KEYS_MAX, Stored, adopt, escaped, has_key, provide, versions};
 use crate::catalog::{hidden_name, session};
 use crate::error::{Error, Result};
 use crate::gateways::STORE;
@@ -12,20 +12,8 @@ use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _};
 use holdfast_client::FileSystem;
 use holdfast_common::{InodeFlags, InodeId};
-use holdfast_proto::CREATED_INODE;
 use holdfast_proto::bucket::moved_key;
 use holdfast_proto::meta::Attr;
-
-/// The directory at a path. Nobody else may be creating it, except other tasks of this job.
-async fn provide(fs: &FileSystem, top: InodeId, path: &Bytes) -> Result<InodeId> {
-    loop {
-        let mut edit = Edit::new();
-        match edit.make_directory(fs, top, path).await? {
-            (CREATED_INODE, _) => _ = edit.commit(fs).await?,
-            (_, found) => return Ok(found.id),
-        }
-    }
-}
 
 /// Creates the missing directories above a path, as a put would, if the snapshot has nothing else than such directories there.
 /// `from` is the same place in the snapshot.
@@ -46,14 +34,20 @@ pub async fn recreate_parents(fs: &FileSystem, root: InodeId, from: &[u8], path:
     provide(fs, InodeId::ROOT, &parent).await.map(drop)
 }
 
-/// Copies the keys that were escaped above a directory into its copy, unless that has them.
-pub(crate) async fn copy_escaped(job: &Job, fs: &FileSystem, root: InodeId, name: &[u8], copy: InodeId) -> Result<()> {
+/// Copies the keys of a name that were escaped above it, unless they exist. `place` gives the path for a key within `top`.
+pub(crate) async fn copy_escaped(
+    job: &Job,
+    fs: &FileSystem,
+    (root, name): (InodeId, &[u8]),
+    top: InodeId,
+    place: impl Fn(&Stored) -> Option<Bytes>,
+) -> Result<()> {
     let mut all = escaped(fs, root, name);
     while let Some(it) = all.try_next().await? {
-        let Some(path) = it.key().and_then(|key| escaped_within(key, name)) else { continue };
-        if find(fs, copy, &path).await?.is_none() {
+        let Some(path) = place(&it) else { continue };
+        if find(fs, top, &path).await?.is_none() {
             let (above, name) = split(&path);
-            let applier = Applier::new(job, fs, provide(fs, copy, &above).await?, None).in_bucket().await?;
+            let applier = Applier::new(job, fs, provide(fs, top, &above).await?, None).in_bucket().await?;
             applier.copy(it.inode.id, name).await?;
             applier.finish().await?;
         }

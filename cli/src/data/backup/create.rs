@@ -11,15 +11,14 @@ use futures::TryStreamExt as _;
 use holdfast_admin::Admin;
 use holdfast_backup::{Backup, Destination, keep_as_base};
 use holdfast_common::InodeId;
-use holdfast_mirror::bucket::versions;
-use holdfast_mirror::names::find;
+use holdfast_common::checksum::crc32c;
+use holdfast_mirror::bucket::{own_keys, versions};
 use holdfast_process::units::parse_bandwidth;
 use holdfast_proto::control::ShowVolumeRequest;
-use holdfast_proto::snapshots::live;
 use nix::fcntl::{FcntlArg, fcntl};
 use serde_json::json;
 
-use super::report::{paced, summary, watch, with_totals};
+use super::report::{paced, summary, warn_of_own_key, watch, with_totals};
 use crate::common::admin::print;
 use crate::common::location::PlaceArg;
 use crate::common::output::parse_size;
@@ -95,10 +94,10 @@ pub(super) async fn run(sessions: &Sessions, args: CreateArgs, json: bool) -> Re
         );
     }
     // Each directory that is backed up from a common snapshot needs its own base.
-    let hold = match find(fs, snapshot.root(), &path).await?.filter(|_| !path.is_empty()) {
-        Some(top) => format!("{}-{}", args.hold, live(top.id)),
-        None => args.hold,
-    };
+    let hold = if path.is_empty() { args.hold } else { format!("{}-{:08x}", args.hold, crc32c(&path)) };
+    for key in own_keys(fs, snapshot.root(), &path).await? {
+        warn_of_own_key(&key);
+    }
     let backup = Backup { fs, source: place.to_string(), snapshot: &snapshot, path, base: base.as_ref(), async_dirs };
     let done = paced(args.rate);
     watch(&done, json, backup.write(destination, done.clone()))

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_backup::{Archives, Catalog, Progress, Selection, concatenate};
 use holdfast_proto::bucket::Role;
 
-use super::report::watch;
+use super::report::{warn_of_own_key, watch};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct InputArgs {
@@ -21,11 +21,13 @@ pub(crate) struct InputArgs {
 /// An S3 key that the backup has, or else a path as archives name it: without `.`, and without a slash at either end.
 pub(super) fn archived(catalog: &Catalog, path: &Path) -> Bytes {
     let key = Bytes::copy_from_slice(path.as_os_str().as_bytes());
-    if !key.ends_with(b"/") && catalog.list(&key).is_ok() {
-        return key;
-    }
     let names = path.components().filter(|it| !matches!(it, Component::RootDir | Component::CurDir));
-    Bytes::copy_from_slice(PathBuf::from_iter(names).as_os_str().as_bytes())
+    let normal = Bytes::copy_from_slice(PathBuf::from_iter(names).as_os_str().as_bytes());
+    let Some(found) = catalog.list(&key).ok().filter(|_| !normal.is_empty() && !key.ends_with(b"/")) else {
+        return normal;
+    };
+    let is_exact = found.iter().any(|(path, _)| Role::of(path, false).name(path) == key);
+    if is_exact || catalog.list(&normal).is_err() { key } else { normal }
 }
 
 impl InputArgs {
@@ -60,6 +62,8 @@ impl InputArgs {
                 "holdfast: warning: older S3 versions are left out, because the target is not in a versioned bucket"
             );
         }
-        Ok(Selection::of(&catalog, &name, has_versions)?)
+        let selection = Selection::of(&catalog, &name, has_versions)?;
+        selection.own_keys().for_each(warn_of_own_key);
+        Ok(selection)
     }
 }

@@ -42,3 +42,9 @@ pub(super) fn with_totals(mut object: Value, done: &Progress) -> Value {
 pub(super) fn paced(bytes_per_s: Option<u64>) -> Progress {
     bytes_per_s.map(|rate| Progress::limited_by(limited(rate))).unwrap_or_default()
 }
+
+/// Keys become relative to a directory, which leaves no name for these.
+pub(super) fn warn_of_own_key(key: &str) {
+    let shown = crate::common::output::show_path(key.as_ref());
+    eprintln!("holdfast: warning: versions of the S3 key '{shown}' are left out; the directory above has them");
+}

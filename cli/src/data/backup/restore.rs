@@ -128,6 +128,9 @@ pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> R
     };
     let Restored { last, applied_count, mut warnings, locks, is_locked } =
         watch(&done, json, restore.run(archives)).await.with_context(|| format!("cannot restore {place}"))?;
+    if !place.name().is_empty() && last.settings.policy.is_none() {
+        crate::common::objects::warn_of_overlong_keys(&place).await?;
+    }
     warnings.extend(super::lock::remark(&place, locks, is_locked));
     for warning in &warnings {
         eprintln!("holdfast: warning: {warning}");

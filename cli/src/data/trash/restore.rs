@@ -5,19 +5,20 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 use futures::TryStreamExt as _;
 use holdfast_admin::text::counted;
+use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_mirror::bucket::versions;
+use holdfast_mirror::bucket::{is_versioned, undelete, versions};
 use holdfast_volume::trash::{Left, Report, Request, Store};
 use serde_json::json;
 
 use super::scope::{Scope, locate};
 use super::{RestoreArgs, list};
 use crate::common::admin::print;
-use crate::common::confirm;
 use crate::common::output::{shell_quoted, show_time_ns};
 use crate::common::own::OwnPlace;
 use crate::common::place::{Place, Sessions};
 use crate::common::progress::{Progress, bar, waiting_for_mounts};
+use crate::common::{confirm, job};
 
 pub(super) async fn as_administrator(sessions: &Sessions, args: &RestoreArgs, json: bool) -> Result<()> {
     let place = locate(sessions, &args.at.path).await?;
@@ -29,27 +30,42 @@ pub(super) async fn as_administrator(sessions: &Sessions, args: &RestoreArgs, js
         target.parent().await?;
     }
     mention_versions(&place).await;
+    let bucket = is_versioned(&place.fs, InodeId::ROOT).await?.then_some(&place.fs);
     let to = args.to.is_some().then_some(target.path.as_path());
-    Box::pin(run(&Scope::of_volume(&place), to, args, json)).await
+    Box::pin(run(&Scope::of_volume(&place), bucket, to, args, json)).await
 }
 
 pub(super) async fn as_user(place: &OwnPlace, args: &RestoreArgs, json: bool) -> Result<()> {
     let scope = Scope::of_user(place);
-    let Some(to) = &args.to else { return Box::pin(run(&scope, None, args, json)).await };
+    let Some(to) = &args.to else { return Box::pin(run(&scope, None, None, args, json)).await };
     let target = OwnPlace::of(to).await?;
     ensure!(target.channel.top == place.channel.top, "--to must be on the mount at {}", place.channel.top.display());
     if let Some(parent) = target.path.parent() {
         let found = scope.store.find(parent).await?;
         ensure!(found.is_some_and(|it| it.is_directory), "{}: no such directory", scope.show(parent));
     }
-    Box::pin(run(&scope, Some(&target.path), args, json)).await
+    Box::pin(run(&scope, None, Some(&target.path), args, json)).await
 }
 
-async fn run(scope: &Scope<'_, impl Store>, to: Option<&Path>, args: &RestoreArgs, json: bool) -> Result<()> {
+/// `bucket` is the store, if that keeps versions.
+async fn run(
+    scope: &Scope<'_, impl Store>,
+    bucket: Option<&FileSystem>,
+    to: Option<&Path>,
+    args: &RestoreArgs,
+    json: bool,
+) -> Result<()> {
     let top = to.unwrap_or(scope.path);
     let (target, found) = (scope.show(top), scope.store.find(top).await?);
-    let request =
-        Request { store: scope.store, path: scope.path, to, since_ns: args.since_ns, all: args.all, id: args.id };
+    let request = Request {
+        store: scope.store,
+        path: scope.path,
+        to,
+        since_ns: args.since_ns,
+        all: args.all,
+        id: args.id,
+        has_versions: bucket.is_some(),
+    };
     let related = request.related().await?;
     let Some(plan) = request.plan(&related).await? else { bail!(scope.nothing().await?) };
     if plan.is_resumed {
@@ -58,8 +74,8 @@ async fn run(scope: &Scope<'_, impl Store>, to: Option<&Path>, args: &RestoreArg
         let has_only_keys = to.is_none() && !plan.chosen.values().any(|it| it.is_stored_in(scope.path));
         ensure!(has_only_keys || (plan.is_tree && found.is_directory), "{target} exists; give a new name with --to");
         // The last deletion in a directory that exists may be long ago, as it is after a restore.
-        if let Some(since) = plan.chosen.values().map(|it| it.removed_ns).min().map(show_time_ns) {
-            let what = counted(plan.chosen.len() as u64, "item");
+        if let Some(since) = plan.chosen.values().chain(&plan.objects).map(|it| it.removed_ns).min().map(show_time_ns) {
+            let what = counted((plan.chosen.len() + plan.objects.len()) as u64, "item");
             let warning = format!("{target} exists. This adds {what} deleted since {since}.");
             confirm::require(args.yes || request.is_explicit() || (has_only_keys && !found.is_directory), warning)
                 .await?;
@@ -77,12 +93,16 @@ async fn run(scope: &Scope<'_, impl Store>, to: Option<&Path>, args: &RestoreArg
     }
     if args.dry_run {
         lines_of(&plan.left, "would leave").for_each(|line| eprintln!("holdfast: {line}"));
-        let (value, text) = list(scope, plan.chosen.into_values(), json);
+        let (value, text) = list(scope, plan.chosen.into_values().chain(plan.objects), json);
         return print(json, value, text);
     }
     let mut line = Progress::begin(json);
     let progress = move |done, total| line.show(|_| format!("{} restored {done} of {total}", bar(done, total)));
-    let report = request.restore(&plan, progress).await.context("the restore is incomplete, and can be repeated")?;
+    let incomplete = "the restore is incomplete, and can be repeated";
+    let mut report = request.restore(&plan, progress).await.context(incomplete)?;
+    if let Some(fs) = bucket {
+        report.restored_count += Box::pin(undelete(&job::unlimited(), fs, &plan.objects)).await.context(incomplete)?;
+    }
     for path in report.doubtful.iter().map(|path| scope.show(path)) {
         eprintln!(
             "holdfast: warning: {path} stays in the trash; if it existed when the deletion began, restore it by its path before you open its database"
@@ -99,7 +119,7 @@ async fn mention_versions(place: &Place) {
         let (bucket, is_root) = (&place.volume, place.path.as_os_str().is_empty());
         let prefix = if is_root { String::new() } else { format!(" --prefix {}", shell_quoted(&place.path)) };
         eprintln!(
-            "holdfast: warning: objects that were deleted from {place} with S3 versioning are older versions, and are not in the trash. \
+            "holdfast: warning: objects that S3 has deleted from {place} without a version ID are older versions, and are not in the trash. \
              To restore one, remove its delete marker:\n  \
              aws s3api list-object-versions --bucket {bucket}{prefix} --query 'DeleteMarkers[?IsLatest]'\n  \
              aws s3api delete-object --bucket {bucket} --key KEY --version-id ID"

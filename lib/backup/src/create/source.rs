@@ -53,12 +53,17 @@ pub(super) enum Entry {
 }
 
 impl Source {
+    /// The base, unless its top has been removed or replaced since. The archive then removes all of it.
+    fn common_base(&self) -> Option<&Part> {
+        self.base.as_ref().filter(|base| base.top.is_some() && base.top.map(live) == self.target.top.map(live))
+    }
+
     pub(super) fn diff(&self) -> Option<Diff<'_>> {
-        self.base.as_ref().map(|base| Diff { fs: &self.fs, base: &base.snapshot, target: &self.target.snapshot })
+        self.common_base().map(|base| Diff { fs: &self.fs, base: &base.snapshot, target: &self.target.snapshot })
     }
 
     pub(super) async fn base_path(&self, inode: InodeId) -> Result<Option<Bytes>> {
-        match &self.base {
+        match self.common_base() {
             Some(base) => base.path_of(&self.fs, inode).await,
             None => Ok(None),
         }

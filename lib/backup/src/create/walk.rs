@@ -29,12 +29,14 @@ struct Walk<'a> {
 
 pub(super) async fn run(source: &Arc<Source>, entries: Sender<JoinHandle<Result<Entry>>>) -> Result<()> {
     let walk = Walk { source, entries };
-    let Some(diff) = source.diff() else {
-        walk.descend(source.target.top, Place::default()).await?;
-        return walk.compare_gathered(async |visit| walk.read(&visit).await).await;
+    let mut visits = match source.diff() {
+        Some(diff) => walk.detach(diff).await?,
+        None => walk.detach_all().await.map(|()| Queue::default())?,
     };
-    let mut visits = walk.detach(diff).await?;
-    walk.compare_gathered(async |visit| visits.push(&visit)).await?;
+    walk.compare_gathered(&mut visits).await?;
+    if let Some(top) = source.target.top.filter(|_| source.diff().is_none()) {
+        walk.descend(top, Place::default()).await?;
+    }
     while let Some(visit) = visits.pop()? {
         walk.read(&visit).await?;
         if visit.descends {
@@ -66,12 +68,25 @@ impl Walk<'_> {
         Ok(visits)
     }
 
+    async fn detach_all(&self) -> Result<()> {
+        let Some((base, top)) = self.source.base.as_ref().and_then(|base| Some((base, base.top?))) else {
+            return Ok(());
+        };
+        let mut pages = Pages::of(top);
+        while let Some(page) = pages.next(&self.source.fs).await? {
+            for entry in page.into_iter().filter(|it| !base.is_gathered(&it.name)) {
+                self.send_detach(Detach { path: entry.name, is_kept: false }).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn send_detach(&self, detach: Detach) -> Result<()> {
         self.send(tokio::spawn(std::future::ready(Ok(Entry::Complete(Record::Detach(detach)))))).await
     }
 
-    /// Sends the gathered names that were removed, and passes the others on. A file that has changed is replaced.
-    async fn compare_gathered(&self, mut add: impl AsyncFnMut(Visit) -> Result<()>) -> Result<()> {
+    /// Sends the gathered names that were removed, and queues the others. A file that has changed is replaced.
+    async fn compare_gathered(&self, visits: &mut Queue<Visit>) -> Result<()> {
         let Source { fs, target, base } = &**self.source;
         let base = match base {
             Some(base) => base.gathered(fs).await?,
@@ -94,7 +109,7 @@ impl Walk<'_> {
             let anchor = added.as_ref().filter(|_| !stays).map_or(path.clone(), |top| split(top).0);
             let below = path.slice((anchor.len() + usize::from(!anchor.is_empty())).min(path.len())..);
             let gathered = Some(inode.record.unwrap_or_default().0);
-            add(Visit { inode: inode.id.0, place: Place { anchor, below }, descends: false, gathered }).await?;
+            visits.push(&Visit { inode: inode.id.0, place: Place { anchor, below }, descends: false, gathered })?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use super::outliers::{escaped, versions};
 use crate::error::{Error, Result};
 use crate::gateways::STORE;
 use crate::job::Job;
-use crate::names::{Inode, find, join, remove, split, trail};
+use crate::names::{Inode, find, join, paths_of, remove, split, trail};
 use crate::side::below;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -12,7 +12,7 @@ use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::CREATED_INODE;
-use holdfast_proto::bucket::{escaped_names, history_of, key_below, moved_key, name_before};
+use holdfast_proto::bucket::{Role, escaped_names, history_of, key_below, moved_key, name_before};
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{
     Attr, Code, CreateNode, Kind, ListKeys, NameGuard, Protect, Rename, SetRecord, StateGuard, Step, Transact,
@@ -110,6 +110,33 @@ impl Edit {
     }
 }
 
+/// The directory at a path. It is created if it is missing.
+pub(crate) async fn provide(fs: &FileSystem, top: InodeId, path: &Bytes) -> Result<InodeId> {
+    loop {
+        let mut edit = Edit::new();
+        match edit.make_directory(fs, top, path).await? {
+            (CREATED_INODE, _) => _ = edit.commit(fs).await?,
+            (_, found) => return Ok(found.id),
+        }
+    }
+}
+
+/// The name of the newest version in a history; empty if that has none, or does not exist.
+pub(super) async fn newest(fs: &FileSystem, history: InodeId) -> Result<String> {
+    let request = ListKeys { inode: history.0, max_entries: 1, ..ListKeys::default() };
+    let page = if history.0 == 0 { None } else { unless(Code::Stale, fs.list_keys(request).await)? };
+    Ok(page.and_then(|it| it.entries.into_iter().next()).unwrap_or_default().key)
+}
+
+/// The path of a key's current version.
+pub(super) async fn path_of_current(fs: &FileSystem, key: &str, file: InodeId) -> Result<Bytes> {
+    let is_of_key = |path: &Bytes| match Role::of(path, false) {
+        Role::Escaped(own) => own == key,
+        role => role == Role::Plain && path == key,
+    };
+    paths_of(fs, file).await?.into_iter().find(is_of_key).ok_or(Error::Interfered)
+}
+
 /// Makes a current version the newest older one. With an ID in `marker`, a delete marker follows it.
 pub(crate) async fn retire(
     fs: &FileSystem,
@@ -120,17 +147,13 @@ pub(crate) async fn retire(
 ) -> Result<()> {
     let history = Bytes::from(history_of(key).trim_end_matches('/').to_owned());
     for _ in 0..ATTEMPTS_MAX {
-        let (mut edit, mut newest) = (Edit::new(), String::new());
+        let (mut edit, mut top) = (Edit::new(), String::new());
         let (directory, deepest) = edit.make_directory(fs, InodeId::ROOT, &history).await?;
         if directory != CREATED_INODE {
             edit.guard_state(&deepest.attr);
-            let page = unless(
-                Code::Stale,
-                fs.list_keys(ListKeys { inode: directory, max_entries: 1, ..ListKeys::default() }).await,
-            )?;
-            newest = page.and_then(|it| it.entries.into_iter().next()).unwrap_or_default().key;
+            top = newest(fs, deepest.id).await?;
         }
-        let name = name_before(&newest);
+        let name = name_before(&top);
         if !edit.move_entry(fs, path, inode, (directory, name.clone().into())).await? {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
-use holdfast_proto::bucket::{ESCAPED, Role, VERSIONS, encode};
+use holdfast_proto::bucket::{ESCAPED, KEY_BYTES_MAX, Role, VERSIONS, encode};
 use holdfast_proto::meta::{Code, ListKeys};
 use holdfast_proto::snapshots::live;
 use holdfast_volume::unless;
@@ -115,6 +115,26 @@ pub fn escaped<'a>(fs: &'a FileSystem, root: InodeId, name: &[u8]) -> Listing<'a
 pub fn outliers<'a>(fs: &'a FileSystem, root: InodeId, name: &[u8]) -> Listing<'a> {
     let all = [escaped_ranges(name), version_ranges(name)].concat();
     list_all(fs, root, if name.is_empty() { Vec::new() } else { all })
+}
+
+/// Those of the keys `NAME` and `NAME/` that have files outside the name's directory.
+pub async fn own_keys(fs: &FileSystem, root: InodeId, name: &[u8]) -> Result<Vec<String>> {
+    let mut keys = Vec::new();
+    for key in [name.to_vec(), [name, b"/"].concat()].into_iter().filter(|_| !name.is_empty()) {
+        let mut ranges = [escaped_ranges(&key), version_ranges(&key)].concat();
+        ranges.retain(|(directory, prefix)| prefix.ends_with('-') && *directory != join(name, ESCAPED.as_bytes()));
+        if list_all(fs, root, ranges).try_next().await?.is_some() {
+            keys.push(String::from_utf8_lossy(&key).into());
+        }
+    }
+    Ok(keys)
+}
+
+/// The objects in a live directory that S3 does not serve, because their keys are too long.
+pub async fn count_overlong(fs: &FileSystem, name: &[u8]) -> Result<usize> {
+    let is_overlong = |it: &Stored| it.inode.was_put() && it.role.name(&it.path).len() > KEY_BYTES_MAX;
+    let all = list(fs, InodeId::ROOT, Bytes::copy_from_slice(name), String::new());
+    all.try_fold(0, |count, it| std::future::ready(Ok(count + usize::from(is_overlong(&it))))).await
 }
 
 /// The paths at which two listings differ, with the entry of each. Directories differ only in their records.

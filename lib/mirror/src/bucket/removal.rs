@@ -1,9 +1,12 @@
 //! Removes listed versions and escaped keys in batches, and the directories that they leave empty.
 
+use super::histories::{current, new_version, path_of_current, retire};
 use super::outliers::{Listing, Stored};
 use crate::error::{Error, Result};
-use crate::names::{find, split};
+use crate::job::Job;
+use crate::names::{Inode, find, split};
 use crate::side::below;
+use bytes::Bytes;
 use futures::TryStreamExt as _;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
@@ -11,6 +14,7 @@ use holdfast_proto::bucket::VERSIONS;
 use holdfast_proto::volume::{Removal, RemovedName, Remover, Requester};
 
 const BATCH_MAX: usize = 128;
+const EPERM: i32 = 1;
 
 struct Batch<'a, F> {
     fs: &'a FileSystem,
@@ -42,8 +46,16 @@ impl<F: FnMut(&Stored, i32)> Batch<'_, F> {
     }
 }
 
+/// Deletes a key as S3 would, so that it still has a latest version.
+async fn hide(job: &Job, fs: &FileSystem, key: &str) -> Result<()> {
+    let Some(file) = current(fs, key).await?.filter(Inode::was_put) else { return Ok(()) };
+    retire(fs, &path_of_current(fs, key, file.id).await?, file.id, key, Some(new_version(job))).await
+}
+
 /// `report` sees each file, with an errno or 0. The listing must be of the live root.
+/// A history that has a retained version stays whole, is reported once with EPERM, and ends with a delete marker.
 pub async fn remove(
+    job: &Job,
     fs: &FileSystem,
     mut listing: Listing<'_>,
     remover: Remover,
@@ -52,6 +64,7 @@ pub async fn remove(
     let mut batch = Batch { fs, remover, names: Vec::new(), report };
     // The directories above the next entry, each with its parent.
     let mut open = Vec::<(InodeId, Stored)>::new();
+    let mut retained = None::<Bytes>;
     loop {
         let next = listing.try_next().await?;
         while let Some((parent, it)) =
@@ -62,6 +75,14 @@ pub async fn remove(
             }
         }
         let Some(it) = next else { return batch.flush().await };
+        if let Some(key) = it.history().filter(|_| it.is_retained) {
+            hide(job, fs, key).await?;
+            (batch.report)(&it, EPERM);
+            retained = Some(it.path.clone());
+        }
+        if retained.as_ref().is_some_and(|top| below(&it.path, top).is_some()) {
+            continue;
+        }
         let above = split(&it.path).0;
         if open.last().is_none_or(|(_, last)| last.path != above) {
             let Some(parent) = find(fs, InodeId::ROOT, &split(&above).0).await? else { continue };

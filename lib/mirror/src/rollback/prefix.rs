@@ -4,7 +4,7 @@
 //! recreates are new versions.
 
 use super::ledger::Ledger;
-use crate::bucket::{self, escaped, new_version, retire};
+use crate::bucket::{self, Stored, escaped, escaped_within, new_version, retire};
 use crate::catalog::take_temporary_snapshot;
 use crate::error::{Error, Result};
 use crate::gateways::STORE;
@@ -49,7 +49,11 @@ fn key_of(path: &[u8]) -> Option<String> {
 impl Prefix {
     pub(super) async fn of(plan: &Plan<'_>, name: Bytes, target_name: Bytes) -> Result<Self> {
         let (fs, target) = (plan.diff.fs, plan.diff.target);
-        let has_escaped = escaped(fs, target.root(), &target_name).try_next().await?.is_some();
+        let has_escaped = escaped(fs, target.root(), &target_name)
+            .try_filter(|it| std::future::ready(it.key().is_some_and(|key| key.len() > target_name.len())))
+            .try_next()
+            .await?
+            .is_some();
         let (retired, ledger) = (plan.scratch.map(), Mutex::default());
         let mut prefix = Self { name, target_name, retired, histories: None, has_escaped, ledger };
         let Some(store) = find(fs, InodeId::ROOT, STORE).await?.filter(|_| plan.kept.has_versions) else {
@@ -126,7 +130,10 @@ impl Prefix {
 
     /// Must follow the plan.
     pub(super) async fn finish(&self, job: &Job, plan: &Plan<'_>) -> Result<()> {
-        copy_escaped(job, plan.diff.fs, plan.diff.target.root(), &self.target_name, plan.base.top).boxed().await?;
+        let (source, place) = ((plan.diff.target.root(), &self.target_name[..]), |it: &Stored| {
+            escaped_within(it.key()?, &self.target_name)
+        });
+        copy_escaped(job, plan.diff.fs, source, plan.base.top, place).boxed().await?;
         if plan.kept.has_versions {
             plan.updates.each(|inode, pair| self.repair(job, plan, inode, pair).boxed()).await?;
         }

@@ -30,6 +30,8 @@ pub struct Request<'a, S> {
     pub all: bool,
     /// The deletion that ended with this entry.
     pub id: Option<u64>,
+    /// The store is a versioned bucket, and the caller restores [`Plan::objects`].
+    pub has_versions: bool,
 }
 
 /// The entries below the path that stay in the trash.
@@ -46,6 +48,8 @@ pub struct Left {
 pub struct Plan<'a> {
     /// The entries to restore, by their former paths.
     pub chosen: Chosen<'a>,
+    /// The versions that S3 clients have deleted, in the order of their deletion. Several can have one path.
+    pub objects: Vec<&'a Entry>,
     /// The others.
     pub left: Left,
     /// It continues an interrupted restore.
@@ -105,22 +109,35 @@ impl<S: Store> Request<'_, S> {
         let selected =
             if is_resumed { Some((unfinished, BTreeSet::new())) } else { self.select(candidates, unfinished).await? };
         let Some((mut chosen, temporary)) = selected else { return Ok(None) };
+        let (first, last) = (chosen.values().map(|it| it.id).min(), chosen.values().map(|it| it.id).max());
+        // It may have begun with older versions, and with entries that later ones at the same path hide.
+        let start = start_of_deletion(&within[..within.partition_point(|it| Some(it.id) <= first)]).map(|it| it.id);
+        let is_wanted =
+            |it: &Entry| self.since_ns.map_or(self.all || Some(it.id) >= start, |since_ns| it.removed_ns >= since_ns);
+        let left_count = versions.iter().filter(|it| !it.is_by_gateway && !is_wanted(it)).count() as u64;
         if !is_resumed {
             let pids = BTreeSet::from_iter(chosen.values().filter_map(|it| Some(it.remover.as_ref()?.pid)));
-            let is_part = |it: &&Entry| match self.since_ns {
-                Some(since_ns) => it.removed_ns >= since_ns,
-                None => self.all || it.remover.as_ref().is_some_and(|it| pids.contains(&it.pid)),
+            let is_part = |it: &&Entry| match &it.remover {
+                _ if self.all || self.since_ns.is_some() => is_wanted(it),
+                Some(remover) => pids.contains(&remover.pid) || (is_wanted(it) && Some(it.id) < last),
+                None => false,
             };
             chosen.extend(latest(&Vec::from_iter(versions.into_iter().filter(is_part))));
         }
-        let ids = BTreeSet::from_iter(chosen.values().map(|it| it.id));
+        let is_object = |it: &&Entry| it.is_by_gateway && !it.is_directory && is_wanted(it);
+        let replays = self.has_versions && self.to.is_none() && self.id.is_none();
+        let objects = Vec::from_iter(within.iter().copied().filter(|_| replays).filter(is_object));
+        let ids = BTreeSet::from_iter(chosen.values().chain(&objects).map(|it| it.id));
+        chosen.retain(|_, it| !(replays && is_object(it)));
         if let Some(&file) = chosen.get(self.path).filter(|it| !it.is_directory && !self.all && self.id.is_none()) {
             let journals = Journals::beside(&file.path, related).of(self.store, &chosen).await?;
             chosen.extend(journals.into_iter().map(|it| (it.path.as_path(), it)));
         }
         let purged_ns = self.store.summary().await?.purged_ns;
+        let left = Left::count(&below, &ids, &temporary);
         Ok(Some(Plan {
-            left: Left::count(&below, &ids, &temporary),
+            left: Left { earlier_count: left.earlier_count + left_count, ..left },
+            objects,
             is_resumed,
             is_tree: candidates.last().is_some_and(|it| it.is_directory || it.path != self.path),
             may_be_incomplete: chosen.values().any(|it| it.is_directory)

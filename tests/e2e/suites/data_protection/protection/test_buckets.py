@@ -101,10 +101,8 @@ class Run:
         to, archive = self.destination(name), self.world.directory / self.world.unique("archive")
         source, path = self.world.pick([(self.site.name, name), (self.at(name), ".")])
         self.site.run("backup", "create", source, snapshot, "--output", archive)
-        self.world.complete(self.site, "backup", "restore", self.at(to), archive, "--path", path)
+        self.world.complete(self.site, "backup", "restore", self.at(to), archive, "--path", path, if_done="not empty")
         self.model.clone(past, name, to, keeps_locks=True)
-        for row in self.site.ask("snapshot", "list", self.at(to)):
-            self.site.run("snapshot", "delete", self.at(to), row["name"], "--yes", "--force")
         self.discard(to)
 
     def remove(self, name: str) -> dict[str, list[Version]]:

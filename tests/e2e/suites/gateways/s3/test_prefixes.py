@@ -112,8 +112,8 @@ def test_a_rollback_keeps_retained_versions_and_locks_no_copy(cluster):
         with refused("AccessDenied"):
             bucket.delete_object(Key="dir/doc", VersionId=version)
     ended = cluster.run("rm", "-r", f":/{bucket.name}/dir")
-    assert ended.returncode == 1 and b"dir/sub/new" in ended.stderr
-    assert len(bucket.list_object_versions()["Versions"]) == 3
+    assert ended.returncode == 1 and b"dir/sub/new': Object Lock retains" in ended.stderr
+    assert histories(bucket) == wanted | {"doc": [None, *wanted["doc"]]}
 
 
 def test_a_rollback_counts_older_versions_against_the_quota(cluster, bucket):
@@ -217,6 +217,60 @@ def test_du_counts_versions_under_their_keys(cluster, filled):
     assert (whole[""], whole["/other"]) == (9 * each, each)
 
 
+@pytest.mark.parametrize("options", [[], ["--all"]])
+def test_the_trash_undoes_a_purge_by_an_s3_client(cluster, filled, options):
+    cluster.ask("volume", "set", filled.name, "--trash", "1d")
+    filled.put("dir/gone", b"third")
+    filled.delete_object(Key="dir/doc")
+    wanted, listing = histories(filled), filled.list_object_versions(Prefix="dir/")
+    rows = sorted(listing["DeleteMarkers"] + listing["Versions"], key=lambda it: not it["IsLatest"])
+    for row in rows:
+        filled.delete_object(Key=row["Key"], VersionId=row["VersionId"])
+    assert histories(filled) == {}
+    cluster.ask("trash", "restore", f"{filled.name}/dir", *options)
+    assert histories(filled) == wanted
+
+
+def test_the_trash_undoes_two_attempts_of_a_removal(cluster, filled):
+    cluster.ask("volume", "set", filled.name, "--trash", "1d")
+    for path in ["dir/gone", "dir"]:
+        cluster.ask("rm", "-r", f":/{filled.name}/{path}")
+    cluster.ask("trash", "restore", f"{filled.name}/dir")
+    assert histories(filled) == FILLED
+
+
+def test_an_object_and_the_prefix_of_its_name(cluster, bucket, tmp_path):
+    enable_versioning(bucket)
+    for key in ["a", "a/b", "c/d", "c"] * 2:
+        bucket.put(key, key.encode())
+    for name in "ac":
+        cluster.ask("clone", f"{bucket.name}/{name}", f"{bucket.name}/x{name}")
+        assert histories(bucket, f"x{name}") == histories(bucket, name)
+        cluster.ask("rm", "-r", f":/{bucket.name}/x{name}/")
+        assert histories(bucket, f"x{name}") == {"": [name.encode()] * 2}
+    cluster.ask("snapshot", "create", bucket.name, "monday")
+    assert b"the S3 key 'c' are left out" in cluster.run("backup", "create", f"{bucket.name}/c", "monday").stderr
+    cluster.ask("backup", "create", bucket.name, "monday", "--output", tmp_path / "all")
+    assert (
+        b"key 'c' are" in cluster.run("backup", "restore", f"{bucket.name}/y", tmp_path / "all", "--path", "c").stderr
+    )
+    assert b"no such S3 key" in cluster.run("rm", f":/{bucket.name}/c//d").stderr
+    bucket.put("c/" + "k/" * 500 + "k")
+    assert b"1 key of over 1,024" in cluster.run("clone", f"{bucket.name}/c", f"{bucket.name}/{'z' * 50}").stderr
+
+
+def test_a_restored_prefix_can_be_locked_in_any_volume(cluster, bucket, tmp_path):
+    source = Bucket(bucket.client, f"{bucket.name}-held")
+    source.create_bucket(ObjectLockEnabledForBucket=True)
+    source.put("dir/doc", b"held", ObjectLockLegalHoldStatus="ON")
+    cluster.ask("snapshot", "create", source.name, "monday")
+    cluster.ask("backup", "create", f"{source.name}/dir", "monday", "--output", tmp_path / "dir")
+    assert "backup lock" in cluster.ask("backup", "restore", f"{bucket.name}/dir", tmp_path / "dir")["warnings"][0]
+    assert cluster.ask("backup", "lock", f"{bucket.name}/dir", "--yes") == {"locked": 1}
+    with refused("AccessDenied"):
+        bucket.delete_object(Key="dir/doc")
+
+
 def test_a_diff_names_keys(cluster, filled):
     name = filled.name
     filled.put("dir//odd", b"third")
@@ -241,6 +295,9 @@ def test_the_backups_of_a_prefix_have_its_versions(cluster, filled, tmp_path):
         lambda: None,
         lambda: (filled.put("dir//odd", b"third"), filled.delete_object(Key="dir/stray"), filled.put("dir/new")),
         lambda: cluster.ask("rm", "-r", f":/{name}/dir/sub", f":/{name}/dir/gone", f":/{name}/dir//odd"),
+        lambda: [filled.put(key, b"third") for key in ["dir/.s3/k", "dir/./dot"] * 2],
+        lambda: [filled.delete_object(Key=key) for key in filled.names(Prefix="dir/")],
+        lambda: [filled.put(key, b"fourth") for key in ["dir/doc", "dir/.s3/k", "dir/./dot"]],
         lambda: filled.put_bucket_versioning(VersioningConfiguration={"Status": "Suspended"}),
     ]
     archives = []
@@ -257,6 +314,10 @@ def test_the_backups_of_a_prefix_have_its_versions(cluster, filled, tmp_path):
         target.get_bucket_tagging()
     cluster.ask("backup", "restore", f"{name}/copy", *archives, "--path", ".")
     assert histories(filled, "copy/") == histories(filled)
+    cluster.ask("backup", "create", name, f"s{len(changes) - 1}", "--output", tmp_path / "all")
+    cluster.ask("backup", "restore", f"{name}/second", tmp_path / "all", "--path", "dir")
+    assert histories(filled, "second/") == histories(filled)
+    assert cluster.ask("snapshot", "list", f"{name}/second") == []
     subprocess.run(["tar", "-tf", archives[0]], check=True, capture_output=True)
 
 

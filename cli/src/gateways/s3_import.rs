@@ -10,7 +10,7 @@ use holdfast_erasure::CodeMode;
 use holdfast_host::job::{limited, observed};
 use holdfast_process::signals::Signals;
 use holdfast_process::units::parse_bandwidth;
-use holdfast_s3::import::{Importer, Options, Pace, Problem, Report, Signer, SourceUrl};
+use holdfast_s3::import::{Importer, Options, Pace, Problem, Removal, Report, Signer, SourceUrl};
 use holdfast_volume::{MountIdentity, Opener, SessionKind};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -39,6 +39,7 @@ const USERS_NOTE: &str =
 /// Shown for every source, because a proxy can conceal that it is MinIO.
 const HIDDEN_NOTE: &str =
     "MinIO does not list a key such as a/b while an object a exists; to import such keys from it, use --minio-drive";
+const BUCKETS_NOTE: &str = "only the buckets that the source lists to this key are covered";
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct ImportArgs {
@@ -55,7 +56,7 @@ pub(crate) struct ImportArgs {
     /// Import into a volume that has other files; the bucket's keys, policy and lifecycle rules then apply to them
     #[arg(long)]
     merge: bool,
-    /// Delete the objects, versions and settings that the source does not have, and replace newer ones
+    /// Delete the objects, versions, tags and settings that the source does not have, and replace changed ones
     #[arg(long)]
     delete: bool,
     /// Do not compare the tags and retention of versions that were imported before
@@ -103,6 +104,7 @@ impl ImportArgs {
     fn options(&self) -> Options {
         Options {
             jobs: self.jobs,
+            rate: self.rate,
             is_dry_run: self.dry_run,
             deletes: self.delete,
             is_quick: self.quick,
@@ -152,11 +154,14 @@ fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() }).collect()
 }
 
+fn subject(bucket: &str, key: Option<&String>, version_id: Option<&String>) -> String {
+    let key = key.map(|key| format!("/{key}")).unwrap_or_default();
+    let version = version_id.filter(|id| *id != "null").map(|id| format!(" (version {id})")).unwrap_or_default();
+    printable(&format!("{bucket}{key}{version}"))
+}
+
 fn warning(bucket: &str, Problem { key, version_id, message }: &Problem) -> String {
-    let key = key.as_ref().map(|key| format!("/{key}")).unwrap_or_default();
-    let version =
-        version_id.as_ref().filter(|id| *id != "null").map(|id| format!(" (version {id})")).unwrap_or_default();
-    printable(&format!("holdfast: warning: {bucket}{key}{version}: {message}"))
+    format!("holdfast: warning: {}: {}", subject(bucket, key.as_ref(), version_id.as_ref()), printable(message))
 }
 
 pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
@@ -206,12 +211,19 @@ pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
         observed(importer.import(bucket, opener, Arc::clone(&report), stop), || line.lock().show(|_| summary())).await;
         line.lock().clear();
         if !admin.json {
+            for Removal { key, version_id, is_replaced } in &report.removals() {
+                let verb = if *is_replaced { "replace" } else { "delete" };
+                print(false, (), format!("would {verb} {}", subject(bucket, Some(key), Some(version_id))))?;
+            }
             print(false, (), summary())?;
         }
         let mut result = json!(report.totals());
         (result["bucket"], result["volume"], result["problems"]) =
             (json!(bucket), json!(volume), json!(report.problems()));
         (result["settings"], result["notes"]) = (json!(report.settings()), json!(report.notes()));
+        if args.dry_run {
+            result["removals"] = json!(report.removals());
+        }
         report.notes().iter().for_each(|note| eprintln!("holdfast: warning: {note}"));
         results.push(result);
         problems_count += report.totals().problems_count;
@@ -219,7 +231,9 @@ pub(super) async fn run(args: &ImportArgs, admin: &AdminArgs) -> Result<()> {
             break;
         }
     }
-    let notes: Vec<_> = [USERS_NOTE].into_iter().chain(args.minio_drive.is_none().then_some(HIDDEN_NOTE)).collect();
+    let mut notes = vec![USERS_NOTE];
+    notes.extend(args.minio_drive.is_none().then_some(HIDDEN_NOTE));
+    notes.extend(args.url.bucket().is_none().then_some(BUCKETS_NOTE));
     for note in &notes {
         eprintln!("holdfast: note: {note}");
     }

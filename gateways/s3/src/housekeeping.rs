@@ -15,7 +15,7 @@ use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_proto::duties::{Duty, PassState};
 use holdfast_proto::meta::Event;
 use holdfast_proto::volume::Mode;
-use s3s::StdError;
+use s3s::{S3ErrorCode, StdError};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
@@ -203,7 +203,12 @@ async fn sweep_or_report(periodic: &mut Periodic, gateway: &Gateway, name: &str)
 async fn sweep(gateway: &Gateway, name: &str, has_failed: bool) -> Result<PassState, StdError> {
     let has_work =
         |bucket: &Arc<Bucket>| bucket.known_settings().directory.is_some() && !bucket.known_settings().stored.is_sealed;
-    let Some(bucket) = gateway.bucket(name).await?.filter(has_work) else {
+    let found = match gateway.bucket(name).await {
+        // A volume whose `.s3` belongs to its users has no rules.
+        Err(failure) if failure.is(&S3ErrorCode::InvalidBucketState) => None,
+        found => found?,
+    };
+    let Some(bucket) = found.filter(has_work) else {
         gateway.duties.remove(EVENTS.on_volume(name));
         return Ok(PassState::Idle);
     };

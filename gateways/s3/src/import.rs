@@ -24,7 +24,7 @@ pub use client::SourceUrl;
 pub use error::Error;
 pub use holdfast_security::sigv4::Signer;
 pub use listing::count_keys;
-pub use report::{Problem, Report, Totals};
+pub use report::{Problem, Removal, Report, Totals};
 
 use holdfast_common::OrderedSet;
 use std::path::PathBuf;
@@ -55,6 +55,8 @@ pub type Pace = Arc<dyn Fn(u32) -> BoxFuture<'static, ()> + Send + Sync>;
 pub struct Options {
     /// Versions that are transferred at once; at least 1.
     pub jobs: u16,
+    /// The bytes per second that the [`Pace`] admits, if it has a limit.
+    pub rate: Option<u64>,
     /// Changes nothing, and reads no object's data.
     pub is_dry_run: bool,
     /// Changes nothing, and reports each difference as a problem.
@@ -96,6 +98,7 @@ struct Run {
     client: Arc<Client>,
     options: Options,
     pace: Pace,
+    window: download::Window,
     report: Arc<Report>,
     /// The bucket's name at the source.
     source: String,
@@ -159,7 +162,11 @@ impl Importer {
                 if let Some(bucket) = run.bucket.as_ref().filter(|_| !run.options.is_dry_run) {
                     Box::pin(verification::compare(&run, bucket)).await?;
                 }
-                Box::pin(documents.install_last(&run, &mut ledger)).await
+                Box::pin(documents.install_last(&run, &mut ledger)).await?;
+                if run.options.is_dry_run && run.bucket.is_some() {
+                    target::check_quota(&Box::pin(self.admin.volume(&run.volume)).await?, &report)?;
+                }
+                Ok::<_, Error>(())
             });
             tokio::select! {
                 outcome = work => outcome.unwrap_or_else(|error| report.problem(None, None, error)),
@@ -198,6 +205,7 @@ impl Importer {
         }
         let run = Run {
             client: Arc::clone(&self.client),
+            window: download::Window::new(options.rate),
             options,
             pace: Arc::clone(&self.pace),
             report: Arc::clone(report),

@@ -5,6 +5,7 @@ use holdfast_client::tree::File;
 use holdfast_proto::Wire as _;
 use holdfast_proto::object::Record;
 use hyper::StatusCode;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::client::{Request, Response};
 use super::digest::{Digest, stated_checksum};
@@ -17,6 +18,26 @@ use crate::settings::encryption;
 use crate::store::{Bucket, Path};
 
 const PARTS_MAX: usize = 10_000;
+/// The most that a source can send ahead of the reader of a connection.
+const BUFFERED_BYTES_MAX: u32 = 4 << 20;
+
+/// Limits the open transfers to one second of the rate. Slow reading alone cannot, since each connection fills its buffers.
+pub(super) struct Window {
+    bytes: Semaphore,
+    size_bytes: u32,
+}
+
+impl Window {
+    pub(super) fn new(rate: Option<u64>) -> Self {
+        let size_bytes = rate.filter(|it| *it > 0).and_then(|it| it.try_into().ok()).unwrap_or(u32::MAX);
+        Self { bytes: Semaphore::new(size_bytes as usize), size_bytes }
+    }
+
+    async fn enter(&self, object_bytes: u64) -> SemaphorePermit<'_> {
+        let weight = u32::try_from(object_bytes).unwrap_or(u32::MAX).min(BUFFERED_BYTES_MAX).min(self.size_bytes);
+        self.bytes.acquire_many(weight).await.expect("the semaphore is never closed")
+    }
+}
 
 pub(super) struct Staged {
     pub(super) file: File,
@@ -85,6 +106,7 @@ async fn receive<'a>(
 async fn download(run: &Run, bucket: &Bucket, path: &Path, version: &Version) -> Result<Staged> {
     let request = run.object(&path.key, &version.id);
     let sizes = part_sizes(run, &request, version).await?;
+    let transfer = run.window.enter(version.size_bytes).await;
     let mut response = run.client.send(&request.clone().header("x-amz-checksum-mode", "ENABLED".into())).await?;
     let headers = std::mem::take(&mut response.headers);
     let (record, class) = Box::pin(metadata::describe(run, &path.key, version, &headers, false)).await?;
@@ -96,6 +118,7 @@ async fn download(run: &Run, bucket: &Bucket, path: &Path, version: &Version) ->
     let is_md5 = !sizes.is_empty() || hex::decode(&version.etag).is_ok_and(|it| it.len() == 16);
     let mut digest = Box::new(Digest::new(sizes, stated.clone()));
     Box::pin(receive(run, (&request, response), version, &file, &mut digest)).await?;
+    drop(transfer);
     let Record { etag, checksum, part_sizes, part_checksums, .. } = digest.finish();
     if checksum.as_ref().map(|it| &it.value) != stated.as_ref().map(|it| &it.value) {
         return Err(Error::Checksum);

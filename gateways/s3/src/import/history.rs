@@ -5,8 +5,8 @@ use holdfast_proto::object::Record;
 
 use super::error::Result;
 use super::listing::{NULL, VERSIONS_MAX, Version};
-use super::plan::{Plan, merge_locks, plan};
-use super::{Run, download, metadata};
+use super::plan::{Plan, Yielding, merge_locks, plan};
+use super::{Removal, Run, download, metadata};
 use crate::error::require;
 use crate::store::{Bucket, Edit, Entry, History, now_ms};
 
@@ -39,8 +39,11 @@ pub(super) fn import<'a>(run: &'a Run, key: &'a str, listed: &'a [Version]) -> B
             (comparison, history) = Comparison::new(run, key, listed).await?;
         }
         for position in &comparison.plan.conflicts {
-            let message = "the volume has a newer object; --delete replaces it";
+            let message = "the volume has a newer object or an edited file; --delete replaces it";
             run.report.problem(Some(key), Some(&listed[*position].id), message);
+        }
+        if comparison.plan.is_superseded {
+            run.report.problem(Some(key), None, "the volume has a newer version than the source; --delete removes it");
         }
         for index in &comparison.plan.retained {
             let message = "the source does not have this version, but the volume retains it by Object Lock";
@@ -69,7 +72,12 @@ impl<'a> Comparison<'a> {
         if let Some(folder) = stored.first_mut().filter(|it| it.is_directory()) {
             folder.attr.mtime_ns = if is_folder(key, listed) { listed[0].time_ns } else { i64::MIN };
         }
-        Ok((Self { run, key, listed, plan: plan(listed, &stored, deletes(run, listed), now_ms()), stored }, history))
+        let yielding = match (deletes(run, listed), run.options.merges) {
+            (true, _) => Yielding::All,
+            (false, true) => Yielding::Files,
+            (false, false) => Yielding::Objects,
+        };
+        Ok((Self { run, key, listed, plan: plan(listed, &stored, yielding, now_ms()), stored }, history))
     }
 
     fn batch_size(&self) -> usize {
@@ -107,9 +115,20 @@ impl<'a> Comparison<'a> {
         if version.is_marker || self.run.options.is_quick {
             return Ok(false);
         }
-        let Record { headers, tags, lock, .. } =
+        let Record { mut headers, mut tags, lock, .. } =
             Box::pin(metadata::inspect(self.run, self.key, version, !entry.record.tags.is_empty())).await?;
-        let record = Record { headers, tags, lock: merge_locks(lock, entry.record.lock), ..entry.record.clone() };
+        // They cannot change on either side, but SeaweedFS states different content types for GET and HEAD.
+        if entry.record.lock.is_some_and(|it| it.is_in_force(now_ms())) {
+            headers.clone_from(&entry.record.headers);
+        }
+        let deletes = self.run.options.deletes;
+        if !deletes && entry.record.tags.iter().any(|own| tags.iter().all(|it| it.key != own.key)) {
+            let message = "the volume has tags that the source does not have; --delete replaces them";
+            self.run.report.problem(Some(self.key), Some(&version.id), message);
+            tags.clone_from(&entry.record.tags);
+        }
+        let record =
+            Record { headers, tags, lock: merge_locks(lock, entry.record.lock, deletes), ..entry.record.clone() };
         if record.lock != lock {
             let message = "the volume keeps a retention or legal hold that the source does not have";
             self.run.report.problem(Some(self.key), Some(&version.id), message);
@@ -130,6 +149,10 @@ impl<'a> Comparison<'a> {
             }
             return Ok(());
         }
+        for (entry, is_replaced) in self.removals() {
+            let removal = Removal { key: self.key.to_owned(), version_id: entry.version().to_owned(), is_replaced };
+            self.run.report.removal(removal, entry.attr.size_bytes);
+        }
         for batch in self.plan.copies.chunks(self.batch_size()) {
             let checks: Vec<_> =
                 batch.iter().map(|it| metadata::inspect(self.run, self.key, &self.listed[it.0], false)).collect();
@@ -144,12 +167,17 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// The edits that make room for the copies.
+    /// The stored versions that go, and whether each is replaced.
+    fn removals(&self) -> impl Iterator<Item = (&Entry, bool)> {
+        let deleted = self.plan.extra.iter().filter(|_| deletes(self.run, self.listed));
+        let replaced = self.plan.replaced.iter().map(|it| (&self.stored[it.1], true));
+        deleted.map(|index| (&self.stored[*index], false)).chain(replaced)
+    }
+
+    /// The edits that free the places of the copies.
     fn preparations(&self) -> Vec<Edit<'_>> {
-        let Plan { extra, replaced, moves, .. } = &self.plan;
-        let removed = extra.iter().filter(|_| deletes(self.run, self.listed)).chain(replaced.iter().map(|it| &it.1));
-        let moves = moves.iter().map(|(index, slot)| Edit::Move(&self.stored[*index], *slot));
-        removed.map(|index| Edit::Remove(&self.stored[*index])).chain(moves).collect()
+        let moves = self.plan.moves.iter().map(|(index, slot)| Edit::Move(&self.stored[*index], *slot));
+        self.removals().map(|(entry, _)| Edit::Remove(entry)).chain(moves).collect()
     }
 
     /// Nothing is removed before the first batch has arrived. That has the replacements and the latest version.

@@ -14,6 +14,9 @@ use crate::api::metadata::{OBJECT_TAGS_MAX, stored_headers, stored_tags};
 use crate::guard::header;
 use crate::settings::{encryption, lock};
 
+const SEAWEEDFS_NOTE: &str = "SeaweedFS does not list keys below a directory named .uploads or *.versions, nor a key such as a that \
+                              was written before a/b; such keys are not imported";
+
 /// A record with the facts of the listing.
 pub(super) fn identity(version: &Version) -> Record {
     Record {
@@ -93,6 +96,9 @@ pub(super) async fn describe(
     had_tags: bool,
 ) -> Result<(Record, Option<u32>)> {
     check_identity(version, headers)?;
+    if header(headers, "server").is_some_and(|it| it.starts_with("SeaweedFS")) {
+        run.report.note(SEAWEEDFS_NOTE.into());
+    }
     if headers.contains_key(encryption::HEADER) && !(run.is_encrypted || run.options.decrypts) {
         return Err(Error::Encrypted);
     }

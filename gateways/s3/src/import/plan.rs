@@ -20,12 +20,25 @@ pub(super) struct Plan {
     pub(super) replaced: Vec<(usize, usize)>,
     /// Listed and stored versions with the same contents.
     pub(super) equal: Vec<(usize, usize)>,
-    /// Listed versions whose ID belongs to newer contents in the volume.
+    /// Whether an extra version stays the latest, so that the key is served differently.
+    pub(super) is_superseded: bool,
+    /// Listed versions whose ID belongs to newer or edited contents in the volume.
     pub(super) conflicts: Vec<usize>,
     /// Stored versions, in an order in which each finds its place free.
     pub(super) moves: Vec<(usize, Slot)>,
     /// Listed versions, replacements first.
     pub(super) copies: Vec<(usize, Slot)>,
+}
+
+/// The stored versions that give way to the source.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Yielding {
+    /// Older objects that no mount has written.
+    Objects,
+    /// Older objects and files.
+    Files,
+    /// All that are not retained, even if nothing replaces them.
+    All,
 }
 
 /// A version of the resulting history.
@@ -35,8 +48,9 @@ enum Item {
     Stored(usize),
 }
 
-/// Both lists have the newest version first. With `deletes`, the source prevails over the volume.
-pub(super) fn plan(listed: &[Version], stored: &[Entry], deletes: bool, now_ms: i64) -> Plan {
+/// Both lists have the newest version first.
+pub(super) fn plan(listed: &[Version], stored: &[Entry], yielding: Yielding, now_ms: i64) -> Plan {
+    let deletes = yielding == Yielding::All;
     let mut missing: OrderedMap<&str, usize> = listed.iter().map(|it| &*it.id).zip(0..).collect();
     let (mut plan, mut kept) = (Plan::default(), Vec::<(usize, Option<usize>)>::new());
     for (index, entry) in stored.iter().enumerate() {
@@ -49,13 +63,16 @@ pub(super) fn plan(listed: &[Version], stored: &[Entry], deletes: bool, now_ms: 
         let (it, time_ns) = (&listed[position], entry.attr.mtime_ns);
         // An earlier run has taken another version for the latest.
         let is_buried = position == 0 && kept.iter().any(|(_, position)| position.is_some());
-        if it.matches(entry) && it.time_ns == time_ns && (!is_buried || is_retained) {
+        // A mount can give a file any time.
+        let may_yield = yielding == Yielding::Files || entry.was_put() || entry.is_directory();
+        // SeaweedFS changes the time of a version with its retention.
+        if it.matches(entry) && (is_retained || (it.time_ns == time_ns && !is_buried)) {
             plan.equal.push((position, index));
             kept.push((index, Some(position)));
         } else if is_retained {
             plan.retained.push(index);
             kept.push((index, None));
-        } else if deletes || it.time_ns >= time_ns {
+        } else if deletes || (may_yield && it.time_ns >= time_ns) {
             plan.replaced.push((position, index));
             missing.insert(&it.id, position);
         } else {
@@ -73,6 +90,10 @@ pub(super) fn plan(listed: &[Version], stored: &[Entry], deletes: bool, now_ms: 
         items.push(Item::Stored(index));
     }
     items.extend(missing.map(Item::Missing));
+    if let (Some(latest), Some(Item::Stored(index))) = (listed.first(), items.first()) {
+        let is_deleted = latest.is_marker && stored[*index].record.is_delete_marker;
+        plan.is_superseded = latest.is_latest && !is_deleted && plan.extra.contains(index);
+    }
     plan.place(&items, listed, stored);
     plan
 }
@@ -102,11 +123,12 @@ impl Plan {
     }
 }
 
-/// An import shortens no retention, and lifts a legal hold only if the source has lifted its own.
-pub(super) fn merge_locks(source: Option<Lock>, stored: Option<Lock>) -> Option<Lock> {
+/// An import shortens no retention, and lifts a legal hold only with `deletes`, if the source has lifted its own.
+pub(super) fn merge_locks(source: Option<Lock>, stored: Option<Lock>, deletes: bool) -> Option<Lock> {
     let (Some(new), Some(old)) = (source, stored) else { return source.or(stored) };
     let longer = if new.until_ms >= old.until_ms { new } else { old };
-    Some(Lock { is_held: new.is_held.or(old.is_held), ..longer })
+    let is_held = if deletes { new.is_held.or(old.is_held) } else { new.is_held.max(old.is_held) };
+    Some(Lock { is_held, ..longer })
 }
 
 #[cfg(test)]
@@ -123,6 +145,10 @@ mod tests {
             ..Version::default()
         };
         (0..5).rev().filter(|bit| set & (1 << bit) != 0).map(version).collect()
+    }
+
+    fn plan(listed: &[Version], stored: &[Entry], deletes: bool, now_ms: i64) -> Plan {
+        super::plan(listed, stored, if deletes { Yielding::All } else { Yielding::Files }, now_ms)
     }
 
     fn import(listed: &[Version], stored: &[Entry], deletes: bool, copies_max: usize) -> Vec<Entry> {
@@ -153,8 +179,25 @@ mod tests {
     }
 
     #[test]
+    fn a_retained_version_may_have_another_time_at_the_source() {
+        let mut stored = import(&history(0b10), &[], false, 5);
+        (stored[0].record.lock, stored[0].attr.mtime_ns) = (Some(Lock { is_held: Some(true), ..Lock::default() }), 0);
+        assert_eq!(plan(&history(0b10), &stored, true, 0), Plan { equal: vec![(0, 0)], ..Plan::default() });
+    }
+
+    #[test]
+    fn an_older_file_is_replaced_only_on_request() {
+        let (listed, mut stored) = (history(0b10), import(&history(0b10), &[], false, 5));
+        (stored[0].attr.size_bytes, stored[0].attr.mtime_ns) = (1, 0);
+        assert_eq!(super::plan(&listed, &stored, Yielding::Objects, 0).conflicts, [0]);
+        assert_eq!(super::plan(&listed, &stored, Yielding::Files, 0).replaced, [(0, 0)]);
+        stored[0].record.etag = "put".into();
+        assert_eq!(super::plan(&listed, &stored, Yielding::Objects, 0).replaced, [(0, 0)]);
+    }
+
+    #[test]
     fn every_history_is_reached_from_every_other_despite_an_interruption() {
-        for (before, after) in (0..32).flat_map(|before| (0..32).map(move |after| (before, after))) {
+        for (before, after) in (0..32_u8).flat_map(|before| (0..32_u8).map(move |after| (before, after))) {
             for (deletes, copies_max) in [(false, 0), (false, 1), (true, 1), (true, 5)] {
                 let (stored, listed) = (import(&history(before), &[], false, 5), history(after));
                 let stored = import(&listed, &import(&listed, &stored, deletes, copies_max), deletes, 5);
@@ -165,6 +208,7 @@ mod tests {
                 );
                 let again = plan(&listed, &stored, deletes, 0);
                 assert!(again.moves.is_empty() && again.copies.is_empty());
+                assert_eq!(again.is_superseded, !deletes && after > 0 && before > 0 && before.ilog2() > after.ilog2());
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use holdfast_common::OrderedSet;
 use std::fmt::Display;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -18,6 +19,17 @@ pub struct Problem {
     pub version_id: Option<String>,
     /// The reason. It may contain text from the source.
     pub message: String,
+}
+
+/// A stored version that a dry run would remove.
+#[derive(Clone, Debug, Serialize)]
+pub struct Removal {
+    /// Its key.
+    pub key: String,
+    /// Its ID.
+    pub version_id: String,
+    /// Whether other contents would take its place.
+    pub is_replaced: bool,
 }
 
 /// Counts of versions, which include delete markers. A dry run counts what a real one would do.
@@ -50,7 +62,10 @@ pub struct Report {
     /// The keys of the kept problems.
     keys: Mutex<OrderedSet<String>>,
     pub(super) settings: Mutex<Vec<&'static str>>,
-    pub(super) notes: Mutex<Vec<String>>,
+    notes: Mutex<Vec<String>>,
+    removals: Mutex<Vec<Removal>>,
+    /// The size of all removals.
+    removed_bytes: AtomicU64,
     said: Mutex<OrderedSet<String>>,
     observer: Box<dyn Fn(&Problem) + Send + Sync>,
 }
@@ -58,8 +73,8 @@ pub struct Report {
 impl Report {
     /// `observer` sees each problem when it occurs.
     pub fn new(observer: impl Fn(&Problem) + Send + Sync + 'static) -> Self {
-        let (totals, problems, keys, settings, notes, said) = Default::default();
-        Self { totals, problems, keys, settings, notes, said, observer: Box::new(observer) }
+        let (totals, problems, keys, settings, notes, removals, removed_bytes, said) = Default::default();
+        Self { totals, problems, keys, settings, notes, removals, removed_bytes, said, observer: Box::new(observer) }
     }
 
     /// The counts so far.
@@ -80,6 +95,31 @@ impl Report {
     /// Remarks that are no problems.
     pub fn notes(&self) -> Vec<String> {
         self.notes.lock().clone()
+    }
+
+    /// The first 1,000 versions that a dry run would remove.
+    pub fn removals(&self) -> Vec<Removal> {
+        self.removals.lock().clone()
+    }
+
+    pub(super) fn removal(&self, removal: Removal, size_bytes: u64) {
+        self.removed_bytes.fetch_add(size_bytes, Ordering::Relaxed);
+        let mut kept = self.removals.lock();
+        if kept.len() < PROBLEMS_KEPT_MAX {
+            kept.push(removal);
+        }
+    }
+
+    /// The bytes by which a dry run would enlarge the volume.
+    pub(super) fn growth_bytes(&self) -> u64 {
+        self.totals().copied_bytes.saturating_sub(self.removed_bytes.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn note(&self, text: String) {
+        let mut notes = self.notes.lock();
+        if !notes.contains(&text) {
+            notes.push(text);
+        }
     }
 
     pub(super) fn mentions(&self, key: &str) -> bool {

@@ -174,10 +174,16 @@ fn assign(name: &str, from: Settings, to: &mut Settings) {
     }
 }
 
+/// One setting of the volume.
+fn setting_of(run: &Run, name: &str) -> Settings {
+    let mut setting = Settings::default();
+    assign(name, run.bucket.as_ref().map(|it| it.known_settings().stored.clone()).unwrap_or_default(), &mut setting);
+    setting
+}
+
 /// Gives the volume one setting, unless it has its own.
 async fn change(run: &Run, ledger: &mut Ledger, name: &'static str, wanted: Settings) -> Result<()> {
-    let mut present = Settings::default();
-    assign(name, run.bucket.as_ref().map(|it| it.known_settings().stored.clone()).unwrap_or_default(), &mut present);
+    let present = setting_of(run, name);
     if present != wanted {
         require!(!run.options.only_verifies, InvalidBucketState, "it differs in the volume");
         if !(run.options.deletes || ledger.is_untouched(name, &present)) {
@@ -249,7 +255,16 @@ impl Documents {
         let work = async {
             let wanted = match self.0.get(name) {
                 Some(Some(text)) => parse(run, name, text).await?,
-                Some(None) if run.options.deletes && !is_permanent => Settings::default(),
+                Some(None) if !is_permanent => {
+                    let present = setting_of(run, name);
+                    if !(run.options.deletes || ledger.is_untouched(name, &present)) {
+                        if present != Settings::default() {
+                            run.report.note(format!("volume '{}' keeps its own setting '{name}'", run.volume));
+                        }
+                        return Ok(());
+                    }
+                    Settings::default()
+                }
                 _ => return Ok(()),
             };
             change(run, ledger, name, wanted).await

@@ -2,6 +2,7 @@
 
 use holdfast_admin::Admin;
 use holdfast_admin::cluster::healthy_disks_count;
+use holdfast_admin::text::show_size;
 use holdfast_proto::control::Volume;
 use holdfast_proto::security::Mode;
 
@@ -34,7 +35,17 @@ pub(super) fn check_existing(volume: &Volume, is_encrypted: bool, options: &Opti
     }
     let (data, parity) = (volume.data_shards, volume.parity_shards);
     if options.code.is_some_and(|it| it != (data, parity)) {
-        report.notes.lock().push(format!("--code has no effect: volume '{name}' exists, with code {data}+{parity}"));
+        report.note(format!("--code has no effect: volume '{name}' exists, with code {data}+{parity}"));
+    }
+    Ok(())
+}
+
+/// Predicts whether the data that a dry run has counted fits.
+pub(super) fn check_quota(volume: &Volume, report: &Report) -> Result<()> {
+    let (needed_bytes, left_bytes) = (report.growth_bytes(), volume.quota_bytes.saturating_sub(volume.used_bytes));
+    if volume.quota_bytes > 0 && needed_bytes > left_bytes {
+        let (needed, left) = (show_size(needed_bytes), show_size(left_bytes));
+        return Err(Error::Impossible(format!("the import needs {needed}, and the volume's quota leaves {left}")));
     }
     Ok(())
 }

@@ -139,13 +139,15 @@ def test_a_bucket_arrives_whole_and_then_only_its_changes(cluster, server):
     source.delete_bucket_policy()
     source.put_bucket_versioning(VersioningConfiguration={"Status": "Suspended"})
     source.put("doc", b"null again")
-    move.run("--dry-run", "--delete", copied=1, updated=1, deleted=2)
-    move.run("--quick", copied=1, updated=0, extra=2)
+    removals = move.run("--dry-run", "--delete", copied=1, updated=1, deleted=2)["removals"]
+    assert {it["key"]: it["is_replaced"] for it in removals} == {"doc": True, "empty/": False, "gone": False}
+    assert len(move.run("--quick", problems=["'gone'"], copied=1, updated=0, extra=2)["settings"]) == 2
+    with refused("NoSuchBucketPolicy"):
+        target.get_bucket_policy()
+    move.run("--verify", problems=["a newer version", "has tags"])
     move.run("--delete", copied=0, updated=1, deleted=2)
     move.compare()
     assert target.get_bucket_versioning()["Status"] == "Suspended"
-    with refused("NoSuchBucketPolicy"):
-        target.get_bucket_policy()
 
 
 def test_retention_arrives_and_no_import_removes_it(cluster, server):
@@ -163,6 +165,11 @@ def test_retention_arrives_and_no_import_removes_it(cluster, server):
     move.run(copied=1, updated=1)
     move.compare()
     assert target.get_object_lock_configuration()["ObjectLockConfiguration"] == default
+    source.put_object_legal_hold(Key="later", LegalHold={"Status": "OFF"})
+    move.run(problems=["legal hold"], updated=0)
+    move.run("--delete", updated=1)
+    source.put_object_legal_hold(Key="later", LegalHold={"Status": "ON"})
+    move.run(updated=1)
     source.delete_object(Key="GOVERNANCE", VersionId=ids["GOVERNANCE"], BypassGovernanceRetention=True)
     source.put("GOVERNANCE", b"successor")
     move.run("--delete", problems=["GOVERNANCE"], copied=1, deleted=0)
@@ -191,6 +198,13 @@ def test_omissions_are_reported_and_newer_objects_stay(cluster, server):
     move.compare()
     move.server = Gateway(server.url, server.key | {"secret_access_key": "wrong"})
     move.run("--delete", problems=["SignatureDoesNotMatch"], deleted=0)
+
+
+def test_a_dry_run_knows_the_quota(cluster, server):
+    move = Move(cluster, server)
+    move.source.put("large", bytes(5 * MIB))
+    cluster.ask("volume", "create", move.target.name, "--quota", "4M")
+    move.run("--dry-run", problems=["quota leaves"])
 
 
 def test_keys_that_minio_hides_are_found_on_its_drive(cluster, server, minio_root):

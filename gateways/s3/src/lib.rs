@@ -44,3 +44,6 @@ pub use server::{Server, StartError};
 pub use settings::cors::is_origin;
 pub use settings::policy::Policy;
 pub use webhook::Webhook;
+
+/// The `Server` header of the gateway, by which an import recognizes it.
+const SERVER_NAME: &str = "Holdfast";

@@ -102,6 +102,8 @@ enum Operation {
 /// A listing in progress. The source may list keys in any order.
 pub(super) struct Listing {
     operation: Operation,
+    /// Whether the source is known to list each history in order. Its times need not be: a restored version keeps its own.
+    pub(super) is_ordered: bool,
     /// The key after which the next page begins, and its version or a continuation token; `None` at the end.
     after: Option<[String; 2]>,
     /// The key that may continue on the next page.
@@ -115,7 +117,7 @@ impl Listing {
     pub(super) fn new(has_versions: bool) -> Self {
         let (after, unfinished, landmark) = Default::default();
         let operation = if has_versions { Operation::Versions } else { Operation::Objects };
-        Self { operation, after: Some(after), unfinished, pages_count: 0, landmark }
+        Self { operation, is_ordered: false, after: Some(after), unfinished, pages_count: 0, landmark }
     }
 
     /// The current objects, by ListObjectsV2.
@@ -169,7 +171,10 @@ impl Listing {
             }
             self.after = Some(after);
         }
-        Ok(keys.into_iter().map(|(key, listed)| (key, ordered(listed))).collect())
+        Ok(keys
+            .into_iter()
+            .map(|(key, listed)| (key, if self.is_ordered { listed } else { ordered(listed) }))
+            .collect())
     }
 
     /// The start of the next page. Markers count only if they name an entry of this one, so that they cannot skip anything.

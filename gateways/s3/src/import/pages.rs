@@ -4,6 +4,7 @@ use hyper::HeaderMap;
 
 use super::Run;
 use super::client::Request;
+use super::element::Element;
 use super::error::Result;
 use super::listing::{Histories, Listing, Version, is_latest_certain, promote};
 use crate::guard::header;
@@ -12,7 +13,9 @@ use crate::guard::header;
 pub(super) async fn next_page(run: &Run, listing: &mut Listing, base: &Request) -> Result<Option<Histories>> {
     let Some(query) = listing.query() else { return Ok(None) };
     let request = query.into_iter().fold(base.clone(), |request, (name, value)| request.with(name, value));
-    listing.accept(&run.client.document(&request).await?).map(Some)
+    let (headers, body) = run.client.fetch(&request).await?;
+    listing.is_ordered = header(&headers, "server") == Some(crate::SERVER_NAME);
+    listing.accept(&Element::parse(&body)?).map(Some)
 }
 
 pub(super) async fn listed_history(run: &Run, key: &str) -> Result<Option<Vec<Version>>> {

@@ -37,7 +37,8 @@ pub(super) struct Front {
     next_id: AtomicU64,
 }
 
-fn set_request_id(response: &mut Response<Body>, id: &str) {
+fn identify(response: &mut Response<Body>, id: &str) {
+    response.headers_mut().insert("server", hyper::header::HeaderValue::from_static(crate::SERVER_NAME));
     response.headers_mut().insert("x-amz-request-id", id.parse().expect("it is hexadecimal"));
     if let Some(xml) = response.body().bytes().filter(|_| !response.status().is_success())
         && let Some(start) = xml.strip_suffix(b"</Error>")
@@ -66,7 +67,7 @@ impl Front {
         if response.status() == StatusCode::OK && response.headers().contains_key("content-range") {
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
         }
-        set_request_id(&mut response, &id);
+        identify(&mut response, &id);
         // Otherwise a browser would reuse the cached response to an <img> for a script, and find no grant in it.
         if !self.gateway.config.cors_origins.is_empty() {
             response.headers_mut().insert(VARY, HeaderValue::from_static("Origin"));

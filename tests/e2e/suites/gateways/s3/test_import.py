@@ -296,6 +296,25 @@ def test_keys_that_are_not_paths_arrive_from_a_gateway(cluster):
     assert move.target.get_public_access_block()["PublicAccessBlockConfiguration"]["BlockPublicPolicy"]
 
 
+def test_a_history_whose_times_are_out_of_order_arrives_from_a_gateway(cluster):
+    move = Move(cluster, cluster.gateway)
+    source, path = move.source, f"{move.source.name}/d"
+    source.put_bucket_versioning(**ENABLED)
+    first = source.put("d/k", b"restored")
+    cluster.ask("snapshot", "create", source.name, "s")
+    source.delete_object(Key="d/k")
+    cluster.ask("clone", path, path, "--snapshot", "s")
+    source.put("d/k", b"latest")
+    source.delete_object(Key="d/k", VersionId=first["VersionId"])
+    move.run(copied=3)
+
+    def kinds(bucket):
+        body = cluster.gateway.send("GET", f"/{bucket.name}?versions").body
+        return re.findall(rb"<(Version|DeleteMarker)>", body)
+
+    assert kinds(move.target) == kinds(source) == [b"Version", b"Version", b"DeleteMarker"]
+
+
 def test_keys_that_a_listing_skips_and_a_wrong_latest_version_are_noticed(cluster, server):
     move = Move(cluster, server)
     move.source.put_bucket_versioning(**ENABLED)

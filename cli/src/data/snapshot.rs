@@ -299,8 +299,9 @@ async fn list(place: &Place) -> Result<List> {
 async fn deletable(place: &Place, names: &[String], force: bool) -> Result<Vec<Snapshot>> {
     let (mut all_holds, mut found) = (holdfast_mirror::holds(&place.fs).await?, Vec::new());
     if all_holds.iter().any(|hold| !hold.is_lasting) {
-        // The deletion ends a suspended session. Not every credential may list them.
+        // The listing ends suspended commands, and the deletion other suspended sessions. Not every credential may list them.
         let sessions = place.fs.sessions().await.unwrap_or_default();
+        all_holds = holdfast_mirror::holds(&place.fs).await?;
         let is_suspended = |session| sessions.iter().any(|it| it.session == session && it.is_suspended());
         all_holds.retain(|hold| hold.is_lasting || !is_suspended(hold.session));
     }

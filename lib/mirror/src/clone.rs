@@ -105,6 +105,7 @@ impl Cloning<'_> {
     /// The source within a snapshot. One is taken in any case, because it records the unfinished clone.
     async fn freeze(self) -> Result<InodeId> {
         let Self { fs, source, parent, .. } = self;
+        let is_directory = stat(fs, source).await?.is_directory();
         if tag_of(source) != 0 {
             hold(fs, &snapshot_of(fs, source).await?, "clone").await?;
             return take_for_clone(fs, parent, parent).await.map(|_| source);
@@ -112,7 +113,7 @@ impl Cloning<'_> {
         let path = self.path_of(source).await?;
         let (top, rest) = if outliers(fs, InodeId::ROOT, &self.name_of(source).await?).try_next().await?.is_some() {
             (InodeId::ROOT, path)
-        } else if stat(fs, source).await?.is_directory() {
+        } else if is_directory {
             (source, Bytes::new())
         } else {
             (require(fs, InodeId::ROOT, &split(&path).0).await?.id, split(&path).1)
@@ -157,8 +158,9 @@ impl Cloning<'_> {
 
 /// Fails if another session has the same hold. Each takes its own first, so two cannot both succeed.
 async fn hold_alone(fs: &FileSystem, snapshot: &Snapshot, name: &str) -> Result<()> {
-    // The barrier outlasts the session of a process that has just died.
+    // The barrier waits until the session of a process that has just died is suspended.
     fs.flush_all_mounts().await?;
+    holds::end_killed_commands(fs).await;
     hold(fs, snapshot, name).await?;
     let (all, own) = (holds::query(fs).await?.ok_or(Error::CannotResume)?, session(fs)?);
     if all.iter().any(|it| it.name == name && it.session != own) { Err(Error::Busy) } else { Ok(()) }

@@ -40,7 +40,15 @@ pub async fn release(fs: &FileSystem, snapshot: &Snapshot, name: &str) -> Result
 /// Holds a snapshot until [`end_work`]. If the session ends first, `holdfast status` reports the directory as incomplete.
 /// Fails while another session works in or above the directory, and replaces abandoned work in it.
 pub async fn begin_work(fs: &FileSystem, snapshot: &Snapshot, name: &str, directory: InodeId) -> Result<()> {
+    if holds(fs).await?.iter().any(|it| it.directory != 0) {
+        end_killed_commands(fs).await;
+    }
     change(fs, Change::HoldSnapshot(lasting(snapshot, name, directory))).await
+}
+
+/// A listing of the sessions ends those of suspended commands, and so their holds. Not every credential may list them.
+pub(crate) async fn end_killed_commands(fs: &FileSystem) {
+    drop(fs.sessions().await);
 }
 
 /// Records that the directory is complete.

@@ -86,6 +86,15 @@ holdfast snapshot hold demo/many full
 query 'map(.holds[].tag) == ["keep"]' snapshot list demo/many
 holdfast snapshot delete demo/many full --force --yes
 
+# The suspended session of a killed rollback does not hinder the next one.
+holdfast snapshot create demo/many again
+rm /mnt/a/many/*
+env holdfast snapshot rollback demo/many again --yes &
+until compgen -G '/mnt/a/many/*' > /dev/null; do sleep 0.005; done
+kill -9 $!
+holdfast snapshot rollback demo/many again --yes
+same /mnt/a/many/.snapshots/again /mnt/a/many
+
 # The rollback of a tree is undone for one directory, which has a saved snapshot of its own.
 mkdir -p /mnt/a/projects/app
 holdfast snapshot create demo/projects empty

@@ -138,6 +138,10 @@ impl Kernel for Caches {
         let (pages, can_prune) = (Arc::clone(&self.pages), self.can_prune.get() == Some(&true));
         let (mut held, mut names) = (Vec::new(), Vec::new());
         for node in orphans.into_iter().map(|orphan| self.node(orphan)) {
+            // Pruning spares a directory with cached names in it, which would then never be freed.
+            if self.nodes.lock().last_attributes(node).is_some_and(|it| it.mode & libc::S_IFMT == libc::S_IFDIR) {
+                continue;
+            }
             // Without pruning, a file that only an earlier process has named could not be told from a cached one.
             let own = self.nodes.lock().orphan(node);
             held.extend((can_prune || own.is_some()).then_some(node));

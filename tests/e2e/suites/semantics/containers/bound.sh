@@ -25,3 +25,13 @@ await_reaping "$B"
 [ "$(wc -c < large)" = $((8 << 20)) ]
 umount large
 eventually uses_at_most "$B" "$((before + 1))"
+
+# The kernel keeps a directory while it caches a name in it.
+has_inodes_at_most() {
+    [ "$(df --output=iused "$B" | tr -dc 0-9)" -le "$1" ]
+}
+before=$(df --output=iused "$B" | tr -dc 0-9)
+mkdir "$A/tree"
+[ ! -e "$A/tree/absent" ]
+rmdir "$B/tree"
+eventually has_inodes_at_most "$before"

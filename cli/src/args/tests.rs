@@ -231,7 +231,7 @@ fn every_remedy_of_status_is_a_complete_command() {
             for word in
                 words.iter_mut().filter(|it| it.contains('{') || ["NODE", "NEW", "SIZE", "DURATION"].contains(it))
             {
-                *word = "1";
+                *word = if *word == "{role}" { "metanode" } else { "1" };
             }
             words.insert(0, "holdfast");
             count += 1;

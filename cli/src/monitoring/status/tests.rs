@@ -139,7 +139,7 @@ fn what_keeps_healing_back_is_said_with_what_to_do() {
         volume.held_back = "no replacement disk is available: one more disk on another host is needed".to_owned();
     });
     let text = "DEGRADED: no data at risk
-- volume 'demo': rebuild of empty slots of lost disks is blocked: no replacement disk is available: one more disk on another host is needed; see 'holdfast disk add'";
+- volume 'demo': rebuild of empty slots of lost disks is blocked: no replacement disk is available: one more disk on another host is needed; see 'holdfast disk add --help'";
     assert_eq!(said(&no_disk), (text.to_owned(), 3));
     let paused = after(|cluster, _| {
         cluster.healing =
@@ -192,7 +192,7 @@ fn data_in_danger_and_out_of_reach_come_first_and_have_an_exit_code_of_their_own
     let text = "UNAVAILABLE: some data cannot be read or written
 - volume 'demo': 1 of 4 block groups are unreadable; bring the offline datanodes or disks back: see 'holdfast disk list'
 - volume 'demo': 3 of 4 block groups have no redundancy left; another disk failure may lose data: see 'holdfast disk list'
-- 3 of 6 are offline. Offline nodes are not replaced until some return: restart them, or run 'holdfast node remove' for any that is lost";
+- 3 of 6 are offline. Offline nodes are not replaced until some return: restart them, or run 'holdfast node remove NODE' for any that is lost";
     assert_eq!(said(&unreadable), (text.to_owned(), 4));
 }
 

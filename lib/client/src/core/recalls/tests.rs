@@ -185,6 +185,7 @@ fn a_lost_strict_lock_fails_the_changes_in_progress_and_not_the_reads() {
     let lock = holdfast_proto::lease::Lock { inode: FILE.0, handle: handle.0, ..Default::default() };
     bench.core.settings.has_strict_locks = true;
     bench.core.locks.restore(&[lock], 0);
+    bench.core.files.touched.push(crate::core::Key::Handle(handle.0));
     let lookup = bench.begin(Call::Ask(read_request::Op::Lookup(Lookup { parent: 1, name: "a".into() })));
     let open = bench.begin(Call::Open { inode: InodeId(6), mode: crate::OpenMode { write: false, ..BOTH } });
     let change = bench.begin(Call::Mutate(mutation::Op::Unlink(Default::default())));

@@ -168,7 +168,9 @@ fn a_worker_that_cannot_exit_is_replaced(room: &mut Room) {
         let writer = thread::spawn(move || open(&path).set_len(1));
         for_state("the recall waits for the page", PATIENCE, || processes::is_blocked_notifying(worker));
         kept.crash();
-        assert!(!processes::has_ended(worker));
+        // With this function, a kernel lets the signal end the wait.
+        let is_killable = || text("/proc/kallsyms".as_ref()).contains("invalidate_inode_pages2_range_killable");
+        assert!(!processes::has_ended(worker) || is_killable());
         [reader, writer]
     });
     calls.into_iter().for_each(|call| call.join().unwrap().unwrap());

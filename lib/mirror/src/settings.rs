@@ -105,7 +105,12 @@ pub fn within(all: Settings, top: &[u8]) -> Settings {
 pub async fn read_with_inherited(fs: &FileSystem, snapshot: &Snapshot) -> Result<Settings> {
     let (mut own, policy) = (read(fs, snapshot).await?, crate::policy(fs).await?);
     let inherited = if policy.incoming().is_some() { inherited::load(fs).await? } else { None };
-    let Some((inherited, top)) = inherited.zip(paths_of(fs, InodeId(snapshot.directory)).await?.pop()) else {
+    // A replica keeps the snapshots of a removed directory.
+    let top = match paths_of(fs, InodeId(snapshot.directory)).await {
+        Err(Error::Volume(holdfast_client::Error::Refused { code: Code::Stale, .. })) => None,
+        paths => paths?.pop(),
+    };
+    let Some((inherited, top)) = inherited.zip(top) else {
         return Ok(own);
     };
     let (is_whole, within) = (top.is_empty(), |path: &Bytes| below(path, &top).map(Bytes::copy_from_slice));

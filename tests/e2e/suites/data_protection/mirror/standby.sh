@@ -38,6 +38,8 @@ rm -r /mnt/a/gone
 [ "$(round)" = 0 ]
 [ ! -e /mnt/whole/gone ]
 query 'all(.is_directory_removed) and any(.name == "kept")' snapshot list standby/gone
+# The inode of the directory is freed in the background.
+sleep 3
 holdfast backup create standby/gone kept --no-hold | tar -xO --wildcards '*first' | cmp - /mnt/a/twin
 
 # A round that does not fit stays until the source has shrunk.

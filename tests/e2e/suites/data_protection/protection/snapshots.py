@@ -147,6 +147,8 @@ def note_discarded(site: Site, before: Volume, earlier: dict[int, PurePath]) -> 
     if before.settings.get("trash_s"):
         added, left = {key: it for key, it in listed_trash(site).items() if key not in earlier}, site.model.root.nodes()
         removed = [path for path, it in before.root.walk() if not it.is_directory and it.identity not in left]
+        # A file that an earlier rollback has restored stays, if it is unchanged.
+        removed = [path for path in removed if site.model.root.find(path) != before.root[path]]
         assert Counter(removed) <= Counter(added.values())
         site.discarded |= added
 

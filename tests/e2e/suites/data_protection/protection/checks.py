@@ -28,8 +28,8 @@ PERIOD_S = 365 * 86400
 
 
 def eventually(check: Callable[[], None]) -> None:
-    """For what the manual lets happen in the background."""
-    deadline = time.monotonic() + 40
+    """For what the manual lets happen in the background. The holds of a killed command last up to 90 seconds."""
+    deadline = time.monotonic() + 110
     while time.monotonic() < deadline:
         with contextlib.suppress(AssertionError):
             return check()

@@ -20,6 +20,7 @@ pub(crate) fn sources() -> Result<Tally> {
         "tests/pods",
         "tests/e2e/suites/failures/outages",
         "tests/e2e/suites/data_protection/protection",
+        "tests/e2e/suites/load/counts",
         "tests/e2e/suites/gateways/s3",
         "tests/e2e/suites/gateways/shares",
     ];

@@ -2,6 +2,7 @@
 
 mod amplification;
 mod big_file;
+mod counts;
 mod fio;
 mod network;
 mod scale;
@@ -12,6 +13,7 @@ use holdfast_tests::room::Suite;
 pub(crate) const SUITES: &[Suite] = &[
     ("amplification", amplification::claims),
     ("big_file", big_file::claims),
+    ("counts", counts::claims),
     ("fio", fio::claims),
     ("network", network::claims),
     ("scale", scale::claims),

@@ -1,0 +1,19 @@
+//! Requests that a mount sends for common work. The tests are in `counts/`.
+
+use holdfast_tests::{Claim, Room, claims, suite_folder};
+
+const CLAIMS: &[Claim] = &claims![
+    420 => a_mount_that_works_alone_batches_its_changes,
+];
+
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
+}
+
+fn a_mount_that_works_alone_batches_its_changes(_: &mut Room) {
+    run("changes");
+}
+
+fn run(name: &str) {
+    eprintln!("{}", crate::pytest::command(&suite_folder!(), name).ok());
+}

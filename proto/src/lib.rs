@@ -85,6 +85,13 @@ impl meta::Inline {
     }
 }
 
+impl meta::FileCommit {
+    /// The data of each extent, if it is sent inline.
+    pub fn inlines(&self) -> impl Iterator<Item = &meta::Inline> {
+        self.inline.iter().chain(&self.more_inline)
+    }
+}
+
 impl meta::Batch {
     /// The commit that follows its changes.
     #[must_use]

@@ -33,7 +33,7 @@ impl Encryption {
     pub(crate) fn seal_request(&self, request: &mut MutateRequest) {
         let op = request.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
         if let Some(Op::Commit(Commit { files, .. }) | Op::Batch(Batch { files, .. })) = op {
-            for inline in files.iter_mut().filter_map(|file| file.inline.as_mut()) {
+            for inline in files.iter_mut().flat_map(|file| file.inline.iter_mut().chain(&mut file.more_inline)) {
                 *inline = seal_inline(&inline.data, &self.key, self.salt());
             }
         }

@@ -28,6 +28,8 @@ pub const XATTR_LIST_BYTES_MAX: usize = 64 << 10;
 pub const CAPABILITY_XATTR: &[u8] = b"security.capability";
 /// Most file data that a commit brings inline. A chunk of this length is one data shard, stored as often as metadata is (D2).
 pub const INLINE_BYTES_MAX: usize = 64 << 10;
+/// Separate ranges of one file in an inline write.
+pub const INLINE_EXTENTS_MAX: usize = 16;
 /// Names that one grant lists. With the longest names and largest maps they take half of a frame's header.
 pub const LISTED_MAX: usize = 512;
 /// Most access times in one entry of a table's log.

@@ -341,6 +341,7 @@ impl<V: View> Reader<'_, V> {
         response.takes_inline = table.takes_inline() && !table.storage().is_encrypted;
         response.takes_batches = table.takes_batches();
         response.takes_first_syncs = table.takes_first_syncs();
+        response.takes_ordered_batches = table.takes_ordered_batches();
         let volume = self.view.volume();
         response.is_replicated =
             self.view.known(|known| known.assignment(volume).is_some_and(|it| it.replicas.len() > 1));

@@ -6,7 +6,7 @@
 use crate::{Outcome, Table, broken};
 use holdfast_proto::leader_only;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
+use holdfast_proto::meta::{Batch, Code, Commit, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Policy, SessionPolicy};
 
@@ -84,6 +84,8 @@ pub(crate) const TRASH_LEVEL: u32 = 19;
 pub(crate) const LIMITS_LEVEL: u32 = 20;
 /// The settings for silent sessions, and their marks.
 pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
+/// Inline commits have several extents.
+pub(crate) const ORDERED_LEVEL: u32 = 22;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {
@@ -138,6 +140,11 @@ impl Table {
             Op::Rename(op) if op.whiteout.is_some() => POSIX_LEVEL,
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,
             Op::ChangeHold(_) => HOLDS_LEVEL,
+            Op::Batch(Batch { files, .. }) | Op::Commit(Commit { files, .. })
+                if files.iter().any(|file| !file.more_inline.is_empty()) =>
+            {
+                ORDERED_LEVEL
+            }
             Op::Batch(op) if !op.files.is_empty() => FIRST_SYNC_LEVEL,
             Op::Commit(op) if op.files.iter().flat_map(|file| &file.inline).any(|it| it.is_sealed) => FIRST_SYNC_LEVEL,
             Op::ReserveInodes(_) | Op::Batch(_) => BATCH_LEVEL,
@@ -208,6 +215,11 @@ impl Table {
     /// Whether it allows them in batches, and sealed.
     pub fn takes_first_syncs(&self) -> bool {
         self.feature_level() >= FIRST_SYNC_LEVEL
+    }
+
+    /// Whether it allows inline commits of several extents.
+    pub fn takes_ordered_batches(&self) -> bool {
+        self.feature_level() >= ORDERED_LEVEL
     }
 
     /// Whether the feature level allows modes, quotas, trash and snapshots.

@@ -250,5 +250,6 @@ pub(super) fn file_commit(inode: u64, file_offset: u64, length_bytes: u64, chunk
         kill_suid_sgid: false,
         payer: None,
         inline: None,
+        more_inline: Vec::new(),
     }
 }

@@ -309,15 +309,17 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         was_held_back: input.is_set(),
         is_written_through: input.is_set(),
         inline: None,
+        more_inline: Vec::new(),
         payer: None,
     };
     // Chunk 0 stands for inline data. It is too short for a long extent.
-    let inline = file.extents.first().filter(|extent| extent.chunk == 0).map(|extent| {
+    let mut inlines = file.extents.iter().take_while(|extent| extent.chunk == 0).map(|extent| {
         let length = usize::try_from(extent.length_bytes).unwrap_or(0).min(INLINE_BYTES_MAX + 1);
         let is_sealed = length % 4 == 3;
         Inline { is_sealed, ..Inline::of(vec![7; length + usize::from(is_sealed) * Inline::SEAL_BYTES].into()) }
     });
-    FileCommit { inline, ..file }
+    let (inline, more_inline) = (inlines.next(), inlines.collect());
+    FileCommit { inline, more_inline, ..file }
 }
 
 /// An entry of a leader, though too early, too late or of something else.

@@ -89,23 +89,26 @@ impl Table {
             return Err(Code::Truncated.into());
         }
         let size_bytes = inode.size_bytes.max(file.size_at_least);
-        match &file.inline {
-            Some(inline) => {
-                let length_bytes = self.chunks.judge_inline(inline, &file.extents, self.feature_level())?;
-                check_extents(&file.extents, size_bytes, &[(0, Ok(length_bytes))].into())?;
-            }
-            None => check_extents(&file.extents, size_bytes, verdicts)?,
+        if file.inline.is_some() {
+            self.chunks.judge_inline(file, self.feature_level())?;
+            check_extents(&file.extents, size_bytes, |it| {
+                (it.chunk == 0).then_some(it.length_bytes).ok_or(Code::Invalid)
+            })?;
+        } else {
+            let length_of = |it: &Extent| (*verdicts.get(&it.chunk).ok_or(Code::Invalid)?).map(u64::from);
+            check_extents(&file.extents, size_bytes, length_of)?;
         }
         let ranges = file.extents.iter().map(|extent| (extent.file_offset, extent.file_offset + extent.length_bytes));
         check_commit(self.view(), &self.extents, session, file)?;
         self.consume_quota(session, file)?;
+        let mut inlines = file.inlines().filter(|_| file.inline.is_some());
         for extent in &file.extents {
             let length_bytes = u32::try_from(extent.length_bytes).map_err(|_| Code::Invalid)?;
             let span = extent.file_offset..extent.file_offset + extent.length_bytes;
             if self.charge_saved(id, |_| span.clone()).is_some() {
                 self.edit_map(id, touched, |map| map.defer(span.clone()))?;
             }
-            let chunk = match &file.inline {
+            let chunk = match inlines.next() {
                 Some(inline) => self.chunks.add_inline(id, span, detached(inline)),
                 None => ChunkId(extent.chunk),
             };
@@ -146,22 +149,27 @@ fn at_end(file: &FileCommit, inode: &Inode) -> FileCommit {
             .collect(),
         size_at_least: shift(file.size_at_least),
         inline: file.inline.clone(),
+        more_inline: file.more_inline.clone(),
         payer: file.payer.clone(),
         ..*file
     }
 }
 
-/// Ascending, apart, inside the file and inside chunks that may be used.
-fn check_extents(extents: &[Extent], size_bytes: u64, verdicts: &Verdicts) -> Result<(), Code> {
+/// Ascending, apart, inside the file and inside chunks that may be used. `length_of` gives the length of an extent's chunk.
+fn check_extents(
+    extents: &[Extent],
+    size_bytes: u64,
+    length_of: impl Fn(&Extent) -> Result<u64, Code>,
+) -> Result<(), Code> {
     if size_bytes > FILE_BYTES_MAX {
         return Err(Code::FileTooLarge);
     }
     let mut next = 0;
     for extent in extents {
-        let chunk_bytes = (*verdicts.get(&extent.chunk).ok_or(Code::Invalid)?)?;
+        let chunk_bytes = length_of(extent)?;
         let end = extent.file_offset.checked_add(extent.length_bytes).ok_or(Code::FileTooLarge)?;
         let chunk_end = u64::from(extent.chunk_offset).checked_add(extent.length_bytes).ok_or(Code::Invalid)?;
-        if extent.length_bytes == 0 || extent.file_offset < next || chunk_end > u64::from(chunk_bytes) {
+        if extent.length_bytes == 0 || extent.file_offset < next || chunk_end > chunk_bytes {
             return Err(Code::Invalid);
         }
         if end > FILE_BYTES_MAX {

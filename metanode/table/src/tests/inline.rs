@@ -48,6 +48,27 @@ fn a_file_with_several_inline_chunks_counts_once() {
 }
 
 #[test]
+fn several_extents_are_taken_together_or_not_at_all() {
+    let mut fixture = Fixture::new();
+    let inode = fixture.create(ROOT, b"a", Kind::File);
+    let (first, second) = (inline(inode, 1, b"ab"), inline(inode, 5, b"cde"));
+    let extents = [first.extents.clone(), second.extents].concat();
+    let with = |data: Inline| FileCommit {
+        extents: extents.clone(),
+        size_at_least: 8,
+        more_inline: vec![data],
+        ..first.clone()
+    };
+    let right = second.inline.unwrap();
+    assert_eq!(commit(&mut fixture, with(Inline { checksum: 0, ..right.clone() })), Code::RewriteChunk);
+    assert_eq!(commit(&mut fixture, with(Inline::of("cd".into()))), Code::Invalid);
+    assert_eq!(content(&fixture.table, inode), b"");
+    assert_eq!(Fixture::at_level(21, 0).table.check_level(&commit_of(with(right.clone()))), Err(Code::NotSupported));
+    assert_eq!(commit(&mut fixture, with(right)), Code::Ok);
+    assert_eq!(content(&fixture.table, inode), b"\0ab\0\0cde");
+}
+
+#[test]
 fn writes_copies_and_truncations_behave_like_arrays_also_through_a_snapshot() {
     for seed in 0..40 {
         let (mut fixture, mut random) = (Fixture::new(), Random::new(seed));

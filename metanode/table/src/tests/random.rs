@@ -416,6 +416,7 @@ impl Run {
             quota_bytes: self.random.below(4) * 4096,
             kill_suid_sgid: self.random.one_in(5),
             inline: None,
+            more_inline: Vec::new(),
             payer: None,
         }
     }

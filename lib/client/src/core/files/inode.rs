@@ -44,7 +44,7 @@ pub(crate) struct Inode {
     dirty_since: Option<Moment>,
     /// The dirty data is buffered in the leased range of a shared file.
     pub(crate) is_dirty_in_range: bool,
-    /// The dirty data has no lease, and is flushed as soon as the earlier generations have ended.
+    /// The dirty data has no lease or a sync waits for it. It is flushed as soon as the earlier generations have ended.
     pub(crate) is_dirty_due: bool,
     /// Dirty data keeps the target for which its space was reserved.
     pub(crate) dirty_target: Target,
@@ -203,6 +203,7 @@ impl Inode {
     /// Turns dirty data into generations, and answers their numbers. None of them if there is nothing (to fill a chunk).
     pub(crate) fn freeze(&mut self, how: Freeze) -> std::ops::Range<u64> {
         let first = self.next_generation;
+        let how = if self.awaits_dirty() { Freeze::All } else { how };
         loop {
             let chunk = CHUNK_BYTES_MAX as usize;
             let limit = match how {
@@ -231,7 +232,11 @@ impl Inode {
             self.next_generation += 1;
         }
         if self.dirty.is_empty() {
-            self.dirty_since = None;
+            (self.dirty_since, self.is_dirty_due) = (None, false);
+        }
+        // Dirty data that a sync waits for may have become several generations.
+        for (through, _) in self.waiters.iter_mut().filter(|it| is_op_beyond(it, first)) {
+            *through = self.next_generation;
         }
         first..self.next_generation
     }
@@ -293,8 +298,13 @@ impl Inode {
         self.rhythm.was_fsynced && self.frozen_through() == 1 && self.is_awaited()
     }
 
-    fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         self.waiters.iter().any(|(_, waiter)| matches!(waiter, Waiter::Op(_)))
+    }
+
+    /// Whether an operation waits for data that is not frozen yet.
+    pub(crate) fn awaits_dirty(&self) -> bool {
+        self.waiters.iter().any(|it| is_op_beyond(it, self.next_generation))
     }
 
     /// Takes out the waiters whose wait is over.
@@ -306,6 +316,14 @@ impl Inode {
 
     pub(crate) fn unflushed_bytes(&self) -> usize {
         self.dirty.bytes() + self.flushing.iter().map(|f| f.bytes).sum::<usize>()
+    }
+
+    pub(crate) fn dirty_bytes(&self) -> usize {
+        self.dirty.bytes()
+    }
+
+    pub(crate) fn generations_count(&self) -> usize {
+        self.flushing.len()
     }
 
     /// Whether something is on its way.
@@ -364,6 +382,7 @@ impl Inode {
             dropped.charged_bytes += frozen.charged_bytes;
         }
         (self.dirty, self.dirty_since, self.kill_suid_sgid) = (DirtyMap::default(), None, false);
+        self.is_dirty_due = false;
         dropped
     }
 
@@ -442,6 +461,10 @@ impl Inode {
         }
         Found::Pieces(plan.finish())
     }
+}
+
+fn is_op_beyond((through, waiter): &(u64, Waiter), generation: u64) -> bool {
+    *through > generation && matches!(waiter, Waiter::Op(_))
 }
 
 #[cfg(test)]

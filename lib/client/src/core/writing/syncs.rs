@@ -1,5 +1,6 @@
 //! Operations that wait until written data is committed.
 
+use super::writeback::jobs::SMALL_JOB_BYTES;
 use crate::core::files::inode::Waiter;
 use crate::core::{Core, OpId, State, Then};
 use holdfast_common::InodeId;
@@ -14,23 +15,37 @@ const SESSION_LEFT_MIN: Duration = Duration::from_millis(SESSION_LEASE_MS as u64
 impl Core {
     /// Continues an operation once all earlier writes to the inode are committed or lost.
     pub(in crate::core) fn flush(&mut self, op: OpId, inode: InodeId, then: Then) {
-        self.writeback.expedite(inode, &mut self.files);
-        if let (Then::Report { closing: false, .. }, Some(state)) = (&then, self.files.inode(inode)) {
-            state.rhythm.was_fsynced = true;
+        let is_fsync = matches!(then, Then::Report { closing: false, .. });
+        let gathers = is_fsync && self.gathers_syncs(inode);
+        if !gathers {
+            self.writeback.expedite(inode, &mut self.files);
+        }
+        if let Some(state) = self.files.inode(inode) {
+            state.rhythm.was_fsynced |= is_fsync;
+            state.is_dirty_due |= gathers;
         }
         let left = self.wait_for(op, inode);
         self.operations.set(op, State::Flushing { left, then });
         self.after_flush(op);
     }
 
+    /// Whether a sync leaves a file's dirty data unfrozen while it waits for earlier ones. Generations commit one at a time, so
+    /// concurrent callers must share one. Data for the datanodes can be written while one other generation commits.
+    pub(super) fn gathers_syncs(&self, id: InodeId) -> bool {
+        self.files.get(id).filter(|it| it.is_awaited() && self.cache.may_hold_back(id)).is_some_and(|inode| {
+            let ahead_max = usize::from(!self.takes_inline(inode.dirty_bytes()));
+            (1..SMALL_JOB_BYTES).contains(&inode.dirty_bytes()) && inode.generations_count() > ahead_max
+        })
+    }
+
     pub(in crate::core) fn flush_for_close(&mut self, op: OpId, inode: InodeId, then: Then) {
         if self.outlasts_close(inode) { self.go_on(op, then) } else { self.flush(op, inode, then) }
     }
 
-    /// Makes the operation wait for the inode's frozen generations. Returns 1 if there are any, or else 0.
+    /// Makes the operation wait for the inode's frozen generations, and for dirty data that is due. Returns 1 if there are any, or else 0.
     fn wait_for(&mut self, op: OpId, inode: InodeId) -> usize {
         let Some(state) = self.files.inode(inode) else { return 0 };
-        let through = state.frozen_through();
+        let through = state.frozen_through() + u64::from(state.is_dirty_due);
         let waits = !state.has_ended(through);
         state.rhythm.note_sync(waits);
         if waits {

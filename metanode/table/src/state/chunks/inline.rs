@@ -5,13 +5,13 @@
 //! to one range of one file, where the leader finds its extents. It goes with its last live byte: readers got the bytes with their map.
 
 use super::Chunks;
-use crate::level::{FIRST_SYNC_LEVEL, INLINE_LEVEL};
+use crate::level::{FIRST_SYNC_LEVEL, INLINE_LEVEL, ORDERED_LEVEL};
 use crate::tree::{Digest, Hasher};
 use crate::{Broken, RestoreError, broken};
 use bytes::Bytes;
-use holdfast_common::limits::INLINE_BYTES_MAX;
+use holdfast_common::limits::{INLINE_BYTES_MAX, INLINE_EXTENTS_MAX};
 use holdfast_common::{ChunkId, InodeId};
-use holdfast_proto::meta::{ChunkRecord, Code, Extent, Inline};
+use holdfast_proto::meta::{ChunkRecord, Code, Extent, FileCommit, Inline};
 use holdfast_proto::snapshot::InlineRecord;
 use std::ops::Range;
 
@@ -58,22 +58,22 @@ impl Chunks {
         self.inline_bytes >= INLINE_ROOM_BYTES / 2
     }
 
-    /// Judges a file's inline data and its extents, and answers the length. The writer turns to the datanodes after `REWRITE_CHUNK`.
-    pub(crate) fn judge_inline(&self, inline: &Inline, extents: &[Extent], level: u32) -> Result<u32, Code> {
-        let length_bytes = inline.plain_bytes();
-        let is_whole = matches!(extents, [only] if only.length_bytes == length_bytes as u64);
-        let is_known = level >= if inline.is_sealed { FIRST_SYNC_LEVEL } else { INLINE_LEVEL };
-        if !is_known
-            || inline.is_sealed != self.groups.storage().is_encrypted
-            || !is_whole
-            || length_bytes > INLINE_BYTES_MAX
+    /// Judges a file's inline data and its extents. The writer turns to the datanodes after `REWRITE_CHUNK`.
+    pub(crate) fn judge_inline(&self, file: &FileCommit, level: u32) -> Result<(), Code> {
+        let is_valid = |(inline, extent): (&Inline, &Extent)| {
+            level >= if inline.is_sealed { FIRST_SYNC_LEVEL } else { INLINE_LEVEL }
+                && inline.is_sealed == self.groups.storage().is_encrypted
+                && extent.length_bytes == inline.plain_bytes() as u64
+        };
+        if file.extents.len() != file.inlines().count()
+            || file.extents.len() > if level >= ORDERED_LEVEL { INLINE_EXTENTS_MAX } else { 1 }
+            || !file.inlines().zip(&file.extents).all(is_valid)
+            || file.inlines().map(Inline::plain_bytes).sum::<usize>() > INLINE_BYTES_MAX
         {
             return Err(Code::Invalid);
         }
-        if weight(inline) > self.inline_room_bytes() || inline.verified().is_none() {
-            return Err(Code::RewriteChunk);
-        }
-        u32::try_from(length_bytes).map_err(|_| Code::Invalid)
+        let fits = file.inlines().map(weight).sum::<u64>() <= self.inline_room_bytes();
+        if fits && file.inlines().all(|it| it.verified().is_some()) { Ok(()) } else { Err(Code::RewriteChunk) }
     }
 
     pub(crate) fn inline_room_bytes(&self) -> u64 {

@@ -48,7 +48,7 @@ impl WriteBack {
 impl Core {
     /// Commits jobs whose data is durable (R2), once the earlier generations and changes of their inodes have ended.
     pub(in crate::core) fn commit_ready(&mut self) {
-        let jobs_count = self.writeback.jobs.jobs_count();
+        let (jobs_count, mut joining) = (self.writeback.jobs.jobs_count(), Vec::new());
         for id in self.writeback.jobs.ready() {
             let Some(job) = self.writeback.jobs.job(id) else { continue };
             let (works, is_inline) = (job.works.clone(), job.is_inline());
@@ -66,13 +66,11 @@ impl Core {
             }
             let works = self.writeback.jobs.job(id).map_or(works, |job| job.works.clone());
             match self.position_to_join(&works).filter(|_| is_inline) {
-                None => self.commit(id, &works, None),
-                Some(position) => match self.asyncdirs.journal.batch_through(position) {
-                    None => self.asyncdirs.journal.hurry(position),
-                    batch => self.commit(id, &works, batch),
-                },
+                None => self.commit(id, None),
+                Some(position) => joining.push((position, id)),
             }
         }
+        self.commit_with_batch(&joining);
         // Merged jobs have made room for others.
         if self.writeback.jobs.jobs_count() < jobs_count {
             self.start_jobs();
@@ -80,10 +78,23 @@ impl Core {
         }
     }
 
-    fn commit(&mut self, id: JobId, works: &[Work], batch: Option<Batch>) {
+    /// Sends the next batch with all inline jobs whose positions it reaches, so that their callers share a sync.
+    fn commit_with_batch(&mut self, joining: &[(u64, JobId)]) {
+        let journal = &mut self.asyncdirs.journal;
+        joining.iter().for_each(|(position, _)| journal.hurry(*position));
+        let Some(batch) = joining.iter().min().and_then(|(position, _)| journal.batch_through(*position)) else {
+            return;
+        };
+        let mut reached = joining.iter().filter(|(position, _)| !journal.is_unsent(*position)).map(|(_, id)| *id);
+        let id = reached.next().expect("the batch reaches the lowest position");
+        reached.for_each(|other| self.writeback.jobs.join_inline(id, other));
+        self.commit(id, Some(batch));
+    }
+
+    fn commit(&mut self, id: JobId, batch: Option<Batch>) {
         let Some(job) = self.writeback.jobs.job(id) else { return };
         job.state = JobState::Committing;
-        let (is_inline, extents, chunks) = (job.is_inline(), job.extents(), job.records());
+        let (works, is_inline, extents, chunks) = (job.works.clone(), job.is_inline(), job.extents(), job.records());
         let files =
             works.iter().zip(extents).map(|(work, extents)| self.file_commit(work, extents, is_inline)).collect();
         works.iter().for_each(|work| self.files.set_committing(work.inode, true));
@@ -98,11 +109,12 @@ impl Core {
         let frozen = inode.frozen(work.generation).expect("a generation stays until its job has ended it");
         let was_held_back = frozen.is_in_range || self.cache.rights(work.inode).contains(Rights::HOLD_BACK);
         let inline = || self.writeback.inlining.inline_of(inode, frozen, &self.cache, self.settings.sabotage);
-        let (inline_extent, inline) = is_inline.then(inline).unzip();
+        let (extents, inlines) = if is_inline { inline().into_iter().unzip() } else { (extents, Vec::new()) };
+        let mut inlines = inlines.into_iter();
         FileCommit {
             inode: work.inode.0,
             truncate_generation: inode.truncate_generation(),
-            extents: inline_extent.map_or(extents, |only| vec![only]),
+            extents,
             size_at_least: frozen.ranges.end().0,
             mtime_ns: frozen.mtime_ns,
             quota_bytes: frozen.charged_bytes,
@@ -111,7 +123,8 @@ impl Core {
             appends: frozen.appends,
             was_held_back,
             is_written_through: self.recalls.has_leases() && !was_held_back,
-            inline,
+            inline: inlines.next(),
+            more_inline: inlines.collect(),
         }
     }
 

@@ -104,9 +104,12 @@ impl Core {
     /// Resumes everything that waits for an inode, after one of its generations or changes has ended.
     pub(in crate::core) fn progressed(&mut self, id: InodeId) {
         self.files.touched.push(Key::Inode(id));
-        if let Some(inode) = self.files.inode(id).filter(|inode| inode.is_dirty_due && !inode.is_flushing()) {
-            inode.is_dirty_due = false;
-            self.writeback.freeze(id, Freeze::All, &mut self.files);
+        match self.files.get(id).filter(|inode| inode.is_dirty_due) {
+            Some(inode) if inode.awaits_dirty() && !self.gathers_syncs(id) => {
+                self.writeback.expedite(id, &mut self.files)
+            }
+            Some(inode) if !inode.is_flushing() => self.writeback.freeze(id, Freeze::All, &mut self.files),
+            _ => {}
         }
         let Some(inode) = self.files.inode(id) else { return };
         let (waiters, readers) = (inode.take_waiters(), inode.map_fetch.take_waiters());

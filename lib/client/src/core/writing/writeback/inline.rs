@@ -6,6 +6,7 @@ use crate::core::files::inode::{Frozen, Inode};
 use crate::core::ranges::dirty::FrozenRanges;
 use crate::core::{Cache, Core, Moment, Sabotage, Settings};
 use bytes::Bytes;
+use holdfast_common::limits::INLINE_EXTENTS_MAX;
 use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::meta::{Extent, Inline, ReadResponse};
 use std::time::Duration;
@@ -22,6 +23,8 @@ pub(crate) struct Inlining {
     pub(in crate::core::writing) is_on: bool,
     /// A file's first sync may go inline too, and in the batch that creates the file.
     pub(super) takes_first_syncs: bool,
+    /// A write may have several extents.
+    pub(super) takes_scattered: bool,
     paused_until: Moment,
     crowded_until: Moment,
     pub(super) bases: Bases,
@@ -33,6 +36,7 @@ impl Inlining {
         let seals = response.takes_first_syncs && settings.wants_inline;
         self.is_on |= if settings.encrypts { seals } else { response.takes_inline };
         self.takes_first_syncs = response.takes_first_syncs && (response.is_replicated || settings.wants_inline);
+        self.takes_scattered = response.takes_ordered_batches;
     }
 
     pub(super) fn crowded(&mut self, now: Moment) {
@@ -43,22 +47,35 @@ impl Inlining {
         self.paused_until = now + REFUSED_PAUSE;
     }
 
-    /// Extent and data for the commit of a generation that goes inline. No other commit or change of its file may be in flight.
-    pub(super) fn inline_of(&self, inode: &Inode, frozen: &Frozen, cache: &Cache, bug: Sabotage) -> (Extent, Inline) {
+    /// `None` if there are too many.
+    fn extents(&self, ranges: &FrozenRanges) -> Option<Vec<Extent>> {
+        let count_max = if self.takes_scattered { INLINE_EXTENTS_MAX } else { 1 };
+        let extent = |run: &Run| extent_at(run[0].0, run.iter().map(|(_, bytes)| bytes.len()).sum());
+        (1..=count_max).contains(&runs(ranges).count()).then(|| runs(ranges).map(extent).collect())
+    }
+
+    /// Extents and data for the commit of a generation that goes inline. No other commit or change of its file may be in flight.
+    pub(super) fn inline_of(
+        &self,
+        inode: &Inode,
+        frozen: &Frozen,
+        cache: &Cache,
+        bug: Sabotage,
+    ) -> Vec<(Extent, Inline)> {
         // A base counts if the file has not changed since. The lease keeps other mounts away until the commit is answered.
         let is_current = |base: &&Base| base.data_version == inode.attributes().data_version && !inode.is_doubtful();
         let base = self.bases.get(inode.id).filter(|base| is_current(base) || bug == Sabotage::OlderBasesBelieved);
         let base = base.filter(|_| cache.may_hold_back(inode.id) && !inode.is_appending());
-        let (offset, data) = joined(&frozen.ranges);
-        let sent = base.and_then(|base| base.delta(offset, &data)).unwrap_or(0..data.len());
-        let (file_offset, length_bytes) = (offset.0 + sent.start as u64, sent.len() as u64);
-        (Extent { file_offset, length_bytes, ..Extent::default() }, Inline::of(data.slice(sent)))
+        let part = |(offset, data): (FileOffset, Bytes)| {
+            let sent = base.and_then(|base| base.delta(offset, &data)).unwrap_or(0..data.len());
+            (extent_at(offset + sent.start as u64, sent.len()), Inline::of(data.slice(sent)))
+        };
+        runs(&frozen.ranges).map(joined).map(part).collect()
     }
 
     /// The table has taken a generation inline. An append is no base, because the table has chosen its offset.
     pub(super) fn set_base(&mut self, inode: InodeId, data_version: u64, frozen: &Frozen) {
-        if !frozen.appends {
-            let (offset, data) = joined(&frozen.ranges);
+        if let Some((offset, data)) = runs(&frozen.ranges).next_back().filter(|_| !frozen.appends).map(joined) {
             self.bases.set(Base { inode, data_version, offset, data });
         }
     }
@@ -67,10 +84,11 @@ impl Inlining {
 impl Core {
     /// Whether a file's last write, of this length, is to go inline before its sync has come.
     pub(in crate::core) fn precedes_sync(&self, id: InodeId, length_bytes: usize) -> bool {
-        self.takes_inline(length_bytes) && self.files.get(id).is_some_and(|inode| inode.rhythm.expects_sync())
+        let is_early = |inode: &Inode| inode.rhythm.expects_sync() && !inode.is_flushing();
+        self.takes_inline(length_bytes) && self.files.get(id).is_some_and(is_early)
     }
 
-    fn takes_inline(&self, length_bytes: usize) -> bool {
+    pub(in crate::core::writing) fn takes_inline(&self, length_bytes: usize) -> bool {
         let Inlining { is_on, paused_until, .. } = self.writeback.inlining;
         is_on
             && self.now >= paused_until
@@ -78,9 +96,9 @@ impl Core {
             && length_bytes <= self.settings.inline_bytes_max
     }
 
-    /// The only extent of each work, if all of them go inline. That takes room on the disks to spill to, and files that this mount has alone:
+    /// The extents of each work, if all of them go inline. That takes room on the disks to spill to, and files that this mount has alone:
     /// a map holds little inline data, and a reader elsewhere would never get all of one version.
-    pub(super) fn inline_extents(&self, works: &[Work]) -> Option<Vec<Extent>> {
+    pub(super) fn inline_extents(&self, works: &[Work]) -> Option<Vec<Vec<Extent>>> {
         if !self.takes_inline(works.iter().map(|work| work.bytes).sum()) {
             return None;
         }
@@ -89,23 +107,28 @@ impl Core {
         let extent = |work: &Work| {
             let inode = self.files.get(work.inode).filter(|inode| self.cache.may_hold_back(inode.id))?;
             let is_synced = inode.is_synced_again() || (takes_first && inode.is_synced_first());
-            only_extent(&inode.frozen(work.generation).filter(|_| is_synced || inode.rhythm.expects_sync())?.ranges)
+            self.writeback
+                .inlining
+                .extents(&inode.frozen(work.generation).filter(|_| is_synced || inode.rhythm.expects_sync())?.ranges)
         };
         works.iter().map(extent).collect()
     }
 }
 
-/// `None` unless the ranges adjoin.
-fn only_extent(ranges: &FrozenRanges) -> Option<Extent> {
-    let (start, length_bytes) = (ranges.ranges.first()?.0, ranges.bytes() as u64);
-    (start + length_bytes == ranges.end()).then(|| Extent { file_offset: start.0, length_bytes, ..Extent::default() })
+/// Ranges that adjoin; at least one.
+type Run = [(FileOffset, Bytes)];
+
+fn runs(ranges: &FrozenRanges) -> impl DoubleEndedIterator<Item = &Run> {
+    ranges.ranges.chunk_by(|(offset, bytes), (next, _)| *offset + bytes.len() as u64 == *next)
 }
 
-/// Start and bytes of ranges that adjoin.
-fn joined(ranges: &FrozenRanges) -> (FileOffset, Bytes) {
-    if let [only] = &ranges.ranges[..] {
-        return only.clone();
+fn joined(run: &Run) -> (FileOffset, Bytes) {
+    match run {
+        [only] => only.clone(),
+        _ => (run[0].0, Vec::from_iter(run.iter().map(|(_, bytes)| &bytes[..])).concat().into()),
     }
-    let data = ranges.ranges.iter().map(|(_, bytes)| &bytes[..]).collect::<Vec<_>>().concat();
-    (FileOffset(ranges.end().0 - data.len() as u64), data.into())
+}
+
+fn extent_at(offset: FileOffset, length_bytes: usize) -> Extent {
+    Extent { file_offset: offset.0, length_bytes: length_bytes as u64, ..Extent::default() }
 }

@@ -23,6 +23,10 @@ const JOB_GENERATIONS_MAX: usize = 512;
 pub(crate) const SMALL_JOB_BYTES: usize = 1 << 20;
 /// Small jobs that run at once.
 const SMALL_JOBS_MAX: usize = 2;
+/// Inline jobs that run beside those. The metanodes sync them together; a job that waits here would miss that sync.
+const INLINE_JOBS_MAX: usize = 16;
+/// Inline data in one batch: half of a frame's header.
+const JOINED_BYTES_MAX: usize = 512 << 10;
 /// Most unflushed bytes of a file that passes bulk data.
 pub(crate) const EXPEDITED_BYTES_MAX: usize = 256 << 10;
 /// Pause before what was refused is written anew; doubles.
@@ -65,8 +69,8 @@ pub(crate) enum JobState {
 pub(crate) enum Payload {
     /// In chunks on the datanodes, each with its record once it is there.
     Chunks(Vec<(PlannedChunk, Option<ChunkRecord>)>),
-    /// In the commit itself: the only extent of each work.
-    Inline(Vec<Extent>),
+    /// In the commit itself: the extents of each work.
+    Inline(Vec<Vec<Extent>>),
 }
 
 /// Generations on their way together.
@@ -101,7 +105,7 @@ impl Job {
     pub(super) fn extents(&self) -> Vec<Vec<Extent>> {
         let chunks = match &self.payload {
             Payload::Chunks(chunks) => chunks,
-            Payload::Inline(extents) => return extents.iter().map(|extent| vec![*extent]).collect(),
+            Payload::Inline(extents) => return extents.clone(),
         };
         let mut files = vec![Vec::new(); self.works.len()];
         for (planned, record) in chunks.iter().filter_map(|(planned, record)| Some((planned, record.as_ref()?))) {
@@ -168,11 +172,11 @@ impl Lane {
         }
     }
 
-    /// The works of the next job, beside so many that run, and whether it is small. Jobs always take from the front, so that none
+    /// The works of the next job, if a small or a large one may start, and whether it is small. Jobs always take from the front, so that none
     /// waits for a generation of its lane that has no job yet.
-    fn next_works(&mut self, small_count: usize, admits_large: bool) -> Option<(bool, Vec<Work>)> {
+    fn next_works(&mut self, admits_small: bool, admits_large: bool) -> Option<(bool, Vec<Work>)> {
         let bytes: usize = self.queue.iter().take(JOB_GENERATIONS_MAX).map(|work| work.bytes).sum();
-        let (is_small, count) = match (bytes >= SMALL_JOB_BYTES, small_count < SMALL_JOBS_MAX) {
+        let (is_small, count) = match (bytes >= SMALL_JOB_BYTES, admits_small) {
             (false, true) if !self.queue.is_empty() => (true, JOB_GENERATIONS_MAX),
             (true, true) if self.expedited_count > 0 => (true, self.expedited_count.min(JOB_GENERATIONS_MAX)),
             (true, _) if admits_large => (false, JOB_GENERATIONS_MAX),
@@ -234,10 +238,11 @@ impl Jobs {
     pub(super) fn start_job(&mut self) -> Option<(JobId, &mut Job)> {
         let large_max = self.large_jobs_max.unwrap_or(LARGE_JOBS_MIN);
         let ((lane, is_in_range), (is_small, works)) = self.lanes.iter_mut().find_map(|(&key, lane)| {
-            let running = |is_small| {
-                self.jobs.values().filter(|job| (job.lane, job.is_in_range) == key && job.is_small == is_small).count()
-            };
-            Some((key, lane.next_works(running(true), running(false) < large_max)?))
+            let own = || self.jobs.values().filter(|job| (job.lane, job.is_in_range) == key);
+            let running = |is_small| own().filter(|job| job.is_small == is_small && !job.is_inline()).count();
+            let admits_small =
+                running(true) < SMALL_JOBS_MAX && own().filter(|job| job.is_inline()).count() < INLINE_JOBS_MAX;
+            Some((key, lane.next_works(admits_small, running(false) < large_max)?))
         })?;
         let id = JobId(self.next_job);
         self.next_job += 1;
@@ -251,6 +256,19 @@ impl Jobs {
             pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
         };
         Some((id, self.jobs.entry(id).or_insert(job)))
+    }
+
+    /// Moves the works of one inline job into another, if they fit. Both are ready, and have different files.
+    pub(super) fn join_inline(&mut self, id: JobId, other: JobId) {
+        let works = || [id, other].into_iter().filter_map(|id| self.jobs.get(&id)).flat_map(|job| &job.works);
+        if works().map(|work| work.bytes).sum::<usize>() <= JOINED_BYTES_MAX
+            && works().map(|work| work.pieces_count).sum::<usize>() <= JOB_GENERATIONS_MAX
+            && let Some(Job { works, payload: Payload::Inline(more), .. }) = self.jobs.remove(&other)
+            && let Some(Job { works: own, payload: Payload::Inline(extents), .. }) = self.jobs.get_mut(&id)
+        {
+            own.extend(works);
+            extents.extend(more);
+        }
     }
 
     pub(super) fn job(&mut self, id: JobId) -> Option<&mut Job> {

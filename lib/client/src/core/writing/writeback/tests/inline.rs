@@ -2,14 +2,17 @@
 
 use crate::core::asyncdirs::tests::{LOST, create, with_deferred_file};
 use crate::core::effects::{PlanPiece, Reading, Send};
-use crate::core::tests::bench::{BOTH, Bench, change_of, commit_of, mutate_says, settings};
+use crate::core::files::inode::GENERATION_BYTES_MAX;
+use crate::core::tests::bench::{BOTH, Bench, change_of, commit_of, mutate_says, name, settings};
 use crate::core::writing::writeback::DIRTY_AGE_MAX;
 use crate::core::writing::writeback::inline::Inlining;
 use crate::core::{Answer, Call, OpId, Settings};
 use crate::{FileHandle, WriteAt};
+use holdfast_common::limits::INLINE_EXTENTS_MAX;
 use holdfast_common::{FileOffset, InodeId, Rights};
 use holdfast_proto::meta::{
-    Batch, ChunkRecord, Code, CommitResult, Extent, FileMap, Grant, Inline, MutateResponse, ReadResponse, mutation,
+    Batch, ChunkRecord, Code, Commit, CommitResult, Extent, FileMap, Grant, Inline, MutateResponse, ReadResponse,
+    mutation,
 };
 use std::time::Duration;
 
@@ -17,14 +20,14 @@ const FILE: InodeId = InodeId(5);
 
 /// A file that this mount has alone, before its first sync.
 fn held(bench: &mut Bench) -> FileHandle {
+    held_file(bench, FILE)
+}
+
+fn held_file(bench: &mut Bench, InodeId(inode): InodeId) -> FileHandle {
     bench.core.writeback.inlining.is_on = true;
-    let handle = bench.open(FILE.0, BOTH);
-    let attr = Some(*bench.attributes(FILE.0));
-    bench.core.cache.take(
-        &Grant { inode: FILE.0, rights: Rights::EXCLUSIVE.bits(), attr, ..Grant::default() },
-        1,
-        false,
-    );
+    let handle = bench.open(inode, BOTH);
+    let attr = Some(*bench.attributes(inode));
+    bench.core.cache.take(&Grant { inode, rights: Rights::EXCLUSIVE.bits(), attr, ..Grant::default() }, 1, false);
     handle
 }
 
@@ -64,6 +67,108 @@ fn only_short_whole_and_awaited_writes_go_inline() {
     bench.core.cache.keep(FILE, !Rights::HOLD_BACK, 2);
     assert!(!goes_inline(&mut bench, handle, &[(0, 1)]), "another mount has the file open");
     bench.assert_empty();
+}
+
+#[test]
+fn separate_pages_go_inline_in_one_commit_up_to_the_limit() {
+    let mut bench = Bench::mounted();
+    let handle = synced(&mut bench);
+    bench.core.writeback.inlining.takes_scattered = true;
+    [(0, 2), (2, 3), (100, 7)].into_iter().for_each(|(offset, length)| bench.written(handle, offset, length));
+    let (sync, commit) = (bench.fsync(handle), bench.take("Commit"));
+    let file = &commit_of(&commit).files[0];
+    let parts =
+        file.extents.iter().zip(file.inlines()).map(|(it, data)| (it.file_offset, it.length_bytes, data.data.len()));
+    assert_eq!(Vec::from_iter(parts), [(0, 5, 5), (100, 7, 7)]);
+    bench.committed(&commit);
+    assert_eq!(bench.done(sync), Some(Ok(())));
+    let apart = |count| Vec::from_iter((0..count as u64).map(|at| (2 * at, 1)));
+    assert!(goes_inline(&mut bench, handle, &apart(INLINE_EXTENTS_MAX)));
+    assert!(!goes_inline(&mut bench, handle, &apart(INLINE_EXTENTS_MAX + 1)));
+    bench.assert_empty();
+}
+
+/// Answers all requests in flight as one sync of the metanodes would, and returns the number of operations that end.
+fn one_sync(bench: &mut Bench, syncs: &[OpId]) -> usize {
+    for send in Vec::from_iter(bench.sends.extract_if(.., |it| ["Commit", "Batch"].contains(&name(&it.request)))) {
+        let (mutation::Op::Commit(Commit { files, .. }) | mutation::Op::Batch(Batch { files, .. })) = change_of(&send)
+        else {
+            unreachable!()
+        };
+        let commits = files.iter().map(|file| bench.apply(file)).collect();
+        bench.mutated(&send, MutateResponse { commits, ..mutate_says(Code::Ok) });
+    }
+    syncs.iter().filter(|op| bench.done(**op) == Some(Ok(()))).count()
+}
+
+#[test]
+fn eight_callers_that_sync_one_file_wait_for_two_syncs() {
+    let mut bench = Bench::mounted();
+    let handle = synced(&mut bench);
+    bench.core.writeback.inlining.takes_scattered = true;
+    for _ in 0..3 {
+        let syncs = [0, 1, 2, 3, 4, 5, 6, 7].map(|at| {
+            bench.written(handle, at * 100, 10);
+            bench.fsync(handle)
+        });
+        assert_eq!([(); 2].map(|()| one_sync(&mut bench, &syncs)), [1, 7]);
+    }
+    bench.assert_empty();
+}
+
+#[test]
+fn a_gathered_sync_waits_for_its_data_when_later_writes_split_that_into_generations() {
+    let mut bench = Bench::mounted();
+    let handle = synced(&mut bench);
+    let (_, first) = committing(&mut bench, handle);
+    bench.written(handle, 1 << 30, 10);
+    let sync = bench.fsync(handle);
+    bench.written(handle, 0, GENERATION_BYTES_MAX);
+    bench.committed(&first);
+    while bench.attributes(FILE.0).size_bytes < 1 << 30 {
+        assert_eq!(bench.done(sync), None);
+        bench.store_all();
+        let commit = bench.take("Commit");
+        bench.committed(&commit);
+    }
+    assert_eq!(bench.done(sync), Some(Ok(())));
+}
+
+#[test]
+fn a_gathered_sync_reports_the_loss_of_an_earlier_write() {
+    let mut bench = Bench::mounted();
+    let handle = synced(&mut bench);
+    let other = bench.open(FILE.0, BOTH);
+    let (_, first) = committing(&mut bench, handle);
+    bench.written(other, 500, 10);
+    let sync = bench.fsync(other);
+    bench.commit_says(&first, &[Code::Quota]);
+    assert!(matches!(bench.done(sync), Some(Err(_))));
+}
+
+#[test]
+fn eight_callers_that_sync_their_own_files_wait_for_one_sync() {
+    let mut bench = Bench::mounted();
+    bench.core.writeback.inlining.takes_first_syncs = true;
+    let handles = [1, 2, 3, 4, 5, 6, 7, 8].map(|number| held_file(&mut bench, InodeId(10 + number)));
+    let syncs = handles.map(|handle| {
+        bench.written(handle, 0, 10);
+        bench.fsync(handle)
+    });
+    assert_eq!(one_sync(&mut bench, &syncs), 8);
+}
+
+#[test]
+fn four_callers_that_create_and_sync_wait_for_two_syncs() {
+    let (mut bench, first, send) = syncing_new_file();
+    bench.sends.push(send);
+    let later = ["a", "b", "c"].map(|name| {
+        let op = bench.begin(Call::Create { request: create(name), mode: BOTH });
+        let Some(Ok(Answer::Opened(_, handle))) = bench.told.remove(&op) else { panic!("it is not deferred") };
+        bench.written(handle, 0, 10);
+        bench.fsync(handle)
+    });
+    assert_eq!([one_sync(&mut bench, &[first]), one_sync(&mut bench, &later)], [1, 3]);
 }
 
 #[test]

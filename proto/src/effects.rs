@@ -132,7 +132,8 @@ impl Op {
             Self::NoteAccesses(op) => smallvec![Effect::AccessTimes(&op.accesses)],
             Self::Batch(op) => {
                 let changed = each(op.inodes.iter().copied(), Use::Indirect);
-                [Effect::Batch].into_iter().chain(changed).chain(commits(&op.files)).collect()
+                let rename = op.rename.as_deref().map(Effect::Rename);
+                [Effect::Batch].into_iter().chain(changed).chain(commits(&op.files)).chain(rename).collect()
             }
             Self::Transact(op) => ([Effect::Transaction(op)].into_iter())
                 .chain(each(op.uncharged.iter().copied(), Use::Placement))

@@ -101,6 +101,18 @@ impl meta::Batch {
     }
 }
 
+impl meta::mutation::Op {
+    /// The rename that its caller waits for, alone or at the end of a batch.
+    #[must_use]
+    pub fn rename(&self) -> Option<&meta::Rename> {
+        match self {
+            Self::Rename(op) => Some(op),
+            Self::Batch(op) => op.rename.as_deref(),
+            _ => None,
+        }
+    }
+}
+
 impl meta::Deferred {
     /// Its operation, if this version knows it.
     #[must_use]

@@ -57,7 +57,7 @@ use formats::records::Key;
 use handover::Handover;
 use holdfast_common::{FileOffset, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::meta::{Code, MutateResponse, ReadResponse, mutation};
+use holdfast_proto::meta::{Code, MutateResponse, ReadResponse, Rename, mutation};
 use locks::Locks;
 use namespace::Cache;
 use operations::Operations;
@@ -266,7 +266,8 @@ pub(crate) enum Then {
         handle: FileHandle,
         closing: bool,
     },
-    Secured(InodeId),
+    /// Reports a lost write, or else makes the rename.
+    Secured(InodeId, Option<Box<Rename>>),
     /// Makes deferred changes durable too.
     Drain,
     /// Reports lost changes, in particular those of this inode, or else gives this answer.

@@ -286,7 +286,7 @@ impl FileSystem {
 
     fn run(&self, call: Call) -> Running<'_> {
         if self.mounted.async_directories
-            && matches!(call, Call::Mutate(_) | Call::Barrier { .. } | Call::Create { .. })
+            && matches!(call, Call::Mutate(_) | Call::Barrier { .. } | Call::Create { .. } | Call::Replace(..))
         {
             let wall_ns = self.mounted.shell.runtime.wall_ns();
             self.mounted.shell.with(|core, _| core.clock.set_host(wall_ns));

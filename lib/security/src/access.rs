@@ -109,11 +109,6 @@ impl<'a> Who<'a> {
     fn writes(self, volume: u64) -> bool {
         self.reads(volume) && !self.0.claims().and_then(Claims::client).is_some_and(|client| client.read_only)
     }
-
-    /// A mount must know that its deferred changes will be accepted, which root squash prevents.
-    fn defers(self, volume: u64) -> bool {
-        self.writes(volume) && !self.0.limits().root_squash
-    }
 }
 
 fn volmgr(who: Who<'_>, request: &VolmgrRequest) -> Verdict {
@@ -238,8 +233,9 @@ fn mutate(who: Who<'_>, request: &MutateRequest) -> Verdict {
         | Op::NoteAccesses(_)
         | Op::Transact(_)
         | Op::ReserveChunks(_)
+        | Op::ReserveInodes(_)
+        | Op::Batch(_)
         | Op::ReserveQuota(_) => (who.writes(volume), "write to this volume"),
-        Op::ReserveInodes(_) | Op::Batch(_) => (who.defers(volume), "use asyncdirs on this volume"),
         Op::Manage(op) if op.limited_to().is_some() => (who.writes(volume), "write to this volume"),
         Op::Import(_) | Op::ChangeHold(_) => (who.is_admin(), "back up or restore metadata"),
         // Like an open file, such a hold ends with the caller's session.
@@ -291,7 +287,7 @@ fn read(who: Who<'_>, request: &ReadRequest) -> Verdict {
         Some(Op::Watch(watch)) if watch.attach.iter().flat_map(|it| &it.files).any(|it| is_for_writing(it.rights)) => {
             (who.writes(volume), "write to this volume")
         }
-        Some(Op::Acquire(_)) => (who.defers(volume), "use asyncdirs on this volume"),
+        Some(Op::Acquire(_)) => (who.writes(volume), "use asyncdirs on this volume"),
         Some(
             Op::Lookup(_)
             | Op::GetAttr(_)

@@ -84,7 +84,7 @@ pub(crate) const TRASH_LEVEL: u32 = 19;
 pub(crate) const LIMITS_LEVEL: u32 = 20;
 /// The settings for silent sessions, and their marks.
 pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
-/// Inline commits have several extents.
+/// Inline commits have several extents, and a batch may end with a rename.
 pub(crate) const ORDERED_LEVEL: u32 = 22;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
@@ -145,6 +145,7 @@ impl Table {
             {
                 ORDERED_LEVEL
             }
+            Op::Batch(op) if op.rename.is_some() => ORDERED_LEVEL,
             Op::Batch(op) if !op.files.is_empty() => FIRST_SYNC_LEVEL,
             Op::Commit(op) if op.files.iter().flat_map(|file| &file.inline).any(|it| it.is_sealed) => FIRST_SYNC_LEVEL,
             Op::ReserveInodes(_) | Op::Batch(_) => BATCH_LEVEL,
@@ -217,7 +218,7 @@ impl Table {
         self.feature_level() >= FIRST_SYNC_LEVEL
     }
 
-    /// Whether it allows inline commits of several extents.
+    /// Whether it allows all of level 22.
     pub fn takes_ordered_batches(&self) -> bool {
         self.feature_level() >= ORDERED_LEVEL
     }

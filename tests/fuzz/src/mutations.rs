@@ -73,6 +73,7 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
                 changes,
                 inodes: Vec::new(),
                 files: if choice < 252 { input.list(2, file) } else { Vec::new() },
+                rename: if choice == 251 { single(input, 6).rename().cloned().map(Box::new) } else { None },
             })
         }
         choice => single(input, choice),

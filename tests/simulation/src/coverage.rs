@@ -174,6 +174,8 @@ coverage! {
     spilled_chunks,
     /// Inline writes that came in a batch of deferred changes.
     batched_commits,
+    /// Renames that came with their file's data.
+    batched_renames,
     /// Inline writes of encrypted volumes.
     sealed_commits,
     /// Commits of several generations of one file.

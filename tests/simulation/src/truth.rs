@@ -444,8 +444,10 @@ impl Truth {
             }
             Some(Op::Link(op)) => touched.push((op.parent, &op.name)),
             Some(Op::Unlink(op)) => touched.push((op.parent, &op.name)),
-            Some(Op::Rename(op)) => touched.extend([(op.parent, &op.name), (op.new_parent, &op.new_name)]),
-            _ => {}
+            op => {
+                let places = op.and_then(Op::rename).map(|op| [(op.parent, &op.name), (op.new_parent, &op.new_name)]);
+                touched.extend(places.into_iter().flatten());
+            }
         }
         for (parent, name) in touched {
             let there = self.log.table().lookup(parent.into(), name).map_or(0, |attr| attr.inode);

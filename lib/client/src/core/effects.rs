@@ -94,6 +94,8 @@ pub(crate) enum Call {
     Commit(InodeId),
     /// The same for a file that is to take the place of another. Fails once for a lost write that nobody has heard of (R22).
     Secure(InodeId),
+    /// The same, followed by the rename.
+    Replace(InodeId, Box<holdfast_proto::meta::Rename>),
     /// One request about locks.
     Lock(LockRequest),
     /// fsync(2) of a directory.

@@ -387,7 +387,13 @@ impl<A> Requests<A> {
             }
             Verdict::Again => self.pause(id, now),
             Verdict::Anew => {
-                let used = self.requests.get_mut(&id).and_then(|request| request.sequence.take());
+                let used = self.requests.get_mut(&id).and_then(|request| {
+                    // Its rename waits for other mounts, which may be waiting for the rest (R17).
+                    if let Body::Mutation(mutation::Op::Batch(batch)) = &mut request.body {
+                        batch.rename = None;
+                    }
+                    request.sequence.take()
+                });
                 used.iter().for_each(|sequence| _ = self.outstanding.remove(sequence));
                 self.waiting.push_back(id);
                 self.pump(now, members, out);

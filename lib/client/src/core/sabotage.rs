@@ -90,6 +90,8 @@ bugs! {
     DeferredOverwritten,
     /// A synchronous change does not wait for the deferred ones before it (R21).
     JournalOvertaken,
+    /// A rename is sent with its file's data, ahead of earlier deferred changes (R21).
+    RenameOvertakesJournal,
     /// An fsync does not wait for deferred changes (R21).
     JournalNotSynced,
     /// After an upgrade, the mount does not know what its predecessor lent to the kernel.

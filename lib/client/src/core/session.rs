@@ -99,7 +99,7 @@ impl Session {
         match call {
             _ if self.phase == Phase::Closed => Err(Error::SessionLost),
             Call::Release { .. } | Call::Sync | Call::Close => Ok(()),
-            Call::Write { .. } | Call::Mutate(_) | Call::Barrier { .. } | Call::Create { .. }
+            Call::Write { .. } | Call::Mutate(_) | Call::Barrier { .. } | Call::Create { .. } | Call::Replace(..)
                 if self.refuses_changes =>
             {
                 Err(Error::ReadOnly)

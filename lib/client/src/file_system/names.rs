@@ -178,11 +178,12 @@ impl FileSystem {
         new_name: &[u8],
         mode: RenameMode,
     ) -> Result<(), Error> {
-        if self.mounted.shell.with(|core, _| core.holds_back()) {
-            self.secure((parent, name), (new_parent, new_name)).await?;
-            if mode == RenameMode::Exchange {
-                self.secure((new_parent, new_name), (parent, name)).await?;
-            }
+        let (from, to) = ((parent, name), (new_parent, new_name));
+        let replacing = self.insecure_file(from, to).await?;
+        if mode == RenameMode::Exchange
+            && let Some(other) = self.insecure_file(to, from).await?
+        {
+            self.run(Call::Secure(other)).await?;
         }
         let op = Rename {
             parent: parent.0,
@@ -196,21 +197,24 @@ impl FileSystem {
                 RenameMode::Replace | RenameMode::NoReplace | RenameMode::Exchange => None,
             },
         };
-        self.mutate(mutation::Op::Rename(op)).await.map(|_| ())
+        match replacing {
+            Some(inode) => self.change(Call::Replace(inode, Box::new(op))).await.map(drop),
+            None => self.mutate(mutation::Op::Rename(op)).await.map(drop),
+        }
     }
 
-    /// Commits the file of one name, if there is something under the other.
-    async fn secure(&self, from: (InodeId, &[u8]), to: (InodeId, &[u8])) -> Result<(), Error> {
+    /// The file of one name, if its data must be committed first because there is something under the other.
+    async fn insecure_file(&self, from: (InodeId, &[u8]), to: (InodeId, &[u8])) -> Result<Option<InodeId>, Error> {
+        if !self.mounted.shell.with(|core, _| core.holds_back()) {
+            return Ok(None);
+        }
         let find = async |(parent, name)| match self.lookup(parent, name).await {
             // The rename says what is wrong with it.
             Err(Error::Refused { .. }) => Ok(None),
             found => found.map(|found| Some(found.inode)),
         };
         let moved = find(from).await?.filter(|inode| self.mounted.shell.with(|core, _| core.files.is_insecure(*inode)));
-        match moved {
-            Some(inode) if find(to).await?.is_some() => self.run(Call::Secure(inode)).await.map(drop),
-            _ => Ok(()),
-        }
+        Ok(if moved.is_some() && find(to).await?.is_some() { moved } else { None })
     }
 
     /// Up to `max_entries` entries behind the cookie (0: from the start).

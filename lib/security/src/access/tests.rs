@@ -17,7 +17,6 @@ const MANAGERS: &str = "open admin service";
 const NODES: &str = "volmgr metanode datanode";
 const READERS: &str = "open admin client directory squashed read-only";
 const WRITERS: &str = "open admin client directory squashed";
-const DEFERRERS: &str = "open admin client directory";
 
 fn peers() -> Vec<(&'static str, Peer)> {
     let node = |role: Role| Grant::Node(NodeGrant { role: role.into(), node: NODE });
@@ -134,7 +133,7 @@ fn mutations() {
         Create | Link | Unlink | Rename | SetAttr | Commit | Fallocate | SetXattr | RemoveXattr | SetAcl => WRITERS,
         Protect | CopyRange | NoteAccesses | ReserveChunks | ReserveQuota | Transact | SetStorage => WRITERS,
         Transact { locking: Some(Box::new(holdfast_proto::meta::Locking { inodes: vec![2], ..Default::default() })) } => ADMINS,
-        ReserveInodes | Batch => DEFERRERS,
+        ReserveInodes | Batch => WRITERS,
         Manage { change: Some(Change::HoldSnapshot(Default::default())) } => "open admin client read-only",
         Manage { change: Some(Change::HoldMounted(1)) } => READERS,
         Import | ChangeHold | Manage => ADMINS,
@@ -207,7 +206,7 @@ fn reads() {
         Lookup | GetAttr | Open | ReadDirectory | ReadMap | ReadLink | GetXattr | ListXattr | StatFs => READERS,
         GetGroups | GetNodes | KeepAlive | Watch { attach: holding(Rights::READ) } | Settle | Lock => READERS,
         Open { writes: true } | Watch { attach: holding(Rights::WRITE) } => WRITERS,
-        Acquire => DEFERRERS,
+        Acquire => WRITERS,
         Walk | Resolve | ListKeys | ReadEvents | Query => "open admin client read-only",
         ListSessions => "open admin client",
         ListChunks | CheckTable | FindFiles | ListLocks | ListHolds => ADMINS,

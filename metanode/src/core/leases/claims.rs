@@ -66,7 +66,7 @@ impl Lessor<'_> {
             needs.iter().for_each(|(inode, _)| self.all.contests.want(session, *inode, self.now_ms));
             return None;
         }
-        if let Op::Rename(op) = op {
+        if let Some(op) = op.rename() {
             self.pass_on(session, InodeId(op.parent), InodeId(op.new_parent), &op.new_name);
             self.pass_on(session, InodeId(op.new_parent), InodeId(op.parent), &op.name);
         }

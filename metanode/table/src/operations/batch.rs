@@ -39,18 +39,32 @@ impl Table {
         Ok(MutateResponse { first_inode, ..MutateResponse::default() })
     }
 
-    /// The commit of a batch is executed as if it were the next entry, so its refusal leaves the changes in place (decision 18).
+    /// The commit and the rename of a batch are executed as if they were the next entries, so a refusal leaves in place what precedes
+    /// it (decision 18).
     pub(super) fn execute_with_commit(
         &mut self,
         op: &Op,
         session: SessionId,
         now_ns: i64,
     ) -> Result<MutateResponse, Broken> {
-        let mut response = self.execute(op, session, now_ns)?;
-        if let Op::Batch(batch) = op
-            && let Some(commit) = batch.commit().filter(|_| response.code() == Code::Ok && self.takes_first_syncs())
-        {
-            response.commits = self.execute(&commit, session, self.last_time_ns().saturating_add(1))?.commits;
+        let Op::Batch(batch) = op else { return self.execute(op, session, now_ns) };
+        let rename = batch.rename.as_deref().filter(|_| self.takes_ordered_batches());
+        let mut response = match rename {
+            None => self.execute(op, session, now_ns)?,
+            Some(_) if batch.changes.is_empty() => MutateResponse::default(),
+            // The guards and the feed would see the rename too early.
+            Some(_) => self.execute(&Op::Batch(Batch { rename: None, ..batch.clone() }), session, now_ns)?,
+        };
+        let next_ns = |table: &Self| table.last_time_ns().saturating_add(1).max(now_ns);
+        let Some(commit) = batch.commit().filter(|_| response.code() == Code::Ok && self.takes_first_syncs()) else {
+            return Ok(response);
+        };
+        response.commits = self.execute(&commit, session, next_ns(self))?.commits;
+        let committed_count = response.commits.iter().filter(|it| it.code() == Code::Ok).count();
+        if let Some(rename) = rename.filter(|_| committed_count == batch.files.len()) {
+            let renamed = self.execute(&Op::Rename(rename.clone()), session, next_ns(self))?;
+            (response.has_renamed, response.attr, response.other_attr) =
+                (renamed.code() == Code::Ok, renamed.attr, renamed.other_attr);
         }
         Ok(response)
     }

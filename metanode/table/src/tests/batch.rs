@@ -1,12 +1,12 @@
 //! Batches of deferred changes.
 
 use super::*;
-use holdfast_proto::meta::{Batch, CloseSession, Deferred, FileCommit, Inline, ReserveInodes};
+use holdfast_proto::meta::{Batch, CloseSession, Deferred, FileCommit, Inline, Rename, ReserveInodes};
 
 fn batch(changes: Vec<(Op, u64)>, time_ns: i64) -> Op {
     let inodes = changes.iter().map(|(_, inode)| *inode).chain([ROOT]).collect();
     let deferred = |(op, new_inode)| Deferred { mutation: Some(Mutation { op: Some(op) }), time_ns, new_inode };
-    Op::Batch(Batch { changes: changes.into_iter().map(deferred).collect(), inodes, files: Vec::new() })
+    Op::Batch(Batch { changes: changes.into_iter().map(deferred).collect(), inodes, ..Batch::default() })
 }
 
 fn with_reservation() -> (Fixture, u64) {
@@ -60,4 +60,23 @@ fn a_commit_in_a_batch_depends_on_the_changes_but_they_do_not_depend_on_it() {
     assert_eq!(fixture.ok(with_data(b"b", first + 1, first + 1, "too long")).commits[0].code(), Code::Invalid);
     fixture.refused(with_data(b"a", first + 2, first + 1, "data"), Code::Exists);
     assert_eq!([first, first + 1].map(|inode| fixture.attr(inode).size_bytes), [4, 0]);
+}
+
+#[test]
+fn the_rename_of_a_batch_depends_on_its_commit_and_its_refusal_undoes_nothing() {
+    for (data, target, size_bytes, has_renamed) in
+        [("data", "old", 4, true), ("too long", "old", 0, false), ("data", "directory", 4, false)]
+    {
+        let (mut fixture, first) = with_reservation();
+        let old = fixture.create(ROOT, b"old", Kind::File);
+        fixture.create(ROOT, b"directory", Kind::Directory);
+        let Op::Batch(changes) = batch(vec![(create(ROOT, b"new", Kind::File), first)], 2000) else { unreachable!() };
+        let files = vec![FileCommit { inline: Some(Inline::of(data.into())), ..file_commit(first, 0, 4, 0) }];
+        let rename =
+            Rename { parent: ROOT, name: "new".into(), new_parent: ROOT, new_name: target.into(), ..Rename::default() };
+        let op = Op::Batch(Batch { files, rename: Some(rename.into()), ..changes });
+        assert_eq!(Fixture::at_level(21, 0).table.check_level(&op), Err(Code::NotSupported));
+        assert_eq!((fixture.ok(op).has_renamed, fixture.attr(first).size_bytes), (has_renamed, size_bytes));
+        assert_eq!(fixture.table.lookup(ROOT.into(), b"old").unwrap().inode, if has_renamed { first } else { old });
+    }
 }

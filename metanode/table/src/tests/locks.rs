@@ -153,7 +153,7 @@ impl Bucket {
                 Op::Batch(meta::Batch {
                     changes: vec![meta::Deferred { mutation, time_ns, new_inode: 0 }],
                     inodes,
-                    files: Vec::new(),
+                    ..meta::Batch::default()
                 })
             }
             (_, op) => op,

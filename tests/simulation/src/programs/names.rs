@@ -135,8 +135,8 @@ async fn rename_to(desk: &mut Desk, (parent, from): (InodeId, Name), (new_parent
     let mode = [RenameMode::Replace, RenameMode::NoReplace, RenameMode::Exchange][desk.random.index(3)];
     let low = desk.truth().observed;
     let outcome = desk.fs.rename(parent, from, new_parent, to, mode).await;
-    desk.truth().told("rename", low, told(&outcome), |_, op, _| {
-        let Op::Rename(op) = op else { return false };
+    desk.truth().told("rename", low, told(&outcome), |_, op, answer| {
+        let Some(op) = op.rename().filter(|_| answer.has_renamed || matches!(op, Op::Rename(_))) else { return false };
         let places = (op.parent, &op.name[..], op.new_parent, &op.new_name[..]);
         places == (parent.0, from, new_parent.0, to)
     });

@@ -101,7 +101,8 @@ impl Names {
             }
             self.deferred_count += 1;
         }
-        Ok(())
+        let rename = op.rename().filter(|_| answer.has_renamed);
+        rename.map_or(Ok(()), |it| self.execute_under_rules(index, &Op::Rename(it.clone()), answer))
     }
 
     fn execute_under_rules(&mut self, index: LogIndex, op: &Op, answer: &MutateResponse) -> Result<(), String> {

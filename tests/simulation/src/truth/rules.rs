@@ -72,6 +72,7 @@ pub(super) fn count(op: &Op, counts: &mut Coverage) {
         }
         (Op::Batch(batch), _) => {
             counts.batched_commits += batch.files.len() as u64;
+            counts.batched_renames += u64::from(batch.rename.is_some());
             return batch.commit().iter().for_each(|commit| count(commit, counts));
         }
         (Op::Commit(commit), _) => {

@@ -122,7 +122,7 @@ impl Journal {
         let mut inodes = OrderedSet::new();
         inodes.extend(sent().flat_map(|entry| &entry.inodes).map(|inode| inode.0));
         let changes = sent().map(|entry| entry.change.clone()).collect();
-        Batch { changes, inodes: inodes.into_iter().collect(), files: Vec::new() }
+        Batch { changes, inodes: inodes.into_iter().collect(), ..Batch::default() }
     }
 
     /// Whether the change before this position is in no batch yet.

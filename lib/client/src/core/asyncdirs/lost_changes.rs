@@ -49,6 +49,11 @@ impl LostChanges {
         unheard.inspect(|inode| self.touched.push(Key::Inode(*inode))).count() > 0 || Some(op) <= self.last_op
     }
 
+    /// Whether [`Self::refuses`] might fail this operation.
+    pub(crate) fn may_refuse(&self, op: OpId) -> bool {
+        Some(op) <= self.last_op || self.inodes.values().any(|is_heard| !is_heard)
+    }
+
     pub(crate) fn inodes(&self) -> impl Iterator<Item = InodeId> {
         self.inodes.keys().copied()
     }

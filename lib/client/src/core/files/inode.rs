@@ -17,7 +17,7 @@ use super::rhythm::Rhythm;
 use crate::core::ranges::dirty::DirtyMap;
 use crate::core::reading::map_cache::{CachedMap, MapFetch};
 use crate::core::reading::plan::{Found, Plan};
-use crate::core::{Moment, Name, Sabotage};
+use crate::core::{Moment, Name, OpId, Sabotage};
 use crate::{Error, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES};
@@ -300,6 +300,14 @@ impl Inode {
 
     pub(crate) fn is_awaited(&self) -> bool {
         self.waiters.iter().any(|(_, waiter)| matches!(waiter, Waiter::Op(_)))
+    }
+
+    /// The operations whose wait ends with this generation.
+    pub(crate) fn ops_awaiting(&self, generation: u64) -> impl Iterator<Item = OpId> {
+        self.waiters.iter().filter_map(move |(through, waiter)| match waiter {
+            Waiter::Op(op) if *through == generation + 1 => Some(*op),
+            _ => None,
+        })
     }
 
     /// Whether an operation waits for data that is not frozen yet.

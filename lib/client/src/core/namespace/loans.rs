@@ -119,7 +119,7 @@ impl Loans {
 
     /// The kernel moves a name together with its validity.
     pub(crate) fn follow_rename(&mut self, change: &mutation::Op, now: Moment) {
-        if let mutation::Op::Rename(op) = change {
+        if let Some(op) = change.rename() {
             let (old, new) = ((InodeId(op.parent), &op.name), (InodeId(op.new_parent), &op.new_name));
             for (from, to) in [(old, new), (new, old)] {
                 if let Some(loan) = self.of_name(from.0, from.1, now) {

@@ -104,8 +104,9 @@ impl Cache {
         };
         let meets_unknown = match change {
             Op::Unlink(op) => is_unknown(op.parent, &op.name),
-            Op::Rename(op) => is_unknown(op.parent, &op.name) || is_unknown(op.new_parent, &op.new_name),
-            _ => false,
+            _ => change
+                .rename()
+                .is_some_and(|op| is_unknown(op.parent, &op.name) || is_unknown(op.new_parent, &op.new_name)),
         };
         changed.extend((meets_unknown && defers).then_some(UNKNOWN_INODE));
         changed.iter().for_each(|inode| *self.changing.entry(*inode).or_default() += 1);

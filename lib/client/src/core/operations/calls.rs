@@ -43,7 +43,8 @@ impl Core {
                 self.commit_ready();
             }
             Call::Commit(inode) => self.flush(op, inode, Then::Nothing),
-            Call::Secure(inode) => self.flush(op, inode, Then::Secured(inode)),
+            Call::Secure(inode) => self.flush(op, inode, Then::Secured(inode, None)),
+            Call::Replace(inode, rename) => self.flush(op, inode, Then::Secured(inode, Some(rename))),
             Call::Lock(request) => self.begin_lock(op, request)?,
             Call::Release { handle } => self.begin_release(op, handle)?,
             Call::Plan { handle, offset, length_bytes, reading } => {
@@ -81,10 +82,10 @@ impl Core {
                 self.operations.set(op, *state);
                 self.ask_map_for(op, inode, offset, length_bytes);
             }
-            Then::Secured(inode) => {
-                let unheard = self.files.hear(inode);
-                self.finish(op, unheard.map_or(Ok(Answer::Done), Err));
-            }
+            Then::Secured(inode, rename) => match (self.files.hear(inode), rename) {
+                (None, Some(rename)) => self.begin_mutation(op, mutation::Op::Rename(*rename)),
+                (unheard, _) => self.finish(op, unheard.map_or(Ok(Answer::Done), Err)),
+            },
             Then::Nothing => self.finish(op, Ok(Answer::Done)),
             Then::Report { handle, closing: true } => {
                 let outcome = self.report(handle, true);

@@ -21,7 +21,9 @@ impl Core {
             self.writeback.expedite(inode, &mut self.files);
         }
         if let Some(state) = self.files.inode(inode) {
-            state.rhythm.was_fsynced |= is_fsync;
+            let replaces =
+                matches!(then, Then::Secured(..)) || (matches!(then, Then::Report { .. }) && state.was_truncated);
+            state.rhythm.was_fsynced |= is_fsync || replaces;
             state.is_dirty_due |= gathers;
         }
         let left = self.wait_for(op, inode);

@@ -1,5 +1,6 @@
 //! Write-back: dirty data is frozen into generations, packed into chunks by jobs, put on the datanodes, and committed.
 
+mod batching;
 mod chunk_ids;
 mod chunks;
 mod commits;

@@ -5,7 +5,7 @@ use super::jobs::{Job, JobState, Payload, Work};
 use crate::Error;
 use crate::core::cluster::depth::LARGE_JOBS_MIN;
 use crate::core::files::inode::Inode;
-use crate::core::{Answer, Asker, Core, Files, JobId, MutateResult, ReadResult, Recalls, Sabotage, code_of};
+use crate::core::{Answer, Asker, Core, Files, JobId, MutateResult, ReadResult, Recalls, Response, Sabotage, code_of};
 use holdfast_common::Rights;
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
 use holdfast_proto::meta::{
@@ -78,30 +78,21 @@ impl Core {
         }
     }
 
-    /// Sends the next batch with all inline jobs whose positions it reaches, so that their callers share a sync.
-    fn commit_with_batch(&mut self, joining: &[(u64, JobId)]) {
-        let journal = &mut self.asyncdirs.journal;
-        joining.iter().for_each(|(position, _)| journal.hurry(*position));
-        let Some(batch) = joining.iter().min().and_then(|(position, _)| journal.batch_through(*position)) else {
-            return;
-        };
-        let mut reached = joining.iter().filter(|(position, _)| !journal.is_unsent(*position)).map(|(_, id)| *id);
-        let id = reached.next().expect("the batch reaches the lowest position");
-        reached.for_each(|other| self.writeback.jobs.join_inline(id, other));
-        self.commit(id, Some(batch));
-    }
-
-    fn commit(&mut self, id: JobId, batch: Option<Batch>) {
+    pub(super) fn commit(&mut self, id: JobId, batch: Option<Batch>) {
         let Some(job) = self.writeback.jobs.job(id) else { return };
         job.state = JobState::Committing;
         let (works, is_inline, extents, chunks) = (job.works.clone(), job.is_inline(), job.extents(), job.records());
         let files =
             works.iter().zip(extents).map(|(work, extents)| self.file_commit(work, extents, is_inline)).collect();
         works.iter().for_each(|work| self.files.set_committing(work.inode, true));
-        match batch {
-            Some(batch) => self.mutate(mutation::Op::Batch(Batch { files, ..batch }), Asker::Batch(Some(id))),
-            None => self.mutate(mutation::Op::Commit(Commit { chunks, files }), Asker::Commit(id)),
+        let (renaming, rename) = is_inline.then(|| self.rename_after(&works, batch.is_some())).flatten().unzip();
+        self.writeback.jobs.job(id).into_iter().for_each(|job| job.renaming = renaming);
+        let asker = if batch.is_some() { Asker::Batch(Some(id)) } else { Asker::Commit(id) };
+        let change = match batch.or_else(|| renaming.map(|_| Batch::default())) {
+            Some(batch) => mutation::Op::Batch(Batch { files, rename, ..batch }),
+            None => mutation::Op::Commit(Commit { chunks, files }),
         };
+        self.mutate(change, asker);
     }
 
     fn file_commit(&self, work: &Work, extents: Vec<Extent>, is_inline: bool) -> FileCommit {
@@ -131,6 +122,7 @@ impl Core {
     pub(in crate::core) fn commit_answered(&mut self, id: JobId, answer: MutateResult) {
         let Some(job) = self.writeback.jobs.job(id) else { return };
         let (works, is_inline, extents, chunks) = (job.works.clone(), job.is_inline(), job.extents(), job.records());
+        let renaming = job.renaming.take();
         works.iter().for_each(|work| self.files.set_committing(work.inode, false));
         let answer = match answer {
             // A metanode's disk may be full. The datanodes take the data then.
@@ -139,7 +131,7 @@ impl Core {
         };
         let mut again = Vec::new();
         match answer {
-            Ok(response) => {
+            Ok(mut response) => {
                 let bytes = works.iter().map(|work| work.bytes).sum();
                 self.admission.throttle.flushed(bytes, self.admission.lanes.moving_bytes(), self.now);
                 if response.is_inline_crowded {
@@ -147,11 +139,15 @@ impl Core {
                 }
                 // A file without a result in the reply is written again.
                 let unsaid = CommitResult { code: Code::RewriteChunk.into(), attr: None };
-                let results = response.commits.into_iter().chain(std::iter::repeat(unsaid));
+                let results = std::mem::take(&mut response.commits).into_iter().chain(std::iter::repeat(unsaid));
                 for ((work, result), extents) in works.iter().zip(results).zip(&extents) {
                     if !self.committed(work, &result, &chunks, extents) {
                         again.push((*work, result));
                     }
+                }
+                // Otherwise the operation goes on after its flush, and sends the rename by itself.
+                if let Some(op) = renaming.filter(|_| response.has_renamed) {
+                    self.deliver(Asker::Op(op), Ok(Response::Mutate(Box::new(response))));
                 }
             }
             Err(error) => works.iter().for_each(|work| self.lose(*work, &error)),
@@ -251,14 +247,5 @@ impl Core {
         if let Some(JobState::Refused { questions, .. }) = self.writeback.jobs.job(id).map(|job| &mut job.state) {
             *questions = questions.saturating_sub(1);
         }
-    }
-
-    /// Position that a batch must reach to carry the inline commit of these works. All of their files must have changes in it: the
-    /// commit then needs no lease beyond those of the batch, for which other mounts may be waiting (R17).
-    fn position_to_join(&self, works: &[Work]) -> Option<u64> {
-        let positions = || works.iter().map(|work| self.cache.position_of(work.inode.0));
-        positions().max().filter(|_| {
-            self.writeback.inlining.takes_first_syncs && positions().all(|it| self.asyncdirs.journal.is_unsent(it))
-        })
     }
 }

@@ -23,8 +23,8 @@ pub(crate) struct Inlining {
     pub(in crate::core::writing) is_on: bool,
     /// A file's first sync may go inline too, and in the batch that creates the file.
     pub(super) takes_first_syncs: bool,
-    /// A write may have several extents.
-    pub(super) takes_scattered: bool,
+    /// A write may have several extents, and be followed by a rename.
+    pub(super) takes_ordered: bool,
     paused_until: Moment,
     crowded_until: Moment,
     pub(super) bases: Bases,
@@ -36,7 +36,7 @@ impl Inlining {
         let seals = response.takes_first_syncs && settings.wants_inline;
         self.is_on |= if settings.encrypts { seals } else { response.takes_inline };
         self.takes_first_syncs = response.takes_first_syncs && (response.is_replicated || settings.wants_inline);
-        self.takes_scattered = response.takes_ordered_batches;
+        self.takes_ordered = response.takes_ordered_batches;
     }
 
     pub(super) fn crowded(&mut self, now: Moment) {
@@ -49,7 +49,7 @@ impl Inlining {
 
     /// `None` if there are too many.
     fn extents(&self, ranges: &FrozenRanges) -> Option<Vec<Extent>> {
-        let count_max = if self.takes_scattered { INLINE_EXTENTS_MAX } else { 1 };
+        let count_max = if self.takes_ordered { INLINE_EXTENTS_MAX } else { 1 };
         let extent = |run: &Run| extent_at(run[0].0, run.iter().map(|(_, bytes)| bytes.len()).sum());
         (1..=count_max).contains(&runs(ranges).count()).then(|| runs(ranges).map(extent).collect())
     }

@@ -8,7 +8,7 @@
 
 use super::packer::PlannedChunk;
 use crate::core::cluster::depth::LARGE_JOBS_MIN;
-use crate::core::{JobId, Moment};
+use crate::core::{JobId, Moment, OpId};
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX};
 use holdfast_common::{InodeId, OrderedMap, OrderedSet, Pauses};
 use holdfast_proto::meta::{ChunkRecord, Extent};
@@ -83,6 +83,8 @@ pub(crate) struct Job {
     pub(super) lane: u32,
     is_in_range: bool,
     pub(super) pauses: Pauses,
+    /// The operation whose rename was sent with the last commit.
+    pub(super) renaming: Option<OpId>,
 }
 
 impl Job {
@@ -254,6 +256,7 @@ impl Jobs {
             lane,
             is_in_range,
             pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
+            renaming: None,
         };
         Some((id, self.jobs.entry(id).or_insert(job)))
     }

@@ -12,7 +12,7 @@ use holdfast_common::limits::INLINE_EXTENTS_MAX;
 use holdfast_common::{FileOffset, InodeId, Rights};
 use holdfast_proto::meta::{
     Batch, ChunkRecord, Code, Commit, CommitResult, Extent, FileMap, Grant, Inline, MutateResponse, ReadResponse,
-    mutation,
+    Rename, mutation,
 };
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ fn only_short_whole_and_awaited_writes_go_inline() {
 fn separate_pages_go_inline_in_one_commit_up_to_the_limit() {
     let mut bench = Bench::mounted();
     let handle = synced(&mut bench);
-    bench.core.writeback.inlining.takes_scattered = true;
+    bench.core.writeback.inlining.takes_ordered = true;
     [(0, 2), (2, 3), (100, 7)].into_iter().for_each(|(offset, length)| bench.written(handle, offset, length));
     let (sync, commit) = (bench.fsync(handle), bench.take("Commit"));
     let file = &commit_of(&commit).files[0];
@@ -105,7 +105,7 @@ fn one_sync(bench: &mut Bench, syncs: &[OpId]) -> usize {
 fn eight_callers_that_sync_one_file_wait_for_two_syncs() {
     let mut bench = Bench::mounted();
     let handle = synced(&mut bench);
-    bench.core.writeback.inlining.takes_scattered = true;
+    bench.core.writeback.inlining.takes_ordered = true;
     for _ in 0..3 {
         let syncs = [0, 1, 2, 3, 4, 5, 6, 7].map(|at| {
             bench.written(handle, at * 100, 10);
@@ -388,4 +388,62 @@ fn refused_data_goes_to_the_datanodes_and_costs_no_deferred_change() {
         bench.mutated(&commit, MutateResponse { commits: vec![CommitResult::default()], ..mutate_says(Code::Ok) });
         assert_eq!(bench.done(sync), Some(Ok(())));
     }
+}
+
+/// The rename of a new file over another, and its first request.
+fn replacing() -> (Bench, OpId, Send) {
+    let (mut bench, _, new) = with_deferred_file();
+    let inlining = &mut bench.core.writeback.inlining;
+    (inlining.is_on, inlining.takes_first_syncs, inlining.takes_ordered) = (true, true, true);
+    bench.written(new, 0, 100);
+    let (parent, inode) = (InodeId::ROOT.0, bench.core.files.of_handle(new).unwrap().id);
+    let rename = Rename { parent, name: "new".into(), new_parent: parent, new_name: "old".into(), ..Rename::default() };
+    let (op, send) = (bench.begin(Call::Replace(inode, rename.clone().into())), bench.take("Batch"));
+    assert_eq!((batch_of(&send).files.len(), batch_of(&send).rename), (1, Some(rename.into())));
+    (bench, op, send)
+}
+
+fn batch_says(bench: &mut Bench, send: &Send, has_renamed: bool) {
+    let commits = vec![CommitResult::default()];
+    bench.mutated(send, MutateResponse { commits, has_renamed, ..mutate_says(Code::Ok) });
+}
+
+#[test]
+fn a_create_its_data_and_its_rename_over_another_file_take_one_round() {
+    let (mut bench, op, send) = replacing();
+    assert_eq!(bench.done(op), None);
+    batch_says(&mut bench, &send, true);
+    assert_eq!((bench.done(op), bench.count("another change")), (Some(Ok(())), 0));
+}
+
+#[test]
+fn a_rename_that_waits_for_other_mounts_leaves_its_batch_and_gets_its_own_verdict() {
+    let (mut bench, op, send) = replacing();
+    bench.mutated(&send, mutate_says(Code::Recalling));
+    let again = bench.take("Batch");
+    assert_eq!(batch_of(&again), Batch { rename: None, ..batch_of(&send) });
+    batch_says(&mut bench, &again, false);
+    let rename = bench.take("another change");
+    bench.mutated(&rename, mutate_says(Code::IsDirectory));
+    assert_eq!(bench.done(op).unwrap().unwrap_err().errno(), libc::EISDIR);
+}
+
+#[test]
+fn a_rename_whose_batch_is_lost_fails_and_is_not_repeated() {
+    let (mut bench, op, send) = replacing();
+    bench.mutated(&send, mutate_says(Code::SessionExpired));
+    assert_eq!((bench.done(op), bench.count("another change")), (LOST, 0));
+}
+
+#[test]
+fn the_close_of_a_truncated_file_commits_inline() {
+    let mut bench = Bench::mounted();
+    let handle = held(&mut bench);
+    bench.core.writeback.inlining.takes_first_syncs = true;
+    bench.core.files.inode(FILE).unwrap().was_truncated = true;
+    bench.written(handle, 0, 100);
+    let (close, commit) = (bench.begin(Call::Flush { handle, closing: true }), bench.take("Commit"));
+    assert_eq!((bench.done(close), bench.puts.len()), (None, 0));
+    bench.committed(&commit);
+    assert_eq!(bench.done(close), Some(Ok(())));
 }

@@ -1,0 +1,50 @@
+//! Inline commits that share an entry with the deferred changes before them, and with a rename after them (decision 18).
+
+use super::jobs::Work;
+use crate::core::{Core, JobId, OpId, Sabotage, State, Then};
+use holdfast_proto::meta::Rename;
+
+impl Core {
+    /// Position that a batch must reach to carry the inline commit of these works. All of their files must have changes in it: the
+    /// commit then needs no lease beyond those of the batch, for which other mounts may be waiting (R17).
+    pub(super) fn position_to_join(&self, works: &[Work]) -> Option<u64> {
+        let positions = || works.iter().map(|work| self.cache.position_of(work.inode.0));
+        positions().max().filter(|_| {
+            self.writeback.inlining.takes_first_syncs && positions().all(|it| self.asyncdirs.journal.is_unsent(it))
+        })
+    }
+
+    /// Sends the next batch with all inline jobs whose positions it reaches, so that their callers share a sync.
+    pub(super) fn commit_with_batch(&mut self, joining: &[(u64, JobId)]) {
+        let journal = &mut self.asyncdirs.journal;
+        joining.iter().for_each(|(position, _)| journal.hurry(*position));
+        let Some(batch) = joining.iter().min().and_then(|(position, _)| journal.batch_through(*position)) else {
+            return;
+        };
+        let mut reached = joining.iter().filter(|(position, _)| !journal.is_unsent(*position)).map(|(_, id)| *id);
+        let id = reached.next().expect("the batch reaches the lowest position");
+        reached.for_each(|other| self.writeback.jobs.join_inline(id, other));
+        self.commit(id, Some(batch));
+    }
+
+    /// A rename that waits for nothing but this commit, and the batch that carries it, if any.
+    pub(super) fn rename_after(&self, works: &[Work], is_in_batch: bool) -> Option<(OpId, Box<Rename>)> {
+        let journal = &self.asyncdirs.journal;
+        let is_last = if is_in_batch { !journal.is_unsent(journal.end()) } else { journal.has_applied(journal.end()) };
+        if !self.writeback.inlining.takes_ordered
+            || !(is_last || self.settings.sabotage == Sabotage::RenameOvertakesJournal)
+        {
+            return None;
+        }
+        let mut ops = works.iter().flat_map(|work| {
+            let inode = self.files.get(work.inode).filter(|inode| inode.loss.is_none());
+            inode.into_iter().flat_map(|inode| inode.ops_awaiting(work.generation))
+        });
+        ops.find_map(|op| match self.operations.state(op)? {
+            State::Flushing { then: Then::Secured(_, Some(rename)), .. } if !self.asyncdirs.lost.may_refuse(op) => {
+                Some((op, rename.clone()))
+            }
+            _ => None,
+        })
+    }
+}

@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.meta.ReadResponse.storage")
         .boxed(".holdfast.meta.ReadResponse.running")
         .boxed(".holdfast.meta.Batch.rename")
+        .boxed(".holdfast.meta.Grant.scope")
         .boxed(".holdfast.meta.Transact.event")
         .boxed(".holdfast.meta.Transact.locking")
         .boxed(".holdfast.control.TableAssignment.saved")

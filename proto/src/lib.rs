@@ -21,6 +21,7 @@ packages!(
     security, snapshot, storage, volume
 );
 
+pub mod acl;
 pub mod advisory_locks;
 pub mod bucket;
 mod claims;

@@ -113,6 +113,8 @@ pub(crate) struct Settings {
     pub(crate) wants_inline: bool,
     /// Changes of names and attributes may be deferred.
     pub(crate) async_directories: bool,
+    /// The table refuses changes that only root could make.
+    pub(crate) squashes_root: bool,
     /// It opens no session, and only learns the groups until it takes over from another process.
     pub(crate) is_standby: bool,
     /// Seeds the keys of replacement sessions, and the nonces of chunks.
@@ -274,6 +276,8 @@ pub(crate) enum Then {
     Drained(Option<InodeId>, Answer),
     /// Reports both lost writes and lost changes.
     Synced(FileHandle),
+    /// Ends the close of a file whose truncation was deferred.
+    Closed(FileHandle),
     Change(InodeId, Box<mutation::Op>),
     /// Ends a write-through. It fails if the inode's count of losses has risen.
     Written {

@@ -203,8 +203,7 @@ impl Mounted {
                 return Err(Error::Mount(format!("volume {} is encrypted, and its key is not available", volume.name)));
             }
             let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
-            let may_defer = !grant.read_only && !grant.limits.unwrap_or_default().root_squash;
-            let async_directories = may_defer && options.async_directories.unwrap_or(volume.async_dirs);
+            let async_directories = !grant.read_only && options.async_directories.unwrap_or(volume.async_dirs);
             let Budget { dirty_bytes, map_bytes, cache_bytes, readahead_bytes } = Budget::of(config.memory_bytes);
             let timeout = options.timeout.unwrap_or(Duration::from_millis(REQUEST_DEADLINE_MS.into()));
             let settings = Settings {
@@ -213,6 +212,7 @@ impl Mounted {
                 replicas: volume.metanodes.iter().map(|e| NodeId(e.node)).collect(),
                 code: code_of(volume)?,
                 encrypts: encryption.is_some(),
+                squashes_root: grant.limits.unwrap_or_default().root_squash,
                 limited: volume.quota_bytes > 0,
                 client_key: config.client_key,
                 description: config.description,

@@ -72,6 +72,8 @@ pub const FIRST_COOKIE: u64 = 16;
 pub const DIRECTORY_BYTES: u64 = 4096;
 /// Most deferred changes in one batch. The grants for their inodes must fit a frame's header.
 pub const BATCH_CHANGES_MAX: usize = 256;
+/// Inodes that one request for the right to defer changes names.
+pub const ACQUIRED_MAX: usize = 256;
 /// Most inode numbers that a session reserves. It bounds the growth of a table that refuses new reservations.
 pub const RESERVED_INODES_MAX: u32 = 1 << 14;
 /// Data bytes a block group takes.

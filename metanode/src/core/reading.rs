@@ -434,6 +434,9 @@ fn look(
     if found.err().is_none_or(|denial| denial.code == Code::NotFound) {
         response.grants = leases.grants_for(request);
     }
+    if let (Op::Open(holdfast_proto::meta::Open { writes: true, .. }), Some(grants)) = (op, &mut response.grants) {
+        grants.grants.iter_mut().for_each(|grant| _ = leases.exclusively(|it| it.offer_to_writer(session, grant)));
+    }
     found
 }
 

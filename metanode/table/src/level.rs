@@ -84,7 +84,8 @@ pub(crate) const TRASH_LEVEL: u32 = 19;
 pub(crate) const LIMITS_LEVEL: u32 = 20;
 /// The settings for silent sessions, and their marks.
 pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
-/// Inline commits have several extents, and a batch may end with a rename.
+/// Inline commits have several extents. A batch may have links, truncations, copies and extended attributes, and end with a rename.
+/// A quota's first limit on inodes raises a barrier.
 pub(crate) const ORDERED_LEVEL: u32 = 22;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.

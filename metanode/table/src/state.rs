@@ -37,7 +37,7 @@ pub(crate) use sessions::{Sessions, accounts, is_valid_payer};
 pub use snapshots::Catalog;
 pub(crate) use snapshots::{STEPS_MAX, Snapshots};
 pub use trash::{PURGED_MAX, Trash};
-pub(crate) use view::{Acl, DirectoryPage, PATH_BYTES_MAX, PERMISSIONS, View, absolute, is_upload};
+pub(crate) use view::{DirectoryPage, PATH_BYTES_MAX, View, absolute, is_upload};
 pub use volume::{Configuration, Present, Volume};
 pub(crate) use volume::{MILLISECOND_NS, hold_key, hold_owner, is_tenure_refusal};
 

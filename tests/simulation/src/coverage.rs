@@ -176,6 +176,12 @@ coverage! {
     batched_commits,
     /// Renames that came with their file's data.
     batched_renames,
+    /// Hard links in batches.
+    deferred_links,
+    /// Copies in batches.
+    deferred_copies,
+    /// Truncations in batches.
+    deferred_truncations,
     /// Inline writes of encrypted volumes.
     sealed_commits,
     /// Commits of several generations of one file.

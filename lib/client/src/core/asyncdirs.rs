@@ -4,23 +4,25 @@
 
 mod batches;
 mod commit_points;
+mod eligibility;
 pub(crate) mod journal;
 mod lost_changes;
 mod prediction;
 
-use super::namespace::lookups::UNKNOWN_INODE;
-use super::{Asker, Cache, Core, Key, Moment, MutateResult, OpId, Response, State};
+use super::{Asker, Cache, Core, Key, Moment, MutateResult, OpId, Response, Sabotage, Settings, State};
 use crate::Error;
 use bytes::Bytes;
 use commit_points::CommitPoints;
-use holdfast_common::limits::RESERVED_INODES_MAX;
-use holdfast_common::{InodeId, OrderedMap};
+use holdfast_common::limits::{ACQUIRED_MAX, RESERVED_INODES_MAX};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet};
 use holdfast_proto::lease::{Acquire, Place};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Deferred, MutateResponse, Mutation, ReserveInodes, read_request};
+use holdfast_proto::meta::{
+    CopyRange, Deferred, Link, MutateResponse, Mutation, ReadResponse, ReserveInodes, read_request,
+};
 use journal::{Entry, Journal};
 use lost_changes::LostChanges;
-use prediction::{Obstacle, Prediction, predict};
+use prediction::{Obstacle, Prediction};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -32,6 +34,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct AsyncDirs {
     /// The mount wants it, and the table takes batches.
     is_on: bool,
+    /// The table takes deferred links, truncations, copies and extended attributes.
+    takes_all_kinds: bool,
     /// Reserved inode numbers. Nothing is deferred without one.
     inodes: Range<u64>,
     commit_points: CommitPoints,
@@ -39,6 +43,8 @@ pub(crate) struct AsyncDirs {
     reserve_at: Moment,
     /// Inodes that are not acquired before then.
     paused: OrderedMap<InodeId, Moment>,
+    /// Files that keep their right to write while they have DEFER, because they may be overwritten again.
+    overwritten: OrderedSet<InodeId>,
     sweep_at: Moment,
     pub(super) journal: Journal,
     pub(crate) lost: LostChanges,
@@ -53,8 +59,15 @@ impl AsyncDirs {
         self.is_on
     }
 
-    pub(super) fn enable_if(&mut self, is_possible: bool) {
-        self.is_on |= is_possible;
+    /// Takes the leader's description of the table. Older metanodes refuse batches under root squash.
+    pub(super) fn follow(&mut self, response: &ReadResponse, settings: &Settings) {
+        let is_possible = if settings.squashes_root { response.takes_ordered_batches } else { response.takes_batches };
+        self.is_on |= is_possible && settings.async_directories;
+        self.takes_all_kinds = response.takes_ordered_batches;
+    }
+
+    pub(super) fn was_overwritten(&self, inode: InodeId) -> bool {
+        self.overwritten.contains(&inode)
     }
 
     /// An fsync of the file has begun.
@@ -72,30 +85,52 @@ impl AsyncDirs {
         }
     }
 
-    /// Releases unused rights. It follows each watch.
-    pub(super) fn sweep(&mut self, cache: &mut Cache, now: Moment) {
-        if now >= self.sweep_at {
-            self.sweep_at = now + SWEEP_INTERVAL;
-            self.paused.retain(|_, until| now < *until);
-            cache.yield_unused(now);
+    /// Releases unused rights, and returns the files that keep their right to write no longer. It follows each watch.
+    pub(super) fn sweep(&mut self, cache: &mut Cache, now: Moment) -> Vec<InodeId> {
+        if now < self.sweep_at {
+            return Vec::new();
         }
+        self.sweep_at = now + SWEEP_INTERVAL;
+        self.paused.retain(|_, until| now < *until);
+        cache.yield_unused(now);
+        let ended = Vec::from_iter(self.overwritten.iter().copied().filter(|inode| !cache.may_defer(*inode)));
+        ended.iter().for_each(|inode| _ = self.overwritten.remove(inode));
+        ended
     }
 }
 
 /// The places whose leases a change needs.
 fn places(change: &Op) -> Vec<Place> {
     let place = |inode, name: &Bytes| Place { inode, name: name.clone() };
+    let only = |inode| place(inode, &Bytes::new());
     match change {
         Op::Create(op) => vec![place(op.parent, &op.name)],
         Op::Unlink(op) => vec![place(op.parent, &op.name)],
         Op::Rename(op) => vec![place(op.parent, &op.name), place(op.new_parent, &op.new_name)],
-        Op::SetAttr(op) => vec![place(op.inode, &Bytes::new())],
-        Op::SetAcl(op) => vec![place(op.inode, &Bytes::new())],
+        Op::Link(op) => vec![place(op.parent, &op.name), only(op.inode)],
+        Op::CopyRange(op) => vec![only(op.from_inode)],
+        Op::SetAttr(op) => vec![only(op.inode)],
+        Op::SetAcl(op) => vec![only(op.inode)],
+        Op::SetXattr(op) => vec![only(op.inode)],
         _ => Vec::new(),
     }
 }
 
 impl Core {
+    /// The places to acquire for a change. A program that links or copies one file goes on with those that were created with it.
+    fn wanted(&self, change: &Op) -> Vec<Place> {
+        let mut places = places(change);
+        if let Op::Link(Link { inode, .. }) | Op::CopyRange(CopyRange { from_inode: inode, .. }) = *change
+            && !self.cache.may_defer(InodeId(inode))
+        {
+            // The request would wait for the deferred changes of the link's directory.
+            places.retain(|place| !self.cache.may_defer(InodeId(place.inode)));
+            let others = self.cache.files_near(InodeId(inode), ACQUIRED_MAX - places.len());
+            places.extend(others.map(|it| Place { inode: it.0, name: Bytes::new() }));
+        }
+        places
+    }
+
     /// Makes a caller's change: from memory if possible, after one attempt to acquire the rights, or else by a request.
     pub(super) fn submit(&mut self, op: OpId, change: Op, asker: Asker) {
         if !self.asyncdirs.is_on {
@@ -107,9 +142,9 @@ impl Core {
         }
         let is_paused = |place: &Place| self.asyncdirs.paused.contains_key(&InodeId(place.inode));
         match self.predict(&change) {
-            Ok(prediction) if !self.cache.is_changing(UNKNOWN_INODE) => self.defer(change, prediction, asker),
+            Ok(prediction) => self.defer(change, prediction, asker),
             Err(Obstacle::Unleased) if !places.iter().any(is_paused) => {
-                let question = read_request::Op::Acquire(Acquire { places });
+                let question = read_request::Op::Acquire(Acquire { places: self.wanted(&change) });
                 self.ask(question, Asker::Acquire(op, Box::new((change, asker))));
             }
             _ => self.send_now(op, change, asker),
@@ -121,7 +156,7 @@ impl Core {
             return self.deliver(asker, Err(Error::TimedOut("the call was abandoned".to_owned())));
         }
         if self.predict(&change).is_err_and(|obstacle| obstacle == Obstacle::Unleased) {
-            places(&change).iter().for_each(|place| self.asyncdirs.pause(InodeId(place.inode), self.now));
+            self.wanted(&change).iter().for_each(|place| self.asyncdirs.pause(InodeId(place.inode), self.now));
         }
         self.submit(op, change, asker);
     }
@@ -147,38 +182,42 @@ impl Core {
         }
     }
 
-    fn predict(&self, change: &Op) -> Result<Prediction, Obstacle> {
-        if self.asyncdirs.inodes.is_empty() || self.asyncdirs.journal.is_full() || !self.rules.may_defer(change) {
-            return Err(Obstacle::Unsuitable);
-        }
-        let prediction =
-            predict(&self.cache, change, self.asyncdirs.inodes.start, self.now, self.clock.change_time_ns(self.now))?;
-        let inode = InodeId(prediction.attrs.last().map_or(0, |attr| attr.inode));
-        let is_commit = self.asyncdirs.commit_points.include(change, inode, self.files.has_writer(inode));
-        // A batch is atomic, so a name that comes and goes within one is never left behind.
-        let is_safe = !is_commit || self.asyncdirs.journal.joins_creation_of(inode);
-        is_safe.then_some(prediction).ok_or(Obstacle::Unsuitable)
-    }
-
     fn defer(&mut self, mut change: Op, prediction: Prediction, asker: Asker) {
-        let Prediction { attrs, names, created, time_ns } = prediction;
+        let Prediction { attrs, names, created, xattrs, covered_bytes, joined, time_ns } = prediction;
         let (attr, mut new_inode) = (attrs.last().copied(), 0);
         if let (Op::Create(create), Some(attr), Some((rights, parent))) = (&mut change, attr, created) {
             (create.exclusive, new_inode) = (true, attr.inode);
-            self.asyncdirs.inodes.start += 1;
             self.cache.create_ahead(attr, rights, parent);
+        }
+        // A metanode that is short of space takes batches, but no reservations. So every change that grows the table uses a number.
+        let grows = matches!(change, Op::Create(_) | Op::Link(_) | Op::SetXattr(_) | Op::CopyRange(_));
+        self.asyncdirs.inodes.start += u64::from(grows);
+        let mut data = None;
+        match &mut change {
+            Op::Link(_) if self.settings.sabotage == Sabotage::LinkedWithoutData => {}
+            Op::Link(op) if joined.is_some() && self.fits_batch(InodeId(op.inode)) => {
+                data = self.writeback.take_dirty(InodeId(op.inode), &mut self.files);
+            }
+            Op::SetAttr(op) if op.size_bytes.is_some() && joined.is_none() => {
+                self.asyncdirs.overwritten.insert(InodeId(op.inode));
+            }
+            Op::CopyRange(op) => op.length_bytes = covered_bytes,
+            _ => {}
         }
         self.cache.loans.follow_rename(&change, self.now);
         let change = Deferred { mutation: Some(Mutation { op: Some(change) }), time_ns, new_inode };
         let inodes = attrs.iter().map(|attr| InodeId(attr.inode)).collect();
-        self.asyncdirs.journal.push(Entry { change, inodes, made: self.now });
+        self.asyncdirs.journal.push(Entry::new(change, inodes, data, self.now));
+        joined.into_iter().for_each(|inode| self.asyncdirs.journal.join_creation_of(inode));
         for attr in attrs {
             self.cache.set_ahead(attr, self.asyncdirs.journal.end());
             self.files.touched.push(Key::Inode(InodeId(attr.inode)));
             self.files.see(attr);
         }
         names.iter().for_each(|(directory, entry)| self.cache.set_name_ahead(*directory, entry));
-        self.deliver(asker, Ok(Response::Mutate(Box::new(MutateResponse { attr, ..MutateResponse::default() }))));
+        attr.zip(xattrs).into_iter().for_each(|(attr, all)| self.cache.set_xattrs_ahead(InodeId(attr.inode), all));
+        let response = MutateResponse { attr, covered_bytes, ..MutateResponse::default() };
+        self.deliver(asker, Ok(Response::Mutate(Box::new(response))));
     }
 }
 

@@ -82,6 +82,7 @@ impl Files {
         let inode = self.inodes.entry(id).or_insert_with(|| Inode::new(attributes, self.sabotage));
         inode.refresh(attributes);
         inode.handles.insert(handle);
+        inode.is_just_opened |= mode.write;
         let error = inode.loss.as_ref().map(|loss| loss.error.clone());
         let is_inherited = error.is_some();
         if is_inherited {
@@ -228,6 +229,13 @@ impl Files {
     pub(crate) fn set_change_time(&mut self, id: InodeId, ctime_ns: i64) {
         self.inode(id).into_iter().for_each(|open| open.set_change_time(ctime_ns));
         self.questions.set_change_time(id, ctime_ns);
+    }
+
+    /// The deferred creation or truncation of a file was lost.
+    pub(crate) fn lose_content(&mut self, id: InodeId) {
+        self.revoke_handles(id);
+        self.change_map(id, Inode::forget_version);
+        self.questions.forget(id);
     }
 
     /// Fails all further reads and writes through the open handles of an inode.

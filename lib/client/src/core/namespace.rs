@@ -12,11 +12,12 @@ mod names;
 
 use super::{Effects, Moment, Sabotage};
 use crate::kernel::{DIGESTION, Invalidation};
+use bytes::Bytes;
 use deferred::Ahead;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, NAMES_WITHHELD_MS};
 use holdfast_common::{InodeId, OrderedMap, Rights};
 use holdfast_proto::lease::{ByteRange, Kept};
-use holdfast_proto::meta::{Attr, Grant, Kind};
+use holdfast_proto::meta::{Attr, Grant, Kind, QuotaScope, Xattr};
 pub(super) use loans::Loan;
 use loans::Loans;
 pub(crate) use names::Names;
@@ -32,10 +33,27 @@ const SWEPT_MAX: usize = 2048;
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(super) attr: Attr,
-    pub(super) has_xattrs: bool,
+    /// All its extended attributes in the order of their names, if they are known. Never a capability.
+    pub(super) xattrs: Option<Box<[Xattr]>>,
+    /// Of a directory, or of a file whose creation is deferred.
+    pub(super) scope: Option<Box<QuotaScope>>,
     /// See [`Grant::map`]. A copy: a part of an answer would keep all of it alive.
     pub(super) map: Box<[u8]>,
     pub(super) names: Option<Box<Names>>,
+}
+
+impl Facts {
+    /// `Some(None)` if the inode is known not to have it.
+    pub(super) fn xattr(&self, name: &[u8]) -> Option<Option<&Bytes>> {
+        Some(self.xattrs.as_ref()?.iter().find(|it| it.name == name).map(|it| &it.value))
+    }
+
+    fn bytes(&self) -> usize {
+        let xattrs = self.xattrs.iter().flatten().map(|it| size_of::<Xattr>() + it.name.len() + it.value.len());
+        let names_bytes = self.names.as_ref().map_or(0, |names| names.bytes());
+        let scope_bytes = self.scope.as_ref().map_or(0, |it| size_of::<QuotaScope>() + it.payer().len());
+        size_of::<Self>() + self.map.len() + xattrs.sum::<usize>() + names_bytes + scope_bytes
+    }
 }
 
 #[derive(Debug, Default)]
@@ -63,10 +81,7 @@ struct Lease {
 impl Lease {
     /// About what it takes in memory.
     fn bytes(&self) -> usize {
-        let of_facts = |facts: &Facts| {
-            size_of::<Facts>() + facts.map.len() + facts.names.as_ref().map_or(0, |names| names.bytes())
-        };
-        3 * size_of::<Self>() + self.facts.as_deref().map_or(0, of_facts)
+        3 * size_of::<Self>() + self.facts.as_deref().map_or(0, Facts::bytes)
     }
 
     fn take_facts(&mut self, grant: &Grant, is_newest: bool, withheld_until: Moment) {
@@ -80,7 +95,12 @@ impl Lease {
                 names.withheld_until = [grant.withholds_files, grant.withholds_directories]
                     .map(|is_withheld| is_withheld.then_some(withheld_until));
             }
-            self.facts = Some(Box::new(Facts { attr, has_xattrs: grant.has_xattrs, map: grant.map[..].into(), names }));
+            let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+            let acls = grant.acls.iter().map(|it| Xattr { name: copy(&it.name), value: copy(&it.value) });
+            let xattrs = (!grant.has_xattrs || !grant.acls.is_empty()).then(|| acls.collect());
+            let scope =
+                grant.scope.as_ref().map(|it| Box::new(QuotaScope { payer: it.payer.as_ref().map(copy), ..**it }));
+            self.facts = Some(Box::new(Facts { attr, xattrs, scope, map: grant.map[..].into(), names }));
         }
         if let Some(names) = self.facts.as_mut().and_then(|facts| facts.names.as_mut()) {
             names.learn(grant);

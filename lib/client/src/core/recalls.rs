@@ -102,7 +102,7 @@ impl Core {
         self.recalls.is_on |= response.gives_leases;
         self.requests.ask_for_leases(self.recalls.is_on);
         self.writeback.inlining.follow(response, &self.settings);
-        self.asyncdirs.enable_if(response.takes_batches && self.settings.async_directories);
+        self.asyncdirs.follow(response, &self.settings);
     }
 
     /// Keeps one watch in flight.
@@ -139,7 +139,7 @@ impl Core {
         self.recalls.request = None;
         if let Ok(response) = &answer {
             self.clock.set_leader(response.time_ns, self.now);
-            self.asyncdirs.sweep(&mut self.cache, self.now);
+            self.asyncdirs.sweep(&mut self.cache, self.now).into_iter().for_each(|inode| self.trim(inode));
         }
         let Some(watched) = answer.ok().and_then(|response| response.watched).filter(|it| it.term >= self.recalls.term)
         else {
@@ -235,6 +235,9 @@ impl Core {
         {
             kept |= Rights::CACHE | Rights::READ;
             kept.set(Rights::DEFER, self.cache.may_defer(inode));
+            if kept.contains(Rights::DEFER) && self.asyncdirs.was_overwritten(inode) {
+                kept |= Rights::WRITE;
+            }
         }
         kept.set(Rights::HOLD_BACK | Rights::HOLD_RANGE, kept.contains(Rights::WRITE));
         if !kept.contains(held) {

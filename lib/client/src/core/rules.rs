@@ -4,8 +4,8 @@ use super::{Core, Files};
 use crate::{Error, FileHandle, WriteAt};
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::lease::Barriers;
-use holdfast_proto::meta::Code;
 use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Code, SetAttr};
 use holdfast_proto::volume::{Mode, Rules};
 
 /// The changes that were unflushed when work on a barrier began.
@@ -38,17 +38,10 @@ impl VolumeRules {
         *self = Self { current: Rules { barrier: 0, ..self.current }, ..Self::default() };
     }
 
-    /// Whether the table is certain to accept this change later.
+    /// Whether the volume's mode is certain to allow this change later.
     pub(super) fn may_defer(&self, change: &Op) -> bool {
-        let (adds, may_charge) = match change {
-            Op::Create(_) => (true, true),
-            Op::SetAttr(op) => (true, op.uid.or(op.gid).is_some()),
-            Op::Rename(op) => (false, op.parent != op.new_parent),
-            _ => (false, false),
-        };
-        self.current.mode() <= if adds { Mode::AppendOnly } else { Mode::ReadWrite }
-            && !(may_charge && self.current.has_quotas)
-            && !self.current.expects_outage
+        let adds = matches!(change, Op::Create(_) | Op::SetAttr(SetAttr { size_bytes: None, .. }));
+        self.current.mode() <= if adds { Mode::AppendOnly } else { Mode::ReadWrite } && !self.current.expects_outage
     }
 
     pub(super) fn current(&self) -> Rules {

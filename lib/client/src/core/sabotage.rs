@@ -92,6 +92,8 @@ bugs! {
     JournalOvertaken,
     /// A rename is sent with its file's data, ahead of earlier deferred changes (R21).
     RenameOvertakesJournal,
+    /// A deferred link is sent without its file's data.
+    LinkedWithoutData,
     /// An fsync does not wait for deferred changes (R21).
     JournalNotSynced,
     /// After an upgrade, the mount does not know what its predecessor lent to the kernel.

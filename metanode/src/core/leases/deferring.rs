@@ -1,26 +1,28 @@
 //! The right DEFER: a session changes inodes in its memory, and sends the changes later (R21, decision 23).
 
 use super::Lessor;
+use holdfast_common::limits::ACQUIRED_MAX;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{Acquire, Place, RecallKind};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Batch, DirectoryEntry, Grant, Grants, Kind};
 use holdfast_table::Sabotage;
 
-/// A rename has two.
-const PLACES_MAX: usize = 2;
+/// Places with a name. A rename has two.
+const NAMED_MAX: usize = 2;
 /// Entries that are acquired along with a name. A program that removes one often goes on with the next.
 const FOLLOWING_MAX: usize = 128;
 
 impl Lessor<'_> {
     /// Gives the right DEFER wherever no other session has a lease. Waits for nothing (R18).
     pub(crate) fn acquire(&mut self, session: SessionId, op: &Acquire) -> Option<Grants> {
-        let mut grants = self
-            .begin_grants(session)
-            .filter(|_| self.table.may_defer(session) && !self.table.volume().is_replica_for(session))?;
-        for place in op.places.iter().take(PLACES_MAX) {
+        let mut grants = self.begin_grants(session).filter(|_| self.defers(session))?;
+        for (index, place) in op.places.iter().enumerate().take(ACQUIRED_MAX) {
             let mut grant = self.grant_deferring(session, InodeId(place.inode));
-            if Rights::from_bits_truncate(grant.rights).contains(Rights::DEFER) && !place.name.is_empty() {
+            if Rights::from_bits_truncate(grant.rights).contains(Rights::DEFER)
+                && !place.name.is_empty()
+                && index < NAMED_MAX
+            {
                 grant.names = self.entries_from(place);
             }
             grants.grants.extend(grant.names.iter().map(|entry| self.grant_deferring(session, InodeId(entry.inode))));
@@ -28,6 +30,17 @@ impl Lessor<'_> {
         }
         grants.grants.retain(|grant| grant.rights != 0);
         Some(grants)
+    }
+
+    /// Adds the right to the grant of a file that a session has opened for writing, and may be about to truncate.
+    pub(crate) fn offer_to_writer(&mut self, session: SessionId, grant: &mut Grant) {
+        if Rights::from_bits_truncate(grant.rights).contains(Rights::HOLD_BACK) && self.defers(session) {
+            self.add_deferring(session, grant);
+        }
+    }
+
+    fn defers(&self, session: SessionId) -> bool {
+        self.table.may_defer(session) && !self.table.volume().is_replica_for(session)
     }
 
     fn entries_from(&self, place: &Place) -> Vec<DirectoryEntry> {
@@ -40,15 +53,21 @@ impl Lessor<'_> {
 
     fn grant_deferring(&mut self, session: SessionId, inode: InodeId) -> Grant {
         let mut grant = self.grant(session, inode, Rights::empty());
+        self.add_deferring(session, &mut grant);
+        grant
+    }
+
+    fn add_deferring(&mut self, session: SessionId, grant: &mut Grant) {
+        let inode = InodeId(grant.inode);
         // A mount cannot predict the refusals of Object Lock.
         if Rights::from_bits_truncate(grant.rights).contains(Rights::CACHE)
             && !self.table.is_retained(inode)
+            && self.table.access_of(session).may_defer(inode)
             && self.is_alone(session, inode)
         {
             self.add_rights(session, inode, Rights::DEFER);
             grant.rights |= Rights::DEFER.bits();
         }
-        grant
     }
 
     /// Whether no other mount or kernel can show anything of the inode, or is about to.

@@ -89,6 +89,11 @@ impl Access<'_> {
         !self.limits.root_squash || self.view.inode(inode).is_ok_and(is_visible)
     }
 
+    /// Whether a session may keep others waiting for deferred changes of an inode.
+    pub fn may_defer(self, inode: InodeId) -> bool {
+        self.need(inode.0, WRITE).is_ok()
+    }
+
     /// Whether the credential may look up names in a directory.
     pub fn may_search(self, directory: InodeId) -> bool {
         self.need(directory.0, SEARCH).is_ok()

@@ -3,10 +3,10 @@
 use super::namespace::with_attr;
 use crate::level::POSIX_LEVEL;
 use crate::records::NameProbe;
-use crate::state::{Acl, PERMISSIONS};
 use crate::{Outcome, Table};
 use holdfast_common::mode::SET_GID;
 use holdfast_common::{AclKind, InodeId};
+use holdfast_proto::acl::{Acl, PERMISSIONS};
 use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, SetAcl};
 
 impl Table {
@@ -44,8 +44,7 @@ impl Table {
         if op.kind() == Kind::Directory {
             self.keep_acl(id, AclKind::Default, Some(default.clone()))?;
         }
-        let mode = default.mode() & (op.mode | op.masked_mode);
-        self.follow_acl(id, default.with_mode(mode))
+        self.follow_acl(id, default.inherited_by(op))
     }
 
     /// An ACL is not changed as other extended attributes are: mode and flags would not follow.

@@ -7,7 +7,7 @@ use crate::{Broken, Outcome, Table};
 use holdfast_common::limits::{BATCH_CHANGES_MAX, RESERVED_INODES_MAX};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Batch, Code, Deferred, MutateResponse, ReserveInodes};
+use holdfast_proto::meta::{Batch, Code, CopyRange, Deferred, MutateResponse, ReserveInodes};
 use holdfast_proto::timeline::CORRECTION_NS_MIN;
 
 /// Furthest that a change may be ahead of a table without a timeline. Mounts follow the leader's clock, but the leader may have changed.
@@ -74,8 +74,9 @@ impl Table {
         if !self.may_defer(session) || op.changes.len() > BATCH_CHANGES_MAX {
             return Err(Code::Invalid.into());
         }
-        // A refused change has no effect, so only its predecessors need a rollback. The copy makes every write copy its pages.
-        let before = (op.changes.len() > 1).then(|| self.clone());
+        // A refused change has no effect, except for a short copy. The rollback makes every write copy its pages.
+        let has_copy = op.changes.iter().any(|change| matches!(change.op(), Some(Op::CopyRange(_))));
+        let before = (op.changes.len() > 1 || has_copy).then(|| self.clone());
         for change in &op.changes {
             let time_ns = match self.volume.timeline() {
                 Some(_) if change.time_ns.saturating_sub(now_ns) > CORRECTION_NS_MIN => now_ns.max(self.last_time_ns()),
@@ -108,9 +109,23 @@ impl Table {
             Op::Rename(op) if op.whiteout.is_none() => self.rename(op, time_ns),
             Op::SetAttr(op) if op.size_bytes.is_none() => self.set_attr(op, time_ns),
             Op::SetAcl(op) => self.set_acl(op, time_ns),
+            _ if !self.takes_ordered_batches() => Err(Code::Invalid.into()),
+            Op::SetAttr(op) => self.set_attr(op, time_ns),
+            Op::Link(op) => self.link(op, time_ns),
+            Op::SetXattr(op) => self.set_xattr(op, time_ns),
+            Op::CopyRange(op) => self.deferred_copy(op, time_ns),
             _ => Err(Code::Invalid.into()),
         }?;
         self.feed(&effects, &response, time_ns);
         Ok(())
+    }
+
+    /// Like a commit, it may precede a quota of the volume that its mount has not heard of.
+    fn deferred_copy(&mut self, op: &CopyRange, time_ns: i64) -> Outcome<MutateResponse> {
+        let ignored_quotas = self.scratch.ignores_quotas;
+        self.scratch.ignores_quotas |= self.volume.is_quota_pending;
+        let copied = self.copy_range(op, time_ns);
+        self.scratch.ignores_quotas = ignored_quotas;
+        copied.and_then(|it| if it.covered_bytes == op.length_bytes { Ok(it) } else { Err(Code::Invalid.into()) })
     }
 }

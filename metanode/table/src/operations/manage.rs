@@ -21,6 +21,7 @@ impl Table {
             barrier: self.barrier(),
             mode,
             has_quotas: self.quotas.len() > 0,
+            has_only_directory_quotas: self.has_only_directory_quotas(),
             quota_bytes: Some(self.volume.quota_bytes()),
             expects_outage: false,
             assigned_rates: self.assigned_rates(session),

@@ -9,7 +9,7 @@ use crate::{Broken, Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, OrderedMap, SessionId};
 use holdfast_proto::effects::{Effect, Use};
-use holdfast_proto::meta::{Code, FileCommit, FsStat, MutateResponse, ReserveQuota};
+use holdfast_proto::meta::{Code, FileCommit, FsStat, MutateResponse, QuotaScope, ReserveQuota};
 use holdfast_proto::volume::{Account, AccountKind, Quota};
 use std::ops::Bound::{Included, Unbounded};
 
@@ -62,7 +62,15 @@ impl Table {
     }
 
     pub(super) fn set_quota(&mut self, wanted: &Quota) -> Outcome<()> {
-        let Some(mut quota) = self.quotas.set_limits(wanted)? else { return Ok(()) };
+        let former = directory_of(wanted).and_then(|it| self.quotas.of(AccountKind::Directory, it.0));
+        let Some(mut quota) = self.quotas.set_limits(wanted)? else {
+            // Mounts have deferred creates below it.
+            if former.is_some_and(|it| it.limit_inodes == 0) && wanted.limit_inodes > 0 && self.takes_ordered_batches()
+            {
+                self.volume.change_rules(&self.sessions);
+            }
+            return Ok(());
+        };
         if let Some(directory) = directory_of(&quota)
             && self.view().is_empty_directory(self.view().live_directory(directory.0)?)
             && !self.namespace.ancestry().may_have_orphans(directory)
@@ -95,6 +103,16 @@ impl Table {
     /// The accounts in which a writer of this file reserves space.
     pub fn payer_of(&self, inode: InodeId) -> Bytes {
         self.quotas.payer(self.footprint(inode), self.sessions.reservations())
+    }
+
+    /// Whether mounts can tell from [`Self::quota_scope`] which quotas a change meets.
+    pub(crate) fn has_only_directory_quotas(&self) -> bool {
+        self.quotas.len() > 0 && !self.quotas.limits_owners() && self.takes_ordered_batches()
+    }
+
+    pub(crate) fn quota_scope(&self, directory: InodeId) -> Option<QuotaScope> {
+        let payer = || self.quotas.payer_below(self.namespace.ancestry().scopes_above(directory));
+        self.has_only_directory_quotas().then(|| QuotaScope { barrier: self.barrier(), payer: payer() })
     }
 
     /// Whether the mapped pages, these many more, and `reserved_bytes` stay inside the quota.

@@ -1,11 +1,11 @@
 //! State of an inode as the holder of a lease caches it.
 
 use crate::Table;
-use crate::records::Body;
+use crate::records::{Body, NameKey};
 use bytes::Bytes;
-use holdfast_common::{FileOffset, InodeId};
+use holdfast_common::{AclKind, FileOffset, InodeId};
 use holdfast_proto::Wire;
-use holdfast_proto::meta::{DirectoryEntry, Grant, Kind};
+use holdfast_proto::meta::{DirectoryEntry, Grant, Kind, Xattr};
 
 /// A file within both bounds comes with its map, so that reading it asks no metanode.
 const MAPPED_BYTES_MAX: u64 = 4 << 20;
@@ -21,6 +21,8 @@ impl Table {
         let mut grant = Grant { attr: Some(inode.attr(id)), has_xattrs, ..Grant::default() };
         if let Body::Directory { parent, next_cookie, .. } = inode.body {
             (grant.parent, grant.next_cookie) = (parent.0, next_cookie);
+            grant.scope = self.quota_scope(id).map(Box::new);
+            grant.acls = has_xattrs.then(|| self.short_acls(id)).flatten().unwrap_or_default();
         } else if (1..=MAPPED_BYTES_MAX).contains(&inode.size_bytes)
             && let Ok((_, map)) = self.read_map(id, FileOffset(0), inode.size_bytes, MAPPED_EXTENTS_MAX)
             && map.covered_bytes == inode.size_bytes
@@ -31,6 +33,17 @@ impl Table {
             grant.map = map.encode_to_vec().into();
         }
         Some(grant)
+    }
+
+    /// All extended attributes of an inode, if they are ACLs and take no more of a grant than a file's map.
+    fn short_acls(&self, id: InodeId) -> Option<Vec<Xattr>> {
+        let acl = |key: NameKey| {
+            let name = AclKind::of_xattr(key.name())?.xattr();
+            Some(Xattr { name: name.into(), value: self.view().get_xattr(id, name).ok()? })
+        };
+        let acls: Vec<_> = self.view().listed_xattrs(id).map(acl).collect::<Option<_>>()?;
+        (acls.iter().map(|it| it.name.len() + it.value.len()).sum::<usize>() <= ENCODED_MAP_BYTES_MAX / 2)
+            .then_some(acls)
     }
 
     /// The entry of a name; its inode is 0 if there is none.

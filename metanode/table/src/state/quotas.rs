@@ -23,6 +23,8 @@ pub(crate) struct Quotas {
     accounts: Tree<u64, Quota>,
     /// Derived: the accounts that are being counted, by their progress.
     counting: PackedTree<(u64, u64), ()>,
+    /// Derived: the accounts of users and groups.
+    owners_count: usize,
 }
 
 impl Digest for Quotas {
@@ -76,6 +78,18 @@ impl Quotas {
 
     pub(crate) fn limits_directory(&self, id: InodeId) -> bool {
         tag_of(id) == 0 && self.accounts.contains(&key(AccountKind::Directory, id.0))
+    }
+
+    pub(crate) fn limits_owners(&self) -> bool {
+        self.owners_count > 0
+    }
+
+    /// The payer of the files below these directories. `None` if one of them limits inodes, or they are too many for a payer.
+    pub(crate) fn payer_below(&self, scopes: impl Iterator<Item = InodeId>) -> Option<Bytes> {
+        let all = scopes.map(|it| key(AccountKind::Directory, it.0));
+        let all: OrderedSet<u64> = all.filter(|it| self.accounts.contains(it)).collect();
+        let limits_inodes = all.iter().filter_map(|it| self.accounts.get(it)).any(|it| it.limit_inodes > 0);
+        (!limits_inodes && all.len() <= ACCOUNTS_MAX).then(|| all.into_iter().flat_map(u64::to_le_bytes).collect())
     }
 
     pub(crate) fn directories(&self) -> impl Iterator<Item = InodeId> {
@@ -158,13 +172,17 @@ impl Quotas {
         if quota.counted_below != COUNTED {
             self.counting.insert((quota.counted_below, account), ());
         }
+        self.owners_count += usize::from(directory_of(&quota).is_none());
         self.accounts.insert(account, quota);
         Some(())
     }
 
     pub(crate) fn remove(&mut self, account: Account) -> Option<Quota> {
         let account = key_of(Some(account))?;
-        self.accounts.remove(&account).inspect(|quota| _ = self.counting.remove(&(quota.counted_below, account)))
+        let quota = self.accounts.remove(&account)?;
+        self.counting.remove(&(quota.counted_below, account));
+        self.owners_count -= usize::from(directory_of(&quota).is_none());
+        Some(quota)
     }
 
     /// Counts the next inodes for the accounts that are furthest behind. They catch up with the others, and then share their steps.

@@ -7,7 +7,6 @@ mod past;
 mod paths;
 mod values;
 
-pub(crate) use acl::{Acl, PERMISSIONS};
 pub(crate) use paths::{PATH_BYTES_MAX, absolute, is_upload};
 
 use super::namespace::Namespace;

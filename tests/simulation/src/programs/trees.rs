@@ -1,10 +1,14 @@
 //! Asynchronous directory operations: each client changes a small tree, syncs now and then, and looks at the trees of all.
 
+mod files;
+
+use bytes::Bytes;
 use holdfast_client::{Attributes, Error, NewNode, NodeKind, RenameMode, SetAttributes, SetTime};
 use holdfast_common::{AclKind, InodeId, Owner};
 use holdfast_proto::meta::Code;
 
-use super::{Desk, RETRY_PAUSE, for_all, is_barred};
+use self::files::{DRAFT, Files, SOURCE};
+use super::{Desk, RETRY_PAUSE, is_barred};
 use crate::kernel::{Place, session_of};
 use crate::scenario::Feature;
 use crate::truth::trees::{Owners, Tree, owners_in};
@@ -56,6 +60,11 @@ async fn change_tree(desk: &mut Desk, number: u32) -> Result<(), Error> {
     let top =
         fs.create_node(InodeId::ROOT, number.to_string().as_bytes(), NewNode::Directory, 0o755, owner).await?.inode;
     let below = fs.create_node(top, b"below", NewNode::Directory, 0o2755, owner).await?.inode;
+    if desk.random.chance(50) {
+        let acl = acl_of(&[(1, 7), (2, 6), (4, 5), (16, 7), (32, 1)]);
+        fs.set_acl(below, AclKind::Default, acl, false, None).await?;
+    }
+    let mut files = Files::new(desk, top, number).await?;
     let tree = Tree::new([top, below], &desk.features().shared_names(), session);
     let (places, mut owners) = (tree.places.clone(), Owners::new());
     if desk.truth().names.has_session(session) {
@@ -63,9 +72,9 @@ async fn change_tree(desk: &mut Desk, number: u32) -> Result<(), Error> {
     }
     for _ in 0..desk.random.below(CHANGES_MAX) {
         let [place, other] = [(); 2].map(|()| &places[desk.random.index(places.len())]);
-        let change = choose(desk, &mut owners, place, other).await?;
+        let change = choose(desk, &mut files, &mut owners, place, other).await?;
         desk.truth().trees.live.entry(number).and_modify(|tree| tree.states.push(owners.clone()));
-        make(desk, change, place, other).await?;
+        make(desk, &mut files, change, place, other).await?;
         desk.truth().trees.live.entry(number).and_modify(|tree| tree.returned += 1);
         if session == 0 || session != session_of(&fs) || !desk.goes_on() {
             break;
@@ -81,6 +90,11 @@ async fn change_tree(desk: &mut Desk, number: u32) -> Result<(), Error> {
 
 enum Change {
     Create(u32),
+    /// Gives the draft this name, by a link or else by a rename over another file.
+    Publish {
+        links: bool,
+    },
+    Overwrite(InodeId, u32),
     Chown(InodeId, u32),
     Chmod(InodeId),
     Link(InodeId),
@@ -96,9 +110,20 @@ async fn find(desk: &Desk, place: &Place) -> Result<Option<Attributes>, Error> {
 }
 
 /// Chooses a change that must succeed, and applies it to the model.
-async fn choose(desk: &mut Desk, owners: &mut Owners, place: &Place, other: &Place) -> Result<Change, Error> {
+async fn choose(
+    desk: &mut Desk,
+    files: &mut Files,
+    owners: &mut Owners,
+    place: &Place,
+    other: &Place,
+) -> Result<Change, Error> {
     let (target, uid) = (find(desk, other).await?, desk.truth().sharing.number());
-    let Some(found) = find(desk, place).await? else {
+    let found = find(desk, place).await?;
+    if found.is_none_or(|it| it.kind == NodeKind::File) && desk.random.chance(35) {
+        owners.insert(place.clone(), files.draft(desk).await?);
+        return Ok(Change::Publish { links: found.is_none() });
+    }
+    let Some(found) = found else {
         owners.insert(place.clone(), uid);
         return Ok(Change::Create(uid));
     };
@@ -114,6 +139,7 @@ async fn choose(desk: &mut Desk, owners: &mut Owners, place: &Place, other: &Pla
             owners.insert(other.clone(), found.uid);
             Change::Rename
         }
+        8 if found.kind == NodeKind::File => Change::Overwrite(found.inode, found.uid),
         6..8 => {
             owners.remove(place);
             Change::Remove(found.kind)
@@ -126,10 +152,18 @@ async fn choose(desk: &mut Desk, owners: &mut Owners, place: &Place, other: &Pla
     })
 }
 
-async fn make(desk: &mut Desk, change: Change, (parent, name): &Place, other: &Place) -> Result<(), Error> {
+async fn make(
+    desk: &mut Desk,
+    files: &mut Files,
+    change: Change,
+    (parent, name): &Place,
+    other: &Place,
+) -> Result<(), Error> {
     let (mode, kills) = (MODES[desk.random.index(MODES.len())], desk.random.chance(50));
     match change {
-        Change::Create(uid) => create(desk, (*parent, name), mode, Owner { uid, gid: 1 }).await,
+        Change::Create(uid) => create(desk, files, (*parent, name), mode, Owner { uid, gid: 1 }).await,
+        Change::Publish { links } => files.publish(desk, (*parent, name), links).await,
+        Change::Overwrite(inode, uid) => files.overwrite(desk, inode, uid).await,
         Change::Chown(inode, uid) => {
             let [atime, mtime] =
                 [(); 2].map(|()| [None, Some(SetTime::Now), Some(SetTime::At(7))][desk.random.index(3)]);
@@ -138,10 +172,7 @@ async fn make(desk: &mut Desk, change: Change, (parent, name): &Place, other: &P
             desk.fs.set_attributes(inode, set).await.map(drop)
         }
         Change::Chmod(inode) => {
-            let entries = [(1, 7), (4, 5), (32, 1)].into_iter().flat_map(|(tag, bits)| [tag, 0, bits, 0, 0, 0, 0, 0]);
-            desk.fs
-                .set_acl(inode, AclKind::Access, [2, 0, 0, 0].into_iter().chain(entries).collect(), kills, None)
-                .await
+            desk.fs.set_acl(inode, AclKind::Access, acl_of(&[(1, 7), (4, 5), (32, 1)]), kills, None).await
         }
         Change::Link(inode) => desk.fs.link(inode, other.0, &other.1).await.map(drop),
         Change::Rename => desk.fs.rename(*parent, name, other.0, &other.1, RenameMode::Replace).await,
@@ -150,23 +181,23 @@ async fn make(desk: &mut Desk, change: Change, (parent, name): &Place, other: &P
     }
 }
 
-async fn create(desk: &mut Desk, (parent, name): (InodeId, &[u8]), mode: u32, owner: Owner) -> Result<(), Error> {
+/// From tags and permission bits.
+fn acl_of(entries: &[(u8, u8)]) -> Bytes {
+    [2, 0, 0, 0].into_iter().chain(entries.iter().flat_map(|&(tag, bits)| [tag, 0, bits, 0, 0, 0, 0, 0])).collect()
+}
+
+async fn create(
+    desk: &mut Desk,
+    files: &Files,
+    (parent, name): (InodeId, &[u8]),
+    mode: u32,
+    owner: Owner,
+) -> Result<(), Error> {
     let nodes = [NewNode::Directory, NewNode::Symlink("target".into()), NewNode::CharDevice(5), NewNode::File];
-    if let Some(node) = nodes.get(desk.random.index(nodes.len() + 1)) {
+    if let Some(node) = nodes.get(desk.random.index(nodes.len() + 2)) {
         return desk.fs.create_node(parent, name, node.clone(), mode, owner).await.map(drop);
     }
-    let losses = desk.lost_sessions();
-    let created = desk.fs.create(parent, name, mode, owner, false, for_all()).await;
-    let (made, handle) = created.inspect_err(|_| desk.truth().not_opened(desk.client))?;
-    let is_tracked = desk.truth().opened(made.inode, &desk.key, losses);
-    let written = desk.fs.write(handle, 0, "data".into(), false).await;
-    let synced = desk.sync(handle).await.and(written);
-    let size_bytes = desk.truth().log.table().get_attr(made.inode).map(|attr| attr.size_bytes);
-    assert!(synced.is_err() || size_bytes == Ok(4), "a synced file has the size {size_bytes:?}");
-    if is_tracked {
-        desk.truth().closes(made.inode, desk.client);
-    }
-    desk.fs.release(handle).await.and(synced)
+    files.create_synced(desk, (parent, name), mode, owner).await
 }
 
 /// After a sync the table has every change, with exactly the attributes and cookies that the mount has shown.
@@ -174,7 +205,13 @@ async fn sync(desk: &Desk, places: &[Place], owners: &Owners) -> Result<(), Erro
     let mut shown = Vec::new();
     for (directory, _) in [&places[0], &places[places.len() - 1]] {
         for entry in desk.fs.read_directory(*directory, 0, 100, false).await?.entries {
-            shown.push((*directory, entry.cookie, desk.fs.get_attributes(entry.inode).await?));
+            // Their data may be unflushed.
+            if ![DRAFT, SOURCE].contains(&&entry.name[..]) {
+                let acl = desk.fs.get_xattr(entry.inode, AclKind::Access.xattr()).await;
+                let acl =
+                    acl.map(Some).or_else(|error| (error.errno() == libc::ENODATA).then_some(None).ok_or(error))?;
+                shown.push((*directory, entry.cookie, desk.fs.get_attributes(entry.inode).await?, acl));
+            }
         }
     }
     desk.fs.sync_directory(places[0].0).await?;
@@ -184,19 +221,24 @@ async fn sync(desk: &Desk, places: &[Place], owners: &Owners) -> Result<(), Erro
     }
     assert_eq!(owners_in(truth.log.table(), places), *owners, "synced changes are missing");
     let keeps_times = !truth.expiry.has_redated;
-    for (directory, cookie, it) in shown {
+    for (directory, cookie, it, acl) in shown {
+        assert_eq!(
+            acl,
+            truth.log.table().get_xattr(it.inode, AclKind::Access.xattr()).ok(),
+            "another ACL was predicted"
+        );
         let entry =
             truth.log.table().read_directory(directory, cookie - 1, 1, true).expect("it is there").entries.remove(0);
         let attr = entry.attr.unwrap_or_default();
         assert_eq!(
             (
                 [cookie, it.inode.0, it.size_bytes],
-                [it.mode, it.nlink, it.uid, it.gid, it.rdev],
+                [it.mode, it.nlink, it.uid, it.gid, it.rdev, it.flags.bits()],
                 keeps_times.then_some([it.atime_ns, it.mtime_ns, it.ctime_ns, it.btime_ns])
             ),
             (
                 [entry.cookie, attr.inode, attr.size_bytes],
-                [attr.mode, attr.nlink, attr.uid, attr.gid, attr.rdev],
+                [attr.mode, attr.nlink, attr.uid, attr.gid, attr.rdev, attr.flags],
                 keeps_times.then_some([attr.atime_ns, attr.mtime_ns, attr.ctime_ns, attr.btime_ns])
             ),
             "the mount has predicted other attributes"

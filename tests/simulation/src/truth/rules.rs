@@ -3,7 +3,7 @@
 use holdfast_common::{OrderedMap, OrderedSet};
 
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, GroupState, MutateResponse};
+use holdfast_proto::meta::{Code, Deferred, GroupState, MutateResponse};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::Mode;
 use holdfast_proto::volume::manage::Change;
@@ -72,6 +72,11 @@ pub(super) fn count(op: &Op, counts: &mut Coverage) {
         }
         (Op::Batch(batch), _) => {
             counts.batched_commits += batch.files.len() as u64;
+            for change in batch.changes.iter().filter_map(Deferred::op) {
+                counts.deferred_links += u64::from(matches!(change, Op::Link(_)));
+                counts.deferred_copies += u64::from(matches!(change, Op::CopyRange(_)));
+                counts.deferred_truncations += u64::from(matches!(change, Op::SetAttr(it) if it.size_bytes.is_some()));
+            }
             counts.batched_renames += u64::from(batch.rename.is_some());
             return batch.commit().iter().for_each(|commit| count(commit, counts));
         }

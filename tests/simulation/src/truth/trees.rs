@@ -1,6 +1,6 @@
 //! Trees that one process changes by asynchronous operations. The table must always show a prefix of them (R21).
 
-use holdfast_common::{InodeId, OrderedMap};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet};
 
 use holdfast_table::Table;
 
@@ -20,6 +20,8 @@ pub(crate) struct Tree {
     pub(crate) states: Vec<Owners>,
     /// Index of the state after the last change that has returned.
     pub(crate) returned: usize,
+    /// The owners of files that were written before they were linked or renamed over another, and so are never seen empty.
+    pub(crate) published: OrderedSet<u32>,
     /// The table has reached this one at least.
     applied: usize,
 }
@@ -29,7 +31,14 @@ impl Tree {
         let places = directories
             .into_iter()
             .flat_map(|directory| names[..NAMES].iter().map(move |name| (directory, name.to_vec())));
-        Self { places: places.collect(), session, states: vec![Owners::new()], returned: 0, applied: 0 }
+        Self {
+            places: places.collect(),
+            session,
+            states: vec![Owners::new()],
+            returned: 0,
+            published: OrderedSet::new(),
+            applied: 0,
+        }
     }
 }
 
@@ -58,6 +67,12 @@ impl Trees {
                 );
             };
             tree.applied += steps;
+            for file in tree.places.iter().filter_map(|place| table.lookup(place.0, &place.1).ok()) {
+                assert!(
+                    file.size_bytes > 0 || !tree.published.contains(&file.uid),
+                    "a name precedes its data: {file:?}"
+                );
+            }
             let lives = has_session(tree.session);
             self.lost_count += u64::from(!lives && !tree.states[tree.returned..].contains(&owners));
             lives

@@ -1,17 +1,17 @@
 //! Sends the journal in batches, and holds back the requests and operations that must not overtake it (R21).
 
-use super::journal::Follower;
+use super::journal::{Entry, Follower};
 use crate::Error;
 use crate::core::recalls::ALL_RECALLS;
 use crate::core::requests::Body;
 use crate::core::{Asker, Core, JobId, Key, MutateResult, Note, OpId, Sabotage, State, Then};
-use holdfast_common::{InodeId, OrderedMap};
+use holdfast_common::OrderedMap;
 use holdfast_proto::meta::{Grants, mutation, read_request};
 
 impl Core {
     pub(in crate::core) fn send_batch(&mut self) {
         if let Some(batch) = self.asyncdirs.journal.next_batch(self.now) {
-            self.mutate(mutation::Op::Batch(batch), Asker::Batch(None));
+            self.send_with_data(batch, Vec::new());
         }
     }
 
@@ -113,8 +113,8 @@ impl Core {
             return;
         }
         self.out.notes.push(Note::ChangesLost(entries.len()));
-        // The table would answer their commits as those of removed files, which succeed.
-        entries.iter().for_each(|entry| self.files.revoke_handles(InodeId(entry.change.new_inode)));
+        // The table would answer their commits as those of removed files, which succeed, or put them over the old content.
+        entries.iter().filter_map(Entry::replaced_content).for_each(|inode| self.files.lose_content(inode));
         let inodes = Vec::from_iter(self.cache.inodes_ahead());
         for inode in &inodes {
             self.cache.take_ahead(*inode);

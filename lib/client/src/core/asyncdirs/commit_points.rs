@@ -1,4 +1,4 @@
-//! Recognizes the removals and renames by which programs commit or unlock (decision 23). Pure.
+//! Recognizes the removals, renames and links by which programs commit or unlock (decision 23). Pure.
 //!
 //! Unlike a power failure, a crash of the mount leaves its programs running. A journal that comes back then undoes a transaction
 //! that has returned, and a lock file blocks the next one. Such changes are therefore not deferred.
@@ -20,6 +20,10 @@ pub(super) struct Recent<const MAX: usize> {
 }
 
 impl<const MAX: usize> Recent<MAX> {
+    pub(super) fn contains(&self, inode: InodeId) -> bool {
+        self.members.contains_key(&inode)
+    }
+
     pub(super) fn note(&mut self, inode: InodeId) {
         let turn = self.order.last_key_value().map_or(0, |(last, _)| last + 1);
         if let Some(earlier) = self.members.insert(inode, turn) {
@@ -47,13 +51,11 @@ impl CommitPoints {
         let name = match change {
             Op::Unlink(op) => &op.name,
             Op::Rename(op) => &op.name,
+            Op::Link(op) => &op.name,
             _ => return false,
         };
         // git holds any number of closed lock files, for any time.
-        has_writer
-            || name.ends_with(b".lock")
-            || self.synced.members.contains_key(&inode)
-            || self.closed.members.contains_key(&inode)
+        has_writer || name.ends_with(b".lock") || self.synced.contains(inode) || self.closed.contains(inode)
     }
 }
 

@@ -3,16 +3,20 @@
 //! Only the common, successful cases are predicted; the table decides everything else, and every error. The rules must be those of
 //! `metanode/table/src`: the simulation compares the two.
 
+mod content;
+mod xattrs;
+
 use crate::core::namespace::Facts;
 use crate::core::{Cache, Moment};
 use bytes::Bytes;
-use holdfast_common::limits::{DIRECTORY_BYTES, NAME_BYTES_MAX, SYMLINK_BYTES_MAX};
+use holdfast_common::limits::{DIRECTORY_BYTES, LINKS_MAX, NAME_BYTES_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::mode::{SET_GID, without_suid_sgid};
 use holdfast_common::{InodeFlags, InodeId, Rights};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Attr, CreateNode, DirectoryEntry, Kind, OwnerIds, Rename, SetAcl, SetAttr, Unlink};
+use holdfast_proto::meta::{Attr, CreateNode, DirectoryEntry, Kind, Link, OwnerIds, Rename, SetAttr, Unlink, Xattr};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::timeline::CORRECTION_NS_MIN;
+use holdfast_proto::volume::Rules;
 
 /// Reason why a change is not deferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +28,7 @@ pub(crate) enum Obstacle {
 
 type Outcome<T> = Result<T, Obstacle>;
 
-fn require(is_suitable: bool) -> Outcome<()> {
+pub(super) fn require(is_suitable: bool) -> Outcome<()> {
     if is_suitable { Ok(()) } else { Err(Obstacle::Unsuitable) }
 }
 
@@ -37,36 +41,59 @@ pub(crate) struct Prediction {
     pub(crate) names: Vec<(InodeId, DirectoryEntry)>,
     /// The new inode's rights and directory.
     pub(crate) created: Option<(Rights, InodeId)>,
+    /// All extended attributes of the last inode, if they change.
+    pub(crate) xattrs: Option<Vec<Xattr>>,
+    /// The length of a copy.
+    pub(crate) covered_bytes: u64,
+    /// The inode with whose creation it must share a batch.
+    pub(crate) joined: Option<InodeId>,
     pub(crate) time_ns: i64,
 }
 
-/// Predicts a change at `time_ns`, or later if an inode's last change was.
-pub(crate) fn predict(cache: &Cache, op: &Op, new_inode: u64, now: Moment, time_ns: i64) -> Outcome<Prediction> {
-    let mut predictor = Predictor { cache, now, out: Prediction { time_ns, ..Prediction::default() } };
+/// The inputs of a prediction beside the cache.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Terms {
+    pub(crate) rules: Rules,
+    pub(crate) squashes_root: bool,
+    pub(crate) new_inode: u64,
+    /// The change is dated later if an inode's last change was.
+    pub(crate) time_ns: i64,
+}
+
+pub(crate) fn predict(cache: &Cache, op: &Op, terms: &Terms, now: Moment) -> Outcome<Prediction> {
+    let out = Prediction { time_ns: terms.time_ns, ..Prediction::default() };
+    let mut predictor = Predictor { cache, terms, now, out };
     match op {
-        Op::Create(op) => predictor.create(op, new_inode),
+        Op::Create(op) => predictor.create(op),
+        Op::Link(op) => predictor.link(op),
         Op::Unlink(op) => predictor.unlink(op),
         Op::Rename(op) => predictor.rename(op),
         Op::SetAttr(op) => predictor.set_attr(op),
         Op::SetAcl(op) => predictor.set_acl(op),
+        Op::SetXattr(op) => predictor.set_xattr(op),
+        Op::CopyRange(op) => predictor.copy(op),
         _ => Err(Obstacle::Unsuitable),
     }?;
+    require(!terms.squashes_root || predictor.out.attrs.iter().all(is_unprivileged))?;
     Ok(predictor.out)
 }
 
 /// Each operation first reads all its inodes, which settles the time, and then changes them.
 struct Predictor<'a> {
     cache: &'a Cache,
+    terms: &'a Terms,
     now: Moment,
     out: Prediction,
 }
 
 impl<'a> Predictor<'a> {
-    /// Inodes with ACLs or `chattr` flags are left to the table.
+    /// Inodes with `chattr` flags are left to the table.
     fn read(&mut self, inode: u64) -> Outcome<&'a Facts> {
         require(!self.cache.is_changing(InodeId(inode)) && tag_of(InodeId(inode)) == 0)?;
         let facts = self.cache.facts(InodeId(inode), self.now).ok_or(Obstacle::Unleased)?;
-        require(facts.attr.flags & !(InodeFlags::SNAPSHOTS | InodeFlags::STORAGE).bits() == 0 && facts.attr.nlink > 0)?;
+        let known = InodeFlags::SNAPSHOTS | InodeFlags::STORAGE | InodeFlags::ACCESS_ACL | InodeFlags::DEFAULT_ACL;
+        require(facts.attr.flags & !known.bits() == 0 && facts.attr.nlink > 0)?;
+        require(!self.terms.squashes_root || is_unprivileged(&facts.attr))?;
         // The date of a wrong clock must not spread to other inodes.
         require(facts.attr.ctime_ns.saturating_sub(self.out.time_ns) < CORRECTION_NS_MIN)?;
         self.out.time_ns = self.out.time_ns.max(facts.attr.ctime_ns.saturating_add(1));
@@ -82,6 +109,19 @@ impl<'a> Predictor<'a> {
             InodeId(0) => Ok((None, names.next_cookie)),
             inode => Ok((Some(self.read(inode.0)?), names.cookie(name))),
         }
+    }
+
+    /// The directory quotas above a directory or a new file, unless another kind of limit may refuse a change there.
+    fn quotas_of(&mut self, inode: u64) -> Outcome<&'a [u8]> {
+        let Rules { has_quotas, has_only_directory_quotas, barrier, .. } = self.terms.rules;
+        if !has_quotas {
+            return Ok(&[]);
+        }
+        require(has_only_directory_quotas)?;
+        let facts = self.read(inode)?;
+        let missing = if facts.names.is_some() { Obstacle::Unleased } else { Obstacle::Unsuitable };
+        let scope = facts.scope.as_ref().filter(|it| it.barrier >= barrier).ok_or(missing)?;
+        scope.payer.as_deref().ok_or(Obstacle::Unsuitable)
     }
 
     fn change(&mut self, attr: Attr) -> &mut Attr {
@@ -106,14 +146,30 @@ impl<'a> Predictor<'a> {
         Ok(())
     }
 
-    fn create(&mut self, op: &CreateNode, inode: u64) -> Outcome<()> {
+    fn create(&mut self, op: &CreateNode) -> Outcome<()> {
+        let is_device = matches!(op.kind(), Kind::CharDevice | Kind::BlockDevice);
+        require(!op.unnamed && !(self.terms.squashes_root && (is_device || op.gid == 0)))?;
+        // A new inode has no bytes to charge.
+        self.quotas_of(op.parent)?;
         let (None, cookie) = self.find(op.parent, &op.name)? else { return Err(Obstacle::Unsuitable) };
-        require(!op.unnamed)?;
-        let parent = self.read(op.parent)?.attr;
-        let attr = new_attr(op, inode, &parent, self.out.time_ns)?;
+        let parent = self.read(op.parent)?;
+        let mut attr = new_attr(op, self.terms.new_inode, &parent.attr, self.out.time_ns)?;
+        require(!self.terms.squashes_root || attr.uid != 0)?;
+        self.out.xattrs = xattrs::inherit_acl(parent, op, &mut attr)?;
         self.set_name(op.parent, &op.name, &attr, Some(cookie))?;
         self.change(attr);
         self.out.created = Some((Rights::of_deferred_create(op.kind() == Kind::File, op.open), InodeId(op.parent)));
+        Ok(())
+    }
+
+    fn link(&mut self, op: &Link) -> Outcome<()> {
+        let quotas = self.quotas_of(op.parent)?;
+        let (None, cookie) = self.find(op.parent, &op.name)? else { return Err(Obstacle::Unsuitable) };
+        let source = self.read(op.inode)?.attr;
+        require(source.kind() != Kind::Directory && source.nlink < LINKS_MAX)?;
+        require(quotas.is_empty() || quotas == self.quotas_of(op.inode)?)?;
+        self.set_name(op.parent, &op.name, &source, Some(cookie))?;
+        self.change(source).nlink += 1;
         Ok(())
     }
 
@@ -128,6 +184,7 @@ impl<'a> Predictor<'a> {
 
     fn rename(&mut self, op: &Rename) -> Outcome<()> {
         require(!op.exchange && op.whiteout.is_none())?;
+        require(op.parent == op.new_parent || self.quotas_of(op.parent)? == self.quotas_of(op.new_parent)?)?;
         let source = self.find(op.parent, &op.name)?.0.ok_or(Obstacle::Unsuitable)?.attr;
         let (target, cookie) = self.find(op.new_parent, &op.new_name)?;
         // Whether a directory may move elsewhere depends on ancestors that other mounts can move.
@@ -142,19 +199,23 @@ impl<'a> Predictor<'a> {
         Ok(())
     }
 
-    /// A change of attributes may also remove extended attributes, which are not cached.
-    fn change_owned(&mut self, inode: u64, if_owner: Option<OwnerIds>) -> Outcome<&mut Attr> {
+    /// A change of attributes may also change extended attributes, so those must be known.
+    fn read_owned(&mut self, inode: u64, if_owner: Option<OwnerIds>) -> Outcome<&'a Facts> {
         let facts = self.read(inode)?;
-        require(
-            !facts.has_xattrs && if_owner.is_none_or(|ids| (ids.uid, ids.gid) == (facts.attr.uid, facts.attr.gid)),
-        )?;
-        Ok(self.change(facts.attr))
+        let Attr { uid, gid, .. } = facts.attr;
+        require(facts.xattrs.is_some() && if_owner.is_none_or(|ids| (ids.uid, ids.gid) == (uid, gid)))?;
+        require(!self.terms.squashes_root || uid != 0).map(|()| facts)
     }
 
     fn set_attr(&mut self, op: &SetAttr) -> Outcome<()> {
         let is_empty = *op == SetAttr { inode: op.inode, ..SetAttr::default() };
-        require(!is_empty && op.size_bytes.is_none() && op.ctime_ns.is_none())?;
-        let attr = self.change_owned(op.inode, op.if_owner)?;
+        let Rules { has_quotas, has_only_directory_quotas, .. } = self.terms.rules;
+        let may_charge = op.uid.or(op.gid).is_some() && has_quotas && !has_only_directory_quotas;
+        require(!is_empty && !may_charge && op.ctime_ns.is_none() && !(self.terms.squashes_root && op.uid == Some(0)))?;
+        let facts = self.read_owned(op.inode, op.if_owner)?;
+        self.out.xattrs = op.mode.and_then(|mode| xattrs::after_chmod(facts, mode));
+        let attr = self.change(facts.attr);
+        op.size_bytes.map_or(Ok(()), |size_bytes| content::truncate(attr, size_bytes))?;
         attr.mode = op.mode.map_or(attr.mode, |mode| mode & 0o7777);
         (attr.uid, attr.gid) = (op.uid.unwrap_or(attr.uid), op.gid.unwrap_or(attr.gid));
         if op.kill_suid_sgid && attr.kind() != Kind::Directory {
@@ -164,27 +225,12 @@ impl<'a> Predictor<'a> {
         attr.mtime_ns = if op.mtime_now { attr.ctime_ns } else { op.mtime_ns.unwrap_or(attr.mtime_ns) };
         Ok(())
     }
-
-    /// `cp -a` sets the mode by an ACL of three entries, and removes ACLs that are not there.
-    fn set_acl(&mut self, op: &SetAcl) -> Outcome<()> {
-        let permissions = permissions_of(&op.value).filter(|_| !op.is_default);
-        require(permissions.is_some() || op.value.is_empty())?;
-        let attr = self.change_owned(op.inode, op.if_owner)?;
-        if let Some(permissions) = permissions {
-            attr.mode = attr.mode & !0o777 & !if op.kill_sgid { SET_GID } else { 0 } | permissions;
-        }
-        require(attr.kind() != Kind::Symlink)
-    }
 }
 
-/// The mode that an ACL is equivalent to, if it has only the entries for owner, group and others.
-fn permissions_of(acl: &[u8]) -> Option<u32> {
-    match acl.strip_prefix(&[2, 0, 0, 0])?.as_chunks::<8>() {
-        (&[[1, 0, owner @ 0..8, 0, ..], [4, 0, group @ 0..8, 0, ..], [32, 0, others @ 0..8, 0, ..]], []) => {
-            Some(u32::from(owner) << 6 | u32::from(group) << 3 | u32::from(others))
-        }
-        _ => None,
-    }
+/// Whether root squash allows every change of a directory's names, or of an inode. The table's rules are finer.
+fn is_unprivileged(attr: &Attr) -> bool {
+    let is_shared_directory = attr.kind() == Kind::Directory && attr.mode & 0o1030 == 0o030;
+    attr.gid != 0 && (attr.uid != 0 || is_shared_directory)
 }
 
 fn new_attr(op: &CreateNode, inode: u64, parent: &Attr, time_ns: i64) -> Outcome<Attr> {

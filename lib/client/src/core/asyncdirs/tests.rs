@@ -1,14 +1,17 @@
 //! Syncs and losses of deferred changes, in orders that the simulation's single writer does not produce.
 
 use crate::core::recalls::tests::attached;
-use crate::core::tests::bench::{BOTH, Bench, mutate_says};
+use crate::core::tests::bench::{BOTH, Bench, change_of, mutate_says};
 use crate::core::{Answer, Call, Key, Sabotage};
 use crate::{Error, FileHandle};
 use holdfast_common::limits::FIRST_COOKIE;
 use holdfast_common::{InodeFlags, InodeId, Rights};
 use holdfast_proto::meta::{
-    Attr, Code, CreateNode, GetAttr, Grant, Grants, Kind, MutateResponse, Rename, Unlink, mutation, read_request,
+    Attr, Code, CommitResult, CreateNode, GetAttr, Grant, Grants, Kind, Link, MutateResponse, QuotaScope, ReadResponse,
+    Rename, SetAttr, Unlink, mutation, read_request,
 };
+use holdfast_proto::volume::Rules;
+use std::time::Duration;
 
 pub(crate) const LOST: Option<Result<(), Error>> = Some(Err(Error::SessionLost));
 
@@ -118,5 +121,119 @@ fn the_removal_of_a_file_just_written_is_deferred_only_together_with_its_creatio
             let op = bench.begin(Call::Mutate(change.clone()));
             assert_eq!(bench.told.remove(&op).map(|outcome| outcome.is_ok()), (!is_sent).then_some(true), "{change:?}");
         }
+    }
+}
+
+/// The same on a table of feature level 22, with 100 bytes in the new file, and its number.
+fn with_written_file() -> (Bench, FileHandle, u64) {
+    let (mut bench, _, new) = with_deferred_file();
+    let features = ReadResponse {
+        takes_inline: true,
+        takes_first_syncs: true,
+        takes_ordered_batches: true,
+        is_replicated: true,
+        ..ReadResponse::default()
+    };
+    bench.core.learn_features(&features);
+    bench.written(new, 0, 100);
+    let inode = bench.core.files.of_handle(new).unwrap().id.0;
+    (bench, new, inode)
+}
+
+fn change(bench: &mut Bench, inode: u64, op: mutation::Op) -> Option<Result<(), Error>> {
+    let op = bench.begin(Call::Barrier { inode: InodeId(inode), op });
+    bench.done(op)
+}
+
+fn link(inode: u64) -> mutation::Op {
+    mutation::Op::Link(Link { inode, parent: InodeId::ROOT.0, name: "final".into() })
+}
+
+fn emptying(inode: u64) -> mutation::Op {
+    mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() })
+}
+
+#[test]
+fn a_deferred_link_takes_its_files_data_into_its_batch() {
+    let (mut bench, new, inode) = with_written_file();
+    bench.release(new);
+    assert_eq!(change(&mut bench, inode, link(inode)), Some(Ok(())));
+    assert_eq!((bench.count("Batch"), bench.puts.len()), (0, 0));
+    bench.later(Duration::from_millis(200));
+    let send = bench.take("Batch");
+    let mutation::Op::Batch(batch) = change_of(&send) else { unreachable!() };
+    assert_eq!((batch.changes.len(), batch.files[0].inlines().next().unwrap().data.len()), (2, 100));
+}
+
+#[test]
+fn the_link_of_a_synced_file_and_a_truncation_after_a_write_are_synchronous() {
+    for op in [link, emptying] {
+        let (mut bench, new, inode) = with_written_file();
+        let (sync, send) = (bench.fsync(new), bench.take("Batch"));
+        let grant = leased(&mut bench, inode);
+        bench.mutated(&send, MutateResponse { commits: vec![CommitResult::default()], ..mutate_says(Code::Ok) });
+        bench.core.cache.take(&grant, 9, false);
+        bench.core.cache.set_valid_until(bench.now + Duration::from_secs(1));
+        assert_eq!((bench.done(sync), change(&mut bench, inode, op(inode))), (Some(Ok(())), None));
+    }
+}
+
+/// The grant of a file of 500 bytes that this mount has alone.
+fn leased(bench: &mut Bench, inode: u64) -> Grant {
+    let attr = bench.attributes(inode);
+    (attr.size_bytes, attr.data_version) = (500, 3);
+    Grant { inode, rights: (Rights::EXCLUSIVE | Rights::DEFER).bits(), attr: Some(*attr), ..Grant::default() }
+}
+
+/// An old file whose truncation at its open is deferred.
+fn overwriting() -> (Bench, FileHandle, Attr) {
+    let (mut bench, ..) = with_written_file();
+    let grant = leased(&mut bench, 7);
+    bench.core.cache.take(&grant, 9, false);
+    let op = bench.begin(Call::Open { inode: InodeId(7), mode: BOTH });
+    let Some(Ok(Answer::Opened(_, handle))) = bench.told.remove(&op) else { panic!("the open is not local") };
+    assert_eq!(change(&mut bench, 7, emptying(7)), Some(Ok(())));
+    (bench, handle, grant.attr.unwrap())
+}
+
+#[test]
+fn the_close_of_an_overwritten_file_waits_for_one_entry_with_the_truncation_and_the_data() {
+    for length in [0, 10] {
+        let (mut bench, handle, _) = overwriting();
+        bench.written(handle, 0, length);
+        let (close, send) = (bench.begin(Call::Flush { handle, closing: true }), bench.take("Batch"));
+        let mutation::Op::Batch(batch) = change_of(&send) else { unreachable!() };
+        assert_eq!(Vec::from_iter(batch.files.iter().map(|it| it.truncate_generation)), vec![1; length.min(1)]);
+        assert_eq!(bench.done(close), None);
+        bench.mutated(&send, MutateResponse { commits: vec![CommitResult::default()], ..mutate_says(Code::Ok) });
+        assert_eq!(bench.done(close), Some(Ok(())));
+    }
+}
+
+#[test]
+fn a_deferred_truncation_outranks_a_move_of_the_old_data_until_it_is_lost() {
+    let (mut bench, handle, old) = overwriting();
+    assert_eq!(bench.core.files.see(Attr { data_version: 9, ..old }).size_bytes, 0);
+    let (close, send) = (bench.begin(Call::Flush { handle, closing: true }), bench.take("Batch"));
+    bench.mutated(&send, mutate_says(Code::SessionExpired));
+    let write = bench.write(handle, 0, 1);
+    assert_eq!([close, write].map(|op| bench.done(op)), [LOST; 2]);
+    assert_eq!(bench.core.files.see(old).size_bytes, 500);
+}
+
+#[test]
+fn below_quotas_a_create_is_deferred_only_with_a_current_scope_that_limits_no_inodes() {
+    let payer = || Some(bytes::Bytes::from_static(&[1; 8]));
+    for (has_only_directory_quotas, barrier, payer, is_deferred) in
+        [(true, 5, payer(), true), (true, 4, payer(), false), (true, 5, None, false), (false, 5, payer(), false)]
+    {
+        let (mut bench, ..) = with_deferred_file();
+        bench.core.apply_rules(Rules { barrier: 5, has_quotas: true, has_only_directory_quotas, ..Rules::default() });
+        let attr = Some(Attr { inode: 9, kind: Kind::Directory.into(), nlink: 2, ..Attr::default() });
+        let (rights, scope) = ((Rights::CACHE | Rights::DEFER).bits(), Some(QuotaScope { barrier, payer }.into()));
+        let grant = Grant { inode: 9, rights, attr, scope, next_cookie: FIRST_COOKIE, ..Grant::default() };
+        bench.core.cache.take(&grant, 2, false);
+        let op = bench.begin(Call::Create { request: CreateNode { parent: 9, ..create("new") }, mode: BOTH });
+        assert_eq!(bench.told.contains_key(&op), is_deferred);
     }
 }

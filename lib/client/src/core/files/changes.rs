@@ -1,6 +1,7 @@
 //! Truncations and other changes of an inode that must stay in order with its writes and commits (R8, R9).
 
 use super::Files;
+use super::inode::Inode;
 use crate::Error;
 use crate::core::{Asker, Core, OpId, Response, Sabotage, State, Then};
 use holdfast_common::mode::SUID_SGID;
@@ -72,8 +73,17 @@ impl Files {
 impl Core {
     /// Changes an inode after everything that was written to it before (R9).
     pub(in crate::core) fn begin_barrier(&mut self, op: OpId, inode: InodeId, change: Box<mutation::Op>) {
-        if self.may_overtake(inode, &change) || self.settings.sabotage == Sabotage::BarriersOvertake {
+        let is_link = matches!(*change, mutation::Op::Link(_));
+        if self.may_overtake(inode, &change)
+            || (is_link && !self.files.has_changes(inode) && self.defers_with_data(inode, &change))
+            || self.settings.sabotage == Sabotage::BarriersOvertake
+        {
             return self.begin_change(op, inode, change);
+        }
+        // Installers link the files that they have just unpacked. One flush serves all of them.
+        let is_closed = |file: &Inode| file.handles.is_empty();
+        if is_link && self.files.get(inode).is_some_and(|it| is_closed(it) && it.dirty_bytes() > 0) {
+            self.writeback.freeze_where(&mut self.files, &mut |file| is_closed(file));
         }
         self.flush(op, inode, Then::Change(inode, change));
     }

@@ -71,6 +71,7 @@ impl Core {
 
     pub(in crate::core) fn create_answered(&mut self, op: OpId, opening: OpeningId, answer: MutateResult) {
         if let Some((handle, attr)) = self.opened(op, opening, answer.map(|response| response.attr)) {
+            self.inherit_payer(InodeId(attr.inode));
             let shown = self.files.of_handle(handle).map_or(attr, Inode::attributes);
             self.finish(op, Ok(Answer::Opened(Box::new(shown), handle)));
         }

@@ -12,7 +12,7 @@ pub(crate) use generations::{Dropped, Freeze, Frozen, Waiter, Written};
 
 use super::charges::{Charges, Payer};
 use super::loss::Loss;
-use super::questions::newest;
+use super::questions::{has_older_content, newest};
 use super::rhythm::Rhythm;
 use crate::core::ranges::dirty::DirtyMap;
 use crate::core::reading::map_cache::{CachedMap, MapFetch};
@@ -63,6 +63,8 @@ pub(crate) struct Inode {
     pub(super) map: CachedMap,
     /// A close commits: a crash would else leave neither the old content nor the new.
     pub(crate) was_truncated: bool,
+    /// Nothing was written since it was last opened for writing, so a truncation is probably that of O_TRUNC.
+    pub(crate) is_just_opened: bool,
     pub(crate) losses_count: u64,
     /// A lost write that no fsync has told of: each handle that is opened tells it, too.
     pub(crate) loss: Option<Loss>,
@@ -112,6 +114,17 @@ impl Inode {
 
     pub(crate) fn set_change_time(&mut self, ctime_ns: i64) {
         self.attributes.ctime_ns = ctime_ns;
+    }
+
+    /// A deferred change of its content was lost: any version counts, although it seems older.
+    pub(super) fn forget_version(&mut self) {
+        (self.attributes.data_version, self.attributes.truncate_generation) = (0, 0);
+        self.map = CachedMap::new(0);
+    }
+
+    /// Whether it has one name, and has never had data.
+    pub(crate) fn is_new(&self) -> bool {
+        (self.attributes.nlink, self.attributes.data_version) == (1, 0) && self.is_clean()
     }
 
     /// Whether its size and map wait to be told again.
@@ -180,6 +193,7 @@ impl Inode {
             return Err(Error::FileTooLarge);
         }
         self.charges.add(offset, data.len() as u64, charged_bytes);
+        self.is_just_opened = false;
         let replaced_bytes = self.dirty.write(offset, data);
         self.mtime_ns = self.mtime_ns.max(mtime_ns);
         self.kill_suid_sgid |= kill_suid_sgid;
@@ -330,6 +344,10 @@ impl Inode {
         self.dirty.bytes()
     }
 
+    pub(crate) fn dirty_pieces_count(&self) -> usize {
+        self.dirty.pieces_count()
+    }
+
     pub(crate) fn generations_count(&self) -> usize {
         self.flushing.len()
     }
@@ -396,8 +414,7 @@ impl Inode {
 
     /// Learns a part of the map, unless it is older than what is known.
     pub(crate) fn learn_map(&mut self, attributes: Attr, map: &FileMap) {
-        let is_older =
-            attributes.data_version < self.map.version() || attributes.data_version < self.attributes.data_version;
+        let is_older = attributes.data_version < self.map.version() || has_older_content(&attributes, &self.attributes);
         if is_older && self.sabotage != Sabotage::OlderMapsBelieved {
             return;
         }

@@ -59,10 +59,19 @@ impl Questions {
         self.let_go.entry(inode).and_modify(|(kept, _)| kept.ctime_ns = ctime_ns);
     }
 
+    pub(super) fn forget(&mut self, inode: InodeId) {
+        self.let_go.remove(&inode);
+    }
+
     /// The newer one: this answer, or what was kept.
     pub(super) fn not_older(&self, fresh: Attr) -> Attr {
         self.let_go.get(&InodeId(fresh.inode)).map_or(fresh, |(known, _)| newest(fresh, known))
     }
+}
+
+/// A deferred truncation is newer than the table's moves of data before it, although those raise the version too.
+pub(crate) fn has_older_content(fresh: &Attr, known: &Attr) -> bool {
+    fresh.data_version < known.data_version || fresh.truncate_generation < known.truncate_generation
 }
 
 /// An answer that does not go back behind what is known. Each change of an inode gives it a later time of change, and a change of
@@ -71,7 +80,7 @@ pub(crate) fn newest(fresh: Attr, known: &Attr) -> Attr {
     if fresh.ctime_ns < known.ctime_ns && fresh.data_version <= known.data_version {
         return *known;
     }
-    if fresh.data_version >= known.data_version {
+    if !has_older_content(&fresh, known) {
         return fresh;
     }
     // The answer precedes a correction of the table's time.

@@ -51,7 +51,7 @@ impl Core {
                 let flags = self.files.inode_flags(id)
                     | self.asyncdirs.lost.inode_flags(id)
                     | Flags::DEFERRED.when(self.cache.is_ahead(id))
-                    | Flags::UNCREATED.when(self.asyncdirs.journal.creates(id));
+                    | Flags::UNCREATED.when(self.asyncdirs.journal.replaces_content(id));
                 (!flags.is_empty()).then_some(Record { flags, ..Record::default() })
             }
         }

@@ -5,7 +5,8 @@
 use super::{Cache, Facts, Names};
 use crate::core::Moment;
 use holdfast_common::{InodeId, Rights};
-use holdfast_proto::meta::{Attr, DirectoryEntry, Kind, ReadResponse};
+use holdfast_proto::meta::{Attr, DirectoryEntry, Kind, QuotaScope, ReadResponse, Xattr};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 /// The right DEFER is released when it was not used for this long: others wait for the session if this mount dies with it.
@@ -36,6 +37,14 @@ impl Cache {
         entries.collect::<Vec<_>>().into_iter().for_each(|inode| self.yield_deferring(inode, 0));
     }
 
+    /// Up to so many cached files without the right DEFER whose numbers are next to this one.
+    pub(crate) fn files_near(&self, inode: InodeId, count_max: usize) -> impl Iterator<Item = InodeId> {
+        let before = self.leases.range(..inode).rev().take(count_max / 2);
+        let near = before.chain(self.leases.range((Excluded(inode), Unbounded)).take(count_max / 2));
+        let files = near.filter(|(_, lease)| lease.facts.as_ref().is_some_and(|it| it.attr.kind() == Kind::File));
+        files.map(|(id, _)| *id).filter(|id| !self.may_defer(*id) && !self.is_ahead(*id))
+    }
+
     pub(crate) fn yield_unused(&mut self, now: Moment) {
         let unused = self
             .deferrable
@@ -46,18 +55,33 @@ impl Cache {
 
     pub(crate) fn create_ahead(&mut self, attr: Attr, rights: Rights, parent: InodeId) {
         let names = (attr.kind() == Kind::Directory).then(|| Box::new(Names::empty(parent)));
-        let facts = Facts { attr, has_xattrs: false, map: Box::default(), names };
+        let scope = self.scope_of(parent).cloned().map(Box::new);
+        let facts = Facts { attr, xattrs: Some(Box::default()), scope, map: Box::default(), names };
         self.change(InodeId(attr.inode), |lease| (lease.rights, lease.facts) = (rights, Some(Box::new(facts))));
     }
 
     pub(crate) fn set_ahead(&mut self, attr: Attr, position: u64) {
         let inode = InodeId(attr.inode);
         self.change(inode, |lease| {
-            lease.facts.iter_mut().for_each(|facts| facts.attr = attr);
+            if let Some(facts) = &mut lease.facts {
+                if facts.attr.data_version != attr.data_version {
+                    facts.map = Box::default();
+                }
+                facts.attr = attr;
+            }
             lease.is_changed_here = true;
         });
         self.deferrable.insert(inode, None);
         self.ahead.insert(inode, Ahead { position, attr });
+    }
+
+    pub(crate) fn set_xattrs_ahead(&mut self, inode: InodeId, xattrs: Vec<Xattr>) {
+        self.change(inode, |lease| _ = lease.facts.as_mut().map(|facts| facts.xattrs = Some(xattrs.into())));
+    }
+
+    /// The quotas above an inode, as of the barrier that this names.
+    pub(crate) fn scope_of(&self, inode: InodeId) -> Option<&QuotaScope> {
+        self.leases.get(&inode)?.facts.as_ref()?.scope.as_deref()
     }
 
     pub(crate) fn set_name_ahead(&mut self, directory: InodeId, entry: &DirectoryEntry) {

@@ -54,10 +54,13 @@ impl Cache {
                 }
                 (response.attr, response.next_cookie) = (Some(directory.attr), names.next_cookie);
             }
-            Op::GetXattr(op) if (1..=NAME_BYTES_MAX).contains(&op.name.len()) && !facts(op.inode)?.has_xattrs => {
-                return refusal(Code::NoData);
+            Op::GetXattr(op) if (1..=NAME_BYTES_MAX).contains(&op.name.len()) => {
+                let Some(value) = facts(op.inode)?.xattr(&op.name)? else { return refusal(Code::NoData) };
+                response.value = value.clone();
             }
-            Op::ListXattr(op) if !facts(op.inode)?.has_xattrs => {}
+            Op::ListXattr(op) => {
+                response.names = facts(op.inode)?.xattrs.as_ref()?.iter().map(|it| it.name.clone()).collect();
+            }
             Op::Open(op) if op.writes && is_frozen => return None,
             Op::Open(op) if !op.writes || self.may_hold_back(InodeId(op.inode)) => {
                 // An orphan may be on its way out.

@@ -55,6 +55,9 @@ pub(crate) struct Names {
     listed_through: u64,
     /// The last name that came alone is of the next page.
     is_followed: bool,
+    /// A change was deferred, so lookups bring pages until all names are known, or have turned out not to fit.
+    is_written: bool,
+    has_overflowed: bool,
     /// Lookups of known names without a lease, since the last page that they brought.
     evicted_count: usize,
     /// The kernel is not lent names until then: other names, and those of subdirectories.
@@ -78,6 +81,7 @@ impl Names {
                 parent: self.parent,
                 next_cookie: self.next_cookie,
                 withheld_until: self.withheld_until,
+                has_overflowed: true,
                 ..Self::default()
             };
         }
@@ -86,6 +90,7 @@ impl Names {
     /// Applies a deferred change.
     pub(super) fn change(&mut self, entry: &DirectoryEntry) {
         self.bound();
+        self.is_written = true;
         self.next_cookie = self.next_cookie.max(entry.cookie + 1);
         self.set(entry);
     }
@@ -180,7 +185,9 @@ impl Names {
 
     /// The same for an unknown name. The first one brings none: most directories are only walked through.
     fn wanted_after(&self) -> Option<u64> {
-        let is_wanted = self.is_followed || (1..FETCHED_AHEAD_MAX).contains(&self.entries.len());
+        let is_wanted = self.is_followed
+            || (self.is_written && !self.has_overflowed)
+            || (1..FETCHED_AHEAD_MAX).contains(&self.entries.len());
         (is_wanted && !self.is_complete()).then_some(self.listed_through)
     }
 }

@@ -23,7 +23,9 @@ impl Core {
             Call::Ask(question) => self.begin_question(op, question),
             Call::Mutate(change) => self.begin_mutation(op, change),
             Call::Barrier { inode, op: change } => {
-                self.files.foresee(&change);
+                if !self.empties_new_file(&change) {
+                    self.files.foresee(&change);
+                }
                 self.begin_barrier(op, inode, Box::new(change));
             }
             Call::Create { request, mode } => self.begin_create(op, request, mode),
@@ -87,7 +89,13 @@ impl Core {
                 (unheard, _) => self.finish(op, unheard.map_or(Ok(Answer::Done), Err)),
             },
             Then::Nothing => self.finish(op, Ok(Answer::Done)),
-            Then::Report { handle, closing: true } => {
+            Then::Report { handle, closing: true } if self.has_deferred_truncation(handle) => {
+                self.drain(op, Then::Closed(handle));
+            }
+            Then::Closed(handle) if matches!(self.files.opened(handle), Err(Error::SessionLost)) => {
+                self.finish(op, Err(Error::SessionLost));
+            }
+            Then::Report { handle, closing: true } | Then::Closed(handle) => {
                 let outcome = self.report(handle, true);
                 self.finish(op, outcome);
             }

@@ -81,6 +81,7 @@ pub(crate) fn settings() -> Settings {
         inline_bytes_max: 1000,
         wants_inline: false,
         async_directories: false,
+        squashes_root: false,
         is_standby: false,
         tenure: None,
         has_strict_locks: false,

@@ -52,6 +52,8 @@ impl Core {
         state.rhythm.note_sync(waits);
         if waits {
             state.wait(through, Waiter::Op(op));
+            // A batch may carry the data, and its commit follows the file's changes in any case.
+            self.asyncdirs.journal.hurry(self.cache.position_of(inode.0));
         }
         waits.into()
     }

@@ -11,6 +11,7 @@ pub(crate) mod jobs;
 mod packer;
 mod puts;
 
+use crate::core::asyncdirs::journal::Data;
 use crate::core::cluster::latency::Percentile99;
 use crate::core::files::inode::{Freeze, Inode};
 use crate::core::{Files, Moment};
@@ -58,9 +59,7 @@ impl WriteBack {
 
     fn queue(&mut self, inode: &Inode, generations: std::ops::Range<u64>) {
         for frozen in generations.filter_map(|generation| inode.frozen(generation)) {
-            let (bytes, pieces_count) = (frozen.ranges.bytes(), frozen.ranges.ranges.len());
-            let work = Work { inode: inode.id, generation: frozen.generation, bytes, pieces_count, lane: inode.lane };
-            self.jobs.push(work, frozen.is_in_range);
+            self.jobs.push(Work::of(inode, frozen), frozen.is_in_range);
         }
     }
 
@@ -75,6 +74,14 @@ impl WriteBack {
         self.queue(inode, generations);
     }
 
+    /// Freezes the few dirty bytes of a file that has no other generation. The caller sends them.
+    pub(crate) fn take_dirty(&mut self, id: InodeId, files: &mut Files) -> Option<Data> {
+        let inode = files.inode(id)?;
+        self.dirty.remove(&(inode.dirty_since()?, id));
+        let generation = inode.freeze(Freeze::All).start;
+        inode.frozen(generation).map(|frozen| Data { inode: id, generation, bytes: frozen.ranges.bytes() })
+    }
+
     /// Starts flushing all that is dirty.
     pub(crate) fn freeze_everything(&mut self, files: &mut Files) {
         for (_, inode) in std::mem::take(&mut self.dirty) {
@@ -83,7 +90,7 @@ impl WriteBack {
     }
 
     /// Freezes the dirty files that match, the oldest first.
-    pub(super) fn freeze_where(&mut self, files: &mut Files, matches: &mut dyn FnMut(&Inode) -> bool) {
+    pub(crate) fn freeze_where(&mut self, files: &mut Files, matches: &mut dyn FnMut(&Inode) -> bool) {
         let ids = self.dirty.iter().map(|(_, id)| *id).filter(|id| files.get(*id).is_some_and(&mut *matches));
         Vec::from_iter(ids).into_iter().for_each(|id| self.freeze(id, Freeze::All, files));
     }

@@ -51,8 +51,8 @@ class Mount:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+def cluster(request, tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster"), *getattr(request.module, "UP_OPTIONS", [])) as cluster:
         yield cluster
 
 

@@ -35,6 +35,17 @@ impl Core {
         Ok(None)
     }
 
+    /// Gives a new file the payer of its directory, so that its first write asks nothing.
+    pub(in crate::core) fn inherit_payer(&mut self, id: InodeId) {
+        let rules = self.rules.current();
+        if let Some(file) = self.files.inode(id).filter(|it| rules.has_only_directory_quotas && it.is_new())
+            && let Some(scope) = file.name.as_ref().and_then(|name| self.cache.scope_of(name.parent))
+            && let Some(payer) = scope.payer.clone().filter(|_| scope.barrier >= rules.barrier)
+        {
+            file.payer.told = Some((payer, rules.barrier, self.now + PAYER_VALIDITY));
+        }
+    }
+
     pub(in crate::core) fn payer_answered(&mut self, op: OpId, inode: InodeId, barrier: u64, answer: ReadResult) {
         self.admission.is_finding_payer = false;
         match (answer, self.files.inode(inode)) {

@@ -1,8 +1,9 @@
 //! Inline commits that share an entry with the deferred changes before them, and with a rename after them (decision 18).
 
 use super::jobs::Work;
-use crate::core::{Core, JobId, OpId, Sabotage, State, Then};
-use holdfast_proto::meta::Rename;
+use crate::core::asyncdirs::journal::Data;
+use crate::core::{Asker, Core, JobId, OpId, Sabotage, State, Then};
+use holdfast_proto::meta::{Batch, Rename, mutation};
 
 impl Core {
     /// Position that a batch must reach to carry the inline commit of these works. All of their files must have changes in it: the
@@ -18,12 +19,30 @@ impl Core {
     pub(super) fn commit_with_batch(&mut self, joining: &[(u64, JobId)]) {
         let journal = &mut self.asyncdirs.journal;
         joining.iter().for_each(|(position, _)| journal.hurry(*position));
-        let Some(batch) = joining.iter().min().and_then(|(position, _)| journal.batch_through(*position)) else {
+        if let Some(batch) = joining.iter().min().and_then(|(position, _)| journal.batch_through(*position)) {
+            let reached = joining.iter().filter(|(position, _)| !journal.is_unsent(*position));
+            let reached = reached.map(|(_, id)| *id).collect();
+            self.send_with_data(batch, reached);
+        }
+    }
+
+    /// Sends a batch with the data that its links depend on, and with as many of these inline jobs as fit.
+    pub(in crate::core) fn send_with_data(&mut self, batch: Batch, mut jobs: Vec<JobId>) {
+        let work = |data: Data| {
+            let inode = self.files.get(data.inode)?;
+            let frozen = inode.frozen(data.generation)?;
+            Some((Work::of(inode, frozen), self.writeback.inlining.extents(&frozen.ranges)?))
+        };
+        let data = self.asyncdirs.journal.sent_data().into_iter();
+        let (works, extents): (Vec<_>, _) = data.map(|it| work(it).expect("it was frozen for this batch")).unzip();
+        if !works.is_empty() {
+            jobs.insert(0, self.writeback.jobs.add_inline(works, extents));
+        }
+        let Some((&id, others)) = jobs.split_first() else {
+            self.mutate(mutation::Op::Batch(batch), Asker::Batch(None));
             return;
         };
-        let mut reached = joining.iter().filter(|(position, _)| !journal.is_unsent(*position)).map(|(_, id)| *id);
-        let id = reached.next().expect("the batch reaches the lowest position");
-        reached.for_each(|other| self.writeback.jobs.join_inline(id, other));
+        others.iter().for_each(|other| self.writeback.jobs.join_inline(id, *other));
         self.commit(id, Some(batch));
     }
 

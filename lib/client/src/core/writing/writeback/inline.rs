@@ -48,7 +48,7 @@ impl Inlining {
     }
 
     /// `None` if there are too many.
-    fn extents(&self, ranges: &FrozenRanges) -> Option<Vec<Extent>> {
+    pub(super) fn extents(&self, ranges: &FrozenRanges) -> Option<Vec<Extent>> {
         let count_max = if self.takes_ordered { INLINE_EXTENTS_MAX } else { 1 };
         let extent = |run: &Run| extent_at(run[0].0, run.iter().map(|(_, bytes)| bytes.len()).sum());
         (1..=count_max).contains(&runs(ranges).count()).then(|| runs(ranges).map(extent).collect())
@@ -96,14 +96,30 @@ impl Core {
             && length_bytes <= self.settings.inline_bytes_max
     }
 
+    fn takes_first_syncs(&self) -> bool {
+        self.writeback.inlining.takes_first_syncs && self.now >= self.writeback.inlining.crowded_until
+    }
+
+    /// Whether all unflushed data of a file is dirty, and can travel in a batch.
+    pub(in crate::core) fn fits_batch(&self, id: InodeId) -> bool {
+        let fits = |inode: &Inode| {
+            !inode.is_flushing()
+                && (1..=INLINE_EXTENTS_MAX).contains(&inode.dirty_pieces_count())
+                && self.takes_inline(inode.dirty_bytes())
+        };
+        self.writeback.inlining.takes_ordered
+            && self.takes_first_syncs()
+            && self.outlasts_close(id)
+            && self.files.get(id).is_some_and(fits)
+    }
+
     /// The extents of each work, if all of them go inline. That takes room on the disks to spill to, and files that this mount has alone:
     /// a map holds little inline data, and a reader elsewhere would never get all of one version.
     pub(super) fn inline_extents(&self, works: &[Work]) -> Option<Vec<Vec<Extent>>> {
         if !self.takes_inline(works.iter().map(|work| work.bytes).sum()) {
             return None;
         }
-        let Inlining { takes_first_syncs, crowded_until, .. } = self.writeback.inlining;
-        let takes_first = takes_first_syncs && self.now >= crowded_until;
+        let takes_first = self.takes_first_syncs();
         let extent = |work: &Work| {
             let inode = self.files.get(work.inode).filter(|inode| self.cache.may_hold_back(inode.id))?;
             let is_synced = inode.is_synced_again() || (takes_first && inode.is_synced_first());

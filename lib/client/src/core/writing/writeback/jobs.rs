@@ -8,6 +8,7 @@
 
 use super::packer::PlannedChunk;
 use crate::core::cluster::depth::LARGE_JOBS_MIN;
+use crate::core::files::inode::{Frozen, Inode};
 use crate::core::{JobId, Moment, OpId};
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX};
 use holdfast_common::{InodeId, OrderedMap, OrderedSet, Pauses};
@@ -45,6 +46,11 @@ pub(crate) struct Work {
 }
 
 impl Work {
+    pub(super) fn of(inode: &Inode, frozen: &Frozen) -> Self {
+        let (bytes, pieces_count) = (frozen.ranges.bytes(), frozen.ranges.ranges.len());
+        Self { inode: inode.id, generation: frozen.generation, bytes, pieces_count, lane: inode.lane }
+    }
+
     fn follows(&self, other: &Self) -> bool {
         self.inode == other.inode && self.generation > other.generation
     }
@@ -246,6 +252,18 @@ impl Jobs {
                 running(true) < SMALL_JOBS_MAX && own().filter(|job| job.is_inline()).count() < INLINE_JOBS_MAX;
             Some((key, lane.next_works(admits_small, running(false) < large_max)?))
         })?;
+        Some(self.add(works, is_small, (lane, is_in_range)))
+    }
+
+    /// Makes a job of works that were in no queue.
+    pub(super) fn add_inline(&mut self, works: Vec<Work>, extents: Vec<Vec<Extent>>) -> JobId {
+        let lane = works.first().map_or(0, |work| work.lane);
+        let (id, job) = self.add(works, true, (lane, false));
+        (job.payload, job.state) = (Payload::Inline(extents), JobState::Ready);
+        id
+    }
+
+    fn add(&mut self, works: Vec<Work>, is_small: bool, (lane, is_in_range): (u32, bool)) -> (JobId, &mut Job) {
         let id = JobId(self.next_job);
         self.next_job += 1;
         let job = Job {
@@ -258,7 +276,7 @@ impl Jobs {
             pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
             renaming: None,
         };
-        Some((id, self.jobs.entry(id).or_insert(job)))
+        (id, self.jobs.entry(id).or_insert(job))
     }
 
     /// Moves the works of one inline job into another, if they fit. Both are ready, and have different files.

@@ -77,7 +77,7 @@ const GUEST_PROGRAMS: &[(&str, &str)] = &[
 ];
 
 /// Programs that the benchmark runs.
-const BENCH_PROGRAMS: &[(&str, &str)] = &[("cc", "build-essential"), ("fio", "fio")];
+const BENCH_PROGRAMS: &[(&str, &str)] = &[("cc", "build-essential"), ("fio", "fio"), ("tc", "iproute2")];
 
 /// Programs that building libFuzzer needs.
 const FUZZ_PROGRAMS: &[(&str, &str)] = &[("c++", "build-essential")];

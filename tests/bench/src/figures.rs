@@ -52,6 +52,8 @@ pub(crate) struct Report {
     pub(crate) system: String,
     /// How its caches were made cold.
     pub(crate) cold_by: String,
+    /// The measured round-trip time between its client and servers, if a delay was added.
+    pub(crate) round_trip_ms: Option<f64>,
     /// In the order they were measured.
     pub(crate) figures: Vec<(String, Outcome)>,
 }
@@ -143,13 +145,22 @@ fn shown(outcome: Option<&Outcome>) -> String {
     }
 }
 
+fn shown_ratio(ratio: f64) -> String {
+    if ratio >= 2.0 { format!("{ratio:.1}×") } else { format!("{ratio:.2}×") }
+}
+
 /// Another system's value, followed by the first system's speed relative to it.
 fn compared(first: Option<&Outcome>, other: Option<&Outcome>) -> String {
     match first.zip(other).and_then(|(first, other)| ratio(first, other)) {
         None => shown(other),
-        Some(ratio) if ratio >= 2.0 => format!("{} ({ratio:.1}×)", shown(other)),
-        Some(ratio) => format!("{} ({ratio:.2}×)", shown(other)),
+        Some(ratio) => format!("{} ({})", shown(other), shown_ratio(ratio)),
     }
+}
+
+/// A system's speed relative to the fastest peer that has this figure.
+fn compared_with_best(name: &str, own: &Report, peers: &[&Report]) -> String {
+    let ratios = peers.iter().filter_map(|peer| ratio(own.figure(name)?, peer.figure(name)?));
+    ratios.min_by(f64::total_cmp).map_or("-".to_owned(), shown_ratio)
 }
 
 /// The heading of another build's column. Reports with equal headings would count as rounds of one system.
@@ -161,6 +172,7 @@ fn heading(system: &str) -> &str {
     match system {
         "holdfast" => "Holdfast",
         "asyncdirs" => "With `asyncdirs`",
+        "ceph" => "CephFS",
         "gluster" => "GlusterFS",
         "moose" => "MooseFS",
         "seaweed" => "SeaweedFS",
@@ -172,14 +184,21 @@ fn heading(system: &str) -> &str {
 }
 
 /// Adds a row for each figure, labeled by `title`, with a column for each system.
-pub(crate) fn tabulate(reports: &[Report], title: fn(&str) -> &str, table: &mut Table) {
+/// If more than two systems ran, further columns compare Holdfast with the best of the `peers`.
+pub(crate) fn tabulate(reports: &[Report], peers: &[&str], title: fn(&str) -> &str, table: &mut Table) {
     let mut names: Vec<&str> = Vec::new();
     for (name, _) in reports.iter().flat_map(|report| &report.figures) {
         if !names.contains(&name.as_str()) {
             names.push(name);
         }
     }
-    table.row(["Workload", "Unit"].into_iter().chain(reports.iter().map(|report| heading(&report.system))));
+    let peers = Vec::from_iter(reports.iter().filter(|report| peers.contains(&report.system.as_str())));
+    let has_ratios = reports.len() > 2 && !peers.is_empty();
+    let is_rated = |report: &&Report| has_ratios && ["holdfast", "asyncdirs"].contains(&report.system.as_str());
+    let rated = Vec::from_iter(reports.iter().filter(is_rated));
+    let headings = ["Workload", "Unit"].into_iter().chain(reports.iter().map(|report| heading(&report.system)));
+    let ratio_headings = rated.iter().map(|report| format!("{} / best peer", heading(&report.system)));
+    table.row(headings.map(str::to_owned).chain(ratio_headings));
     for name in names {
         let outcomes: Vec<_> = reports.iter().map(|report| report.figure(name)).collect();
         let unit = outcomes.iter().find_map(|outcome| match outcome {
@@ -187,7 +206,14 @@ pub(crate) fn tabulate(reports: &[Report], title: fn(&str) -> &str, table: &mut 
             Some(Outcome::Failed { .. }) | None => None,
         });
         let first = [title(name).to_owned(), unit.unwrap_or("-").to_owned(), shown(outcomes[0])];
-        table.row(first.into_iter().chain(outcomes[1..].iter().map(|other| compared(outcomes[0], *other))));
+        let others = outcomes[1..].iter().map(|other| compared(outcomes[0], *other));
+        let ratios = rated.iter().map(|own| compared_with_best(name, own, &peers));
+        table.row(first.into_iter().chain(others).chain(ratios));
+    }
+    if reports.iter().any(|report| report.round_trip_ms.is_some()) {
+        let times = reports.iter().map(|report| report.round_trip_ms.map_or("-".to_owned(), |ms| format!("{ms:.2}")));
+        let labels = ["Round-trip time, idle", "ms"].map(str::to_owned);
+        table.row(labels.into_iter().chain(times).chain(rated.iter().map(|_| "-".to_owned())));
     }
 }
 
@@ -197,7 +223,7 @@ mod tests {
 
     fn report(system: &str, figures: &[(&str, Outcome)]) -> Report {
         let figures = figures.iter().map(|(name, outcome)| ((*name).to_owned(), outcome.clone())).collect();
-        Report { system: system.to_owned(), cold_by: String::new(), figures }
+        Report { system: system.to_owned(), cold_by: String::new(), round_trip_ms: None, figures }
     }
 
     fn measured(value: f64, unit: Unit) -> Outcome {
@@ -220,7 +246,7 @@ mod tests {
             ],
         );
         let mut table = Table::default();
-        tabulate(&[ours, theirs], |name| name, &mut table);
+        tabulate(&[ours, theirs], &["theirs"], |name| name, &mut table);
         assert_eq!(
             table.lines(),
             [
@@ -231,6 +257,29 @@ mod tests {
                 "| stat | - | - | failed |",
             ]
         );
+    }
+
+    #[test]
+    fn the_best_peer_is_chosen_for_each_figure_among_the_peers_that_have_it() {
+        let (rate, took) = (|value| measured(value, Unit::OperationsPerSecond), |value| measured(value, Unit::Seconds));
+        let failed = || Outcome::Failed { error: "no".to_owned() };
+        let system = |name, [a, b, c]: [Outcome; 3]| report(name, &[("a", a), ("b", b), ("c", c)]);
+        let reports = [
+            Report { round_trip_ms: Some(1.04), ..system("holdfast", [rate(10.0), took(4.0), rate(1.0)]) },
+            system("asyncdirs", [rate(60.0), took(1.0), failed()]),
+            system("ceph", [rate(20.0), took(8.0), failed()]),
+            system("moose", [rate(5.0), took(2.0), rate(1.0)]),
+            system("local", [rate(900.0), took(0.1), rate(900.0)]),
+        ];
+        let mut table = Table::default();
+        tabulate(&reports, &["ceph", "moose"], |name| name, &mut table);
+        let ends = ["| Holdfast / best peer | With `asyncdirs` / best peer |", "|---|", "| 0.50× | 3.0× |"];
+        let ends =
+            [&ends[..], &["| 0.50× | 2.0× |", "| 1.00× | - |", "| ms | 1.04 | - | - | - | - | - | - |"]].concat();
+        assert_eq!(table.lines().len(), ends.len());
+        for (line, end) in table.lines().into_iter().zip(ends) {
+            assert!(line.ends_with(end), "{line}");
+        }
     }
 
     #[test]

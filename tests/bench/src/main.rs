@@ -8,6 +8,7 @@ mod host;
 mod idle;
 mod interrupt;
 mod nbd;
+mod network;
 mod rpc;
 mod s3;
 mod scale;
@@ -20,14 +21,15 @@ mod workloads;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context;
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 
 use figures::{FailedFigures, Report};
 use systems::holdfast::Holdfast;
 use systems::mounted::{self, Mounted};
-use systems::{ceiling, floor, peer::Peer};
+use systems::{ceiling, floor, peer::Peer, remote};
 use table::Table;
 use workloads::Options;
 
@@ -187,6 +189,20 @@ enum Command {
     InsidePeer {
         peer: Peer,
         work: PathBuf,
+        #[arg(long, value_parser = network::parse_delay)]
+        delay: Option<Duration>,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// The same for a Holdfast cluster behind a delay.
+    #[command(hide = true)]
+    InsideRemote {
+        #[command(flatten)]
+        place: Place,
+        #[arg(long)]
+        up: Vec<String>,
+        #[arg(long, value_parser = network::parse_delay)]
+        delay: Duration,
         #[command(flatten)]
         options: Options,
     },
@@ -215,6 +231,9 @@ struct Systems {
     /// Other file systems to compare with, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
     peers: Vec<Peer>,
+    /// Add this time, such as 1ms, to each round trip between a client and its servers.
+    #[arg(long, value_name = "TIME", value_parser = network::parse_delay, conflicts_with = "floor")]
+    delay: Option<Duration>,
     /// Compare with this FUSE file system in memory too: the example of the crate `fuse`.
     #[arg(long, value_name = "PROGRAM")]
     ceiling: Option<PathBuf>,
@@ -276,7 +295,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
     }
     match command {
         Command::Run { systems, rounds, json, options } => {
-            options.check(&figure_names())?;
+            options.check(&figure_names(systems.delay))?;
             let has_any = systems.holdfast.is_some() || !systems.peers.is_empty();
             anyhow::ensure!(has_any, "give --holdfast PATH or --peers, or both");
             let mut reports = Vec::new();
@@ -286,7 +305,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
             ran.and(published)
         }
         Command::Dir { dir, remount, sync, second, label, json, options } => {
-            options.check(&figure_names())?;
+            options.check(&figure_names(None))?;
             let report =
                 workloads::run(&dir, &options, &mut Mounted { label, remount, sync, second, is_minimal: false })?;
             publish(&[report], &options, json.as_deref(), table)
@@ -305,21 +324,28 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::Storage { place, options } => storage::run(&place.holdfast, &place.dir, &options, table),
         Command::Rpc { seconds, threads, connections, json } => rpc::run(seconds, threads, connections, json),
         Command::InsideFloor { work } => floor::run_inside(&work),
-        Command::InsidePeer { peer, work, options } => peer.run_inside(&work, &options),
+        Command::InsidePeer { peer, work, delay, options } => peer.run_inside(&work, delay, &options),
+        Command::InsideRemote { place, up, delay, options } => {
+            remote::run_inside(&place.holdfast, &place.dir, &up, delay, &options)
+        }
     }
 }
 
-/// All figures that can be asked for.
-fn figure_names() -> Vec<&'static str> {
-    workloads::names().chain(stalls::names()).collect()
+/// All figures that can be asked for. Stalls are measured only without a delay.
+fn figure_names(delay: Option<Duration>) -> Vec<&'static str> {
+    workloads::names().chain(stalls::names().filter(|_| delay.is_none())).collect()
 }
 
 /// One report a system, in `reports` as soon as it is there.
 fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> anyhow::Result<()> {
-    let Systems { dir, peers, ceiling, floor, local, up_arguments, .. } = systems;
+    let Systems { dir, peers, delay, ceiling, floor, local, up_arguments, .. } = systems;
     let _awake = host::keep_cores_awake();
     for (column, binary, flag) in systems.clusters() {
         let up_arguments = &[up_arguments.as_slice(), flag.as_slice()].concat();
+        if let Some(delay) = *delay {
+            reports.push(Report { system: column, ..remote::run(binary, dir, up_arguments, delay, options)? });
+            continue;
+        }
         let mut holdfast = Holdfast::start(binary, dir, up_arguments)?;
         let mount = holdfast.mount().to_owned();
         let report = reports.push_mut(workloads::run(&mount, options, &mut holdfast)?);
@@ -328,7 +354,7 @@ fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> a
         report.figures.extend(stalls::run(binary, dir, up_arguments, options)?);
     }
     for peer in peers {
-        reports.push(peer.run_in_namespaces(dir, options)?);
+        reports.push(peer.run_in_namespaces(dir, *delay, options)?);
     }
     reports.extend(ceiling.as_ref().map(|program| ceiling::run(program, dir, options)).transpose()?);
     reports.extend(floor.then(|| floor::run(dir, options)).transpose()?);
@@ -338,7 +364,8 @@ fn run_all(systems: &Systems, options: &Options, reports: &mut Vec<Report>) -> a
 
 /// Prints the table, writes the JSON, and fails if a figure is missing.
 fn publish(reports: &[Report], options: &Options, json: Option<&Path>, table: &mut Table) -> anyhow::Result<()> {
-    figures::tabulate(reports, workloads::title, table);
+    let peers = Vec::from_iter(Peer::value_variants().iter().map(|peer| peer.name()));
+    figures::tabulate(reports, &peers, workloads::title, table);
     if let Some(path) = json {
         let systems: Vec<_> = reports
             .iter()
@@ -348,7 +375,12 @@ fn publish(reports: &[Report], options: &Options, json: Option<&Path>, table: &m
                     .iter()
                     .map(|(name, outcome)| Ok((name.clone(), serde_json::to_value(outcome)?)))
                     .collect::<Result<_, serde_json::Error>>()?;
-                Ok(serde_json::json!({"system": report.system, "cold_by": report.cold_by, "figures": figures}))
+                Ok(serde_json::json!({
+                    "system": report.system,
+                    "cold_by": report.cold_by,
+                    "round_trip_ms": report.round_trip_ms,
+                    "figures": figures,
+                }))
             })
             .collect::<anyhow::Result<_>>()?;
         let all = serde_json::json!({

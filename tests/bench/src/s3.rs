@@ -76,7 +76,7 @@ pub(crate) fn run(
 /// Runs as process 1 of the namespaces, and prints the rates as JSON.
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run_inside(store: Store, keys: u32, binary: &Path, work: &Path) -> Result<()> {
-    peer::network()?;
+    crate::network::configure_servers()?;
     let servers = store.start(binary, work)?;
     let (writer, reader) = (&servers.writer, &servers.reader);
     let mut data = vec![0; (LARGE_MIB as usize) << 20];

@@ -5,3 +5,4 @@ pub(crate) mod floor;
 pub(crate) mod holdfast;
 pub(crate) mod mounted;
 pub(crate) mod peer;
+pub(crate) mod remote;

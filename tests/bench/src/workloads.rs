@@ -299,7 +299,12 @@ pub(crate) fn run(directory: &Path, options: &Options, system: &mut dyn System) 
         figures.push((workload.name.to_owned(), outcome));
     }
     fs::remove_dir_all(&bench.root).with_context(|| format!("cannot remove {}", bench.root.display()))?;
-    Ok(Report { system: bench.system.name().to_owned(), cold_by: bench.system.cold_by().to_owned(), figures })
+    Ok(Report {
+        system: bench.system.name().to_owned(),
+        cold_by: bench.system.cold_by().to_owned(),
+        round_trip_ms: None,
+        figures,
+    })
 }
 
 /// A thread that breaks a hang: no operation of a mount may freeze the machine it runs on.

@@ -65,7 +65,7 @@ fn seconds_of(command: &mut Command) -> Result<f64> {
 /// Prints the times as JSON. The import runs first, so that `mc` has any advantage of a warm source.
 #[tokio::main(flavor = "current_thread")]
 async fn run_inside(binary: &Path, mc: &Path, work: &Path, options: &Options) -> Result<()> {
-    peer::network()?;
+    crate::network::configure_servers()?;
     let (source, size_bytes) = (Store::Minio.start(binary, work)?.writer, (options.kib as usize) << 10);
     let mut data = vec![0; size_bytes + options.keys as usize];
     blake3::Hasher::new().finalize_xof().fill(&mut data);

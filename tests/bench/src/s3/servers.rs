@@ -76,6 +76,7 @@ impl Store {
                 std::fs::write(work.join("s3.json"), json!({"identities": [identity]}).to_string())?;
                 seaweed::start_with(
                     work,
+                    "127.0.0.1",
                     &["-s3", &format!("-s3.port={PORT}"), "-s3.config=../s3.json", "-s3.localSocket=s3"],
                 )?;
             }

@@ -31,7 +31,7 @@ pub(crate) fn run(parent: &Path, options: &Options) -> anyhow::Result<Report> {
     if is_mounted(&point) {
         umount2(&point, MntFlags::MNT_DETACH)?;
     }
-    Ok(Report { system: "floor".into(), cold_by: "not needed".into(), figures: figures? })
+    Ok(Report { system: "floor".into(), cold_by: "not needed".into(), round_trip_ms: None, figures: figures? })
 }
 
 /// Serves the mount until the process is killed.

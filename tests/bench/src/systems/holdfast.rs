@@ -86,7 +86,10 @@ impl Holdfast {
         let (data, mount) = (work.path().join("data"), work.subdirectory("mount")?);
         let log = work.path().join("log");
         let mut command = Command::new(&binary);
-        command.arg("up").arg("--json").arg("--listen").arg("127.0.0.1:0");
+        command.arg("up").arg("--json");
+        if !up_arguments.iter().any(|argument| argument.starts_with("--listen")) {
+            command.arg("--listen=127.0.0.1:0");
+        }
         command.arg("--dir").arg(data).arg("--mount").arg(&mount).args(up_arguments).envs(environment(work.path()));
         let mut up = spawn(command, &log, Stdio::piped())?;
         let processes = Processes::default();

@@ -2,8 +2,9 @@
 //!
 //! Everything of it lives in network, mount and process namespaces of its own, of which this program is process 1: when
 //! it ends, in whichever way, the kernel ends the daemons and drops mounts, addresses and the bridge. What remains is a
-//! work directory, which the outer process removes. Some peers refuse loopback addresses, hence the bridge.
+//! work directory, which the outer process removes.
 
+mod ceph;
 mod gluster;
 mod moose;
 pub(crate) mod seaweed;
@@ -18,18 +19,19 @@ use holdfast_tests::processes::open_files;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::command::{run, utf8};
+use crate::command::utf8;
 use crate::figures::Report;
 use crate::host::{WorkDirectory, is_mounted, unmount};
+use crate::network::{self, ADDRESS};
 use crate::workloads::{self, Options, System};
 
-const BRIDGE: &str = "hfbench0";
-const ADDRESS: &str = "10.213.0.1";
 /// Longest wait for each kind of daemon to come up.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum Peer {
+    /// CephFS through ceph-fuse, with the code 4+2.
+    Ceph,
     /// GlusterFS, disperse 6 redundancy 2.
     Gluster,
     /// MooseFS, three copies. It never syncs.
@@ -51,30 +53,43 @@ struct Recipe {
 impl Peer {
     fn recipe(self) -> &'static Recipe {
         match self {
+            Self::Ceph => &ceph::RECIPE,
             Self::Gluster => &gluster::RECIPE,
             Self::Moose => &moose::RECIPE,
             Self::Seaweed => &seaweed::RECIPE,
         }
     }
 
+    /// Its name in reports.
+    pub(crate) fn name(self) -> &'static str {
+        self.recipe().name
+    }
+
     /// Starts it below `parent`, runs the workloads, and removes it.
-    pub(crate) fn run_in_namespaces(self, parent: &Path, options: &Options) -> anyhow::Result<Report> {
+    pub(crate) fn run_in_namespaces(
+        self,
+        parent: &Path,
+        delay: Option<Duration>,
+        options: &Options,
+    ) -> anyhow::Result<Report> {
         let Recipe { name, install, .. } = self.recipe();
         install()?;
         let work = WorkDirectory::new(parent, name)?;
         let command = ["inside-peer", name, utf8(work.path())?].map(str::to_owned);
-        in_namespaces(name, &[&command[..], &options.arguments()].concat())
+        let delay = delay.map(network::delay_argument);
+        in_namespaces(name, &[&command[..], delay.as_slice(), &options.arguments()].concat())
     }
 
     /// Runs as process 1 of the namespaces, and prints the report as JSON.
-    pub(crate) fn run_inside(self, work: &Path, options: &Options) -> anyhow::Result<()> {
-        network()?;
+    pub(crate) fn run_inside(self, work: &Path, delay: Option<Duration>, options: &Options) -> anyhow::Result<()> {
+        network::configure_servers()?;
         (self.recipe().start)(work)?;
+        let round_trip_ms = delay.map(network::move_to_client).transpose()?;
         let point = work.join("mount");
         std::fs::create_dir(&point)?;
         let mut client = Client { recipe: self.recipe(), point: point.clone() };
         client.mount()?;
-        let report = workloads::run(&point, options, &mut client)?;
+        let report = Report { round_trip_ms, ..workloads::run(&point, options, &mut client)? };
         println!("{}", serde_json::to_string(&report)?);
         unmount(&point)
     }
@@ -93,15 +108,6 @@ pub(crate) fn in_namespaces<T: serde::de::DeserializeOwned>(name: &str, argument
     let output = command.spawn().context("cannot run unshare")?.wait_with_output()?;
     anyhow::ensure!(output.status.success(), "the run of {name} ended with {}", output.status);
     serde_json::from_slice(&output.stdout).with_context(|| format!("the report of {name} does not parse"))
-}
-
-pub(crate) fn network() -> anyhow::Result<()> {
-    anyhow::ensure!(std::process::id() == 1, "this command runs only in namespaces of its own");
-    run("ip", &["link", "set", "lo", "up"])?;
-    run("ip", &["link", "add", BRIDGE, "type", "bridge"])?;
-    run("ip", &["address", "add", &format!("{ADDRESS}/24"), "dev", BRIDGE])?;
-    run("ip", &["link", "set", BRIDGE, "up"])?;
-    Ok(())
 }
 
 struct Client {

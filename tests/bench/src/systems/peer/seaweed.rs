@@ -8,39 +8,40 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
-use super::{Recipe, START_TIMEOUT};
+use super::{ADDRESS, Recipe, START_TIMEOUT};
 use crate::command::conda_program;
 use crate::host::{is_mounted, wait_for};
 
-const HOST: &str = "127.0.0.1";
 const MASTER_PORT: u16 = 9333;
 const FILER_PORT: u16 = 8888;
 const VOLUME_PORTS: [u16; 3] = [8081, 8082, 8083];
 
-pub(super) const RECIPE: Recipe = Recipe { name: "seaweed", install, start: |work| start_with(work, &[]), mount };
+pub(super) const RECIPE: Recipe =
+    Recipe { name: "seaweed", install, start: |work| start_with(work, ADDRESS, &[]), mount };
 
 pub(crate) fn install() -> anyhow::Result<()> {
     conda_program("seaweedfs", "weed").map(drop)
 }
 
-pub(crate) fn start_with(work: &Path, filer_settings: &[&str]) -> anyhow::Result<()> {
+pub(crate) fn start_with(work: &Path, host: &str, filer_settings: &[&str]) -> anyhow::Result<()> {
     let settings = ["-mdir=.", "-peers=none", "-defaultReplication=002", "-volumeSizeLimitMB=1024", "-telemetry=false"];
-    serve(work, "master", MASTER_PORT, &settings)?;
-    let master = format!("-master={HOST}:{MASTER_PORT}");
+    serve(work, host, "master", MASTER_PORT, &settings)?;
+    let master = format!("-master={host}:{MASTER_PORT}");
     for port in VOLUME_PORTS {
-        serve(work, "volume", port, &[&master, "-dir=.", "-max=100"])?;
+        serve(work, host, "volume", port, &[&master, "-dir=.", "-max=100"])?;
     }
     serve(
         work,
+        host,
         "filer",
         FILER_PORT,
         &[&[&master, "-defaultStoreDir=.", "-localSocket=socket"], filer_settings].concat(),
     )
 }
 
-fn serve(work: &Path, role: &str, port: u16, settings: &[&str]) -> anyhow::Result<()> {
-    let address = [role, &format!("-ip={HOST}"), &format!("-ip.bind={HOST}"), &format!("-port={port}")];
-    let is_listening = || TcpStream::connect((HOST, port)).is_ok();
+fn serve(work: &Path, host: &str, role: &str, port: u16, settings: &[&str]) -> anyhow::Result<()> {
+    let address = [role, &format!("-ip={host}"), &format!("-ip.bind={host}"), &format!("-port={port}")];
+    let is_listening = || TcpStream::connect((host, port)).is_ok();
     spawn(&work.join(format!("{role}-{port}")), &[&address, settings].concat(), is_listening)
 }
 
@@ -49,7 +50,7 @@ fn mount(point: &str) -> anyhow::Result<()> {
     // A new directory each time, so that no cache survives a remount.
     let mut homes = (0..u32::MAX).map(|index| PathBuf::from(format!("{point}-client{index}")));
     let home = homes.find(|home| !home.exists()).context("too many mounts")?;
-    let (filer, directory) = (format!("-filer={HOST}:{FILER_PORT}"), format!("-dir={point}"));
+    let (filer, directory) = (format!("-filer={ADDRESS}:{FILER_PORT}"), format!("-dir={point}"));
     spawn(&home, &["mount", &filer, &directory, "-cacheDir=.", "-localSocket=socket"], || is_mounted(point.as_ref()))?;
     let probe = format!("{point}/probe");
     wait_for("the volume servers", START_TIMEOUT, || {

@@ -5,6 +5,9 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
+/// Debian's Python, whatever else is on the path.
+pub(crate) const PYTHON: &str = "/usr/bin/python3";
+
 /// Installs Debian's packages if one is missing.
 pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let states = run("dpkg-query", &[&["--show", "--showformat=${db:Status-Status}\n"], packages].concat());

@@ -8,6 +8,7 @@ mod host;
 mod idle;
 mod interrupt;
 mod nbd;
+mod nbd_tools;
 mod network;
 mod rpc;
 mod s3;
@@ -294,10 +295,12 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         interrupt::install()?;
     }
     match command {
-        Command::Run { systems, rounds, json, options } => {
+        Command::Run { mut systems, rounds, json, options } => {
             options.check(&figure_names(systems.delay))?;
+            systems.asyncdirs |= options.applications;
             let has_any = systems.holdfast.is_some() || !systems.peers.is_empty();
             anyhow::ensure!(has_any, "give --holdfast PATH or --peers, or both");
+            workloads::install_programs(&options)?;
             let mut reports = Vec::new();
             let ran = (0..rounds).try_for_each(|_| run_all(&systems, &options, &mut reports));
             // Figures from before a failure are worth seeing.
@@ -306,6 +309,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         }
         Command::Dir { dir, remount, sync, second, label, json, options } => {
             options.check(&figure_names(None))?;
+            workloads::install_programs(&options)?;
             let report =
                 workloads::run(&dir, &options, &mut Mounted { label, remount, sync, second, is_minimal: false })?;
             publish(&[report], &options, json.as_deref(), table)

@@ -1,16 +1,14 @@
 //! fio over a Unix socket against `holdfast nbd serve`, and against qemu-nbd on a file of the same cluster's mount.
 
-use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, Result, ensure};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use anyhow::{Context as _, Result};
 
-use crate::command::{self, utf8};
-use crate::host::{self, MOUNT_TIMEOUT, WorkDirectory, wait_for};
+use crate::command;
+use crate::host::{self, WorkDirectory};
 use crate::interrupt;
+use crate::nbd_tools::{Server, fio, uri};
 use crate::systems::holdfast::Holdfast;
 use crate::table::Table;
 use crate::workloads::System as _;
@@ -37,16 +35,6 @@ pub(crate) struct Options {
     /// Time limit of each random workload in seconds.
     #[arg(long, default_value_t = 10)]
     runtime: u32,
-}
-
-/// Stopped when it is dropped.
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGTERM);
-        let _ = self.0.wait();
-    }
 }
 
 pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mut Table) -> Result<()> {
@@ -80,27 +68,19 @@ fn start(binary: &Path, holdfast: &Holdfast, index: usize, socket: &Path) -> Res
         }
         None => command.args(["nbd", "serve", &format!("demo/{index}"), "--volmgr", holdfast.volmgr()]),
     };
-    let server = Server(command.arg("--socket").arg(socket).stdout(Stdio::null()).spawn()?);
-    wait_for(title, MOUNT_TIMEOUT, || Ok(UnixStream::connect(socket).is_ok()))?;
-    Ok(server)
+    Server::start(title, command, socket)
 }
 
 /// Requests per second. The time of writes includes a final flush by another client, which is certain to wait for the reply.
 fn measure(socket: &Path, job: &str, Options { size_mb, runtime }: &Options) -> Result<f64> {
-    let (uri, is_write) = (format!("nbd+unix:///?socket={}", utf8(socket)?), job.contains("write"));
+    let is_write = job.contains("write");
     let runtime = if job.contains("rand") { *runtime } else { 0 };
-    let line = format!(
-        "--name=job --ioengine=nbd --uri={uri} --output-format=json --size={size_mb}M --runtime={runtime} {job}"
-    );
     let begun = std::time::Instant::now();
-    let output = command::run("fio", &line.split(' ').collect::<Vec<_>>())?;
+    let job = fio(socket, &format!("--size={size_mb}M --runtime={runtime} {job}"))?;
     if is_write {
-        command::run("qemu-io", &["-f", "raw", "-c", "write 0 4k", "-c", "flush", &uri])?;
+        command::run("qemu-io", &["-f", "raw", "-c", "write 0 4k", "-c", "flush", &uri(socket)?])?;
     }
     let elapsed_s = begun.elapsed().as_secs_f64();
-    let report: serde_json::Value = serde_json::from_str(&output[output.find('{').context("fio printed no JSON")?..])?;
-    let job = &report["jobs"][0];
-    ensure!(job["error"] == 0, "fio failed: {output}");
     let rate = if is_write {
         job["write"]["total_ios"].as_f64().map(|count| count / elapsed_s)
     } else {

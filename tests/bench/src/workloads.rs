@@ -5,12 +5,15 @@
 
 mod contention;
 mod find;
+mod image;
+mod loader;
 mod programs;
 mod random;
 pub(crate) mod sequential;
 mod sharing;
 mod small_files;
 mod spool;
+mod sqlite;
 mod tree;
 mod walks;
 
@@ -22,12 +25,26 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use holdfast_common::Random;
 
+use crate::command::{conda_program, install};
 use crate::figures::{Figure, Outcome, Report, Unit};
 use crate::interrupt;
 use sharing::{Ancestor, Layout, Mounts, Reader};
 
 /// The directory that holds all files of a run.
 const ROOT: &str = "holdfast-bench";
+/// The figures of `--applications`.
+const APPLICATIONS: [&str; 10] = [
+    "untar",
+    "git_clone",
+    "git_add",
+    "uv_install",
+    "sqlite_insert",
+    "sqlite_select",
+    "pgbench_4c",
+    "nbd_read_8",
+    "nbd_write_8",
+    "loader_shuffled",
+];
 
 /// Sizes and choices, the same for every system of a run.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,9 +58,12 @@ pub(crate) struct Options {
     /// Number of files for `find`, `du` and `rm -r` [default: as --files].
     #[arg(long)]
     pub(crate) find_files: Option<usize>,
-    /// Seconds for each random or two-mount workload, for warm reads and for pgbench.
+    /// Seconds for each random or two-mount workload, for warm reads, SQLite and NBD.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) runtime: f64,
+    /// Seconds for pgbench.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) pgbench_runtime: u32,
     /// Only these figures, separated by commas.
     #[arg(long, value_delimiter = ',')]
     pub(crate) only: Vec<String>,
@@ -53,9 +73,12 @@ pub(crate) struct Options {
     /// An archive with the tree to unpack, copy, clone, read and remove [default: a generated tree of --files files].
     #[arg(long)]
     pub(crate) tar: Option<PathBuf>,
-    /// Run git and make in a tree of twice as many files, and PostgreSQL. User nobody must be able to reach the directory.
+    /// Also run git and make in a tree of twice as many files, uv, databases, NBD and a data loader. User nobody must be able to reach the directory.
     #[arg(long)]
     pub(crate) programs: bool,
+    /// Run only tar, git, uv, SQLite, pgbench, NBD and a data loader. With `run`, it implies --asyncdirs.
+    #[arg(long)]
+    pub(crate) applications: bool,
 }
 
 impl Options {
@@ -65,22 +88,25 @@ impl Options {
             format!("--size-mb={}", self.size_mb),
             format!("--files={}", self.files),
             format!("--runtime={}", self.runtime),
+            format!("--pgbench-runtime={}", self.pgbench_runtime),
             format!("--hang-timeout={}", self.hang_timeout),
         ];
         arguments.extend(self.only.iter().map(|name| format!("--only={name}")));
         arguments.extend(self.find_files.map(|count| format!("--find-files={count}")));
         arguments.extend(self.tar.iter().map(|tar| format!("--tar={}", tar.display())));
         arguments.extend(self.programs.then(|| "--programs".to_owned()));
+        arguments.extend(self.applications.then(|| "--applications".to_owned()));
         arguments
     }
 
-    fn includes(&self, phase: Phase) -> bool {
-        phase != Phase::Programs || self.programs
+    fn includes(&self, workload: &Workload) -> bool {
+        self.wants(workload.name) && (workload.phase != Phase::Programs || self.programs || self.applications)
     }
 
     /// Whether a figure was asked for.
     pub(crate) fn wants(&self, figure: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|name| name == figure)
+        let is_named = self.only.is_empty() || self.only.iter().any(|name| name == figure);
+        is_named && (!self.applications || APPLICATIONS.contains(&figure))
     }
 
     /// Refuses what could not run, before anything is started. `figures` are all that there are.
@@ -94,6 +120,7 @@ impl Options {
                 "--only names {name:?}, which is no figure; they are: {}",
                 figures.join(", ")
             );
+            anyhow::ensure!(self.wants(name), "--only names {name:?}, which is not part of --applications");
         }
         if let Some(tar) = &self.tar {
             fs::metadata(tar).with_context(|| format!("cannot read {}", tar.display()))?;
@@ -104,6 +131,18 @@ impl Options {
 
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     WORKLOADS.iter().map(|workload| workload.name)
+}
+
+/// Installs the programs that the chosen workloads run. The namespaces of a system cannot reach a package mirror.
+pub(crate) fn install_programs(options: &Options) -> anyhow::Result<()> {
+    WORKLOADS.iter().filter(|workload| options.includes(workload)).try_for_each(|workload| match workload.name {
+        "git_clone" | "git_add" | "git_status_again" => install(&["git"]),
+        "uv_install" => install(&["python3"]).and_then(|()| conda_program("uv", "uv").map(drop)),
+        "sqlite_insert" | "sqlite_select" => install(&["python3"]),
+        "pgbench_4c" => install(&["postgresql"]),
+        "nbd_read_8" | "nbd_write_8" => install(&["fio", "qemu-utils"]),
+        _ => Ok(()),
+    })
 }
 
 /// A workload's label in tables. Other figures are labeled with their names.
@@ -243,6 +282,7 @@ const WORKLOADS: &[Workload] = workloads![
     Tree "untar" "Unpack an archive" tree::unpack;
     Tree "cp_tree" "`cp -a`" tree::copy;
     Tree "git_clone" "`git clone`" tree::clone;
+    Tree "git_add" "`git add`" tree::add;
     Tree "read_tree_cold" "Read the unpacked tree, cold" tree::read_cold;
     Tree "rm_tree" "`rm -rf`" tree::remove;
     Tree "find_cold" "`find`, cold" find::cold;
@@ -253,7 +293,13 @@ const WORKLOADS: &[Workload] = workloads![
     Tree "rm_cold" "`rm -r`, cold" |bench| walks::remove(bench, walks::Tool::Coreutils);
     Programs "git_status_again" "`git status`, repeated" programs::git_status;
     Programs "make_again" "`make`, nothing to do" programs::make;
+    Programs "uv_install" "`uv pip install`" tree::install_wheel;
+    Programs "sqlite_insert" "SQLite INSERT" sqlite::insert;
+    Programs "sqlite_select" "SQLite SELECT" sqlite::select;
     Programs "pgbench_4c" "pgbench, 4 clients" programs::pgbench;
+    Programs "nbd_read_8" "NBD image, random 4 KiB read, depth 8" image::read;
+    Programs "nbd_write_8" "NBD image, synced random 4 KiB write, depth 8" image::write;
+    Programs "loader_shuffled" "Shuffled reads of 110 kB files, cold" loader::shuffled;
     Sharing "create_one_mount" "Create in one directory, one mount" |bench| sharing::create(bench, Mounts::One);
     Sharing "create_two_mounts" "Create in one directory, two mounts" |bench| sharing::create(bench, Mounts::Two);
     Sharing "log_alone" "Append to a log" |bench| sharing::log(bench, Reader::Absent);
@@ -267,8 +313,10 @@ const WORKLOADS: &[Workload] = workloads![
     Sharing "lookup_changing" "Look up paths, ancestor changing" |bench| sharing::look_up(bench, Ancestor::Changing);
     Sharing "rm_one_mount" "Four `rm -rf` of one tree, one mount" |bench| contention::remove(bench, Mounts::One);
     Sharing "maildir_one_mount" "Deliver to maildirs, one mount" |bench| contention::maildirs(bench, Mounts::One);
+    Sharing "lock_one_mount" "Take a contended lock, one mount" |bench| contention::lock(bench, Mounts::One);
     Sharing "rm_two_mounts" "Four `rm -rf` of one tree, two mounts" |bench| contention::remove(bench, Mounts::Two);
     Sharing "maildir_two_mounts" "Deliver to maildirs, two mounts" |bench| contention::maildirs(bench, Mounts::Two);
+    Sharing "lock_two_mounts" "Take a contended lock, two mounts" |bench| contention::lock(bench, Mounts::Two);
 ];
 
 /// Runs the workloads in `directory` and leaves it as it was.
@@ -281,8 +329,7 @@ pub(crate) fn run(directory: &Path, options: &Options, system: &mut dyn System) 
     let mut figures = Vec::new();
     let mut phase = Phase::Large;
     for workload in WORKLOADS {
-        if !options.wants(workload.name) || !options.includes(workload.phase) || !bench.system.supports(workload.phase)
-        {
+        if !options.includes(workload) || !bench.system.supports(workload.phase) {
             continue;
         }
         interrupt::check()?;
@@ -299,12 +346,8 @@ pub(crate) fn run(directory: &Path, options: &Options, system: &mut dyn System) 
         figures.push((workload.name.to_owned(), outcome));
     }
     fs::remove_dir_all(&bench.root).with_context(|| format!("cannot remove {}", bench.root.display()))?;
-    Ok(Report {
-        system: bench.system.name().to_owned(),
-        cold_by: bench.system.cold_by().to_owned(),
-        round_trip_ms: None,
-        figures,
-    })
+    let (system, cold_by) = (bench.system.name().to_owned(), bench.system.cold_by().to_owned());
+    Ok(Report { system, cold_by, round_trip_ms: None, figures })
 }
 
 /// A thread that breaks a hang: no operation of a mount may freeze the machine it runs on.

@@ -1,20 +1,21 @@
-//! Two mounts that compete for the same names in many directories.
+//! Two mounts that compete for the same names in many directories, or for one lock.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use holdfast_common::Random;
 
-use super::sharing::{Mounts, VISIBLE_TIMEOUT, await_visible, rate, shared_directory};
+use super::sharing::{Mounts, VISIBLE_TIMEOUT, await_visible, rate, shared_directory, shared_file};
 use super::{Bench, at_once, repeat, seconds, timed};
 use crate::figures::Figure;
 use crate::host::wait_for;
 
-/// Of each kind: removers, deliverers and collectors.
+/// Of each kind: removers, deliverers, collectors and lockers.
 const JOBS: usize = 4;
 const FAN_OUT: usize = 5;
 const FILES_IN_LEAF: usize = 8;
@@ -22,6 +23,8 @@ const MAILBOXES: u64 = 20;
 const MAIL: &[u8] = &[b'm'; 3000];
 const COLLECTED_MAX: usize = 3;
 const PAUSE: Duration = Duration::from_millis(5);
+/// Time for which a thread holds the lock, and then leaves it to the others.
+const LOCK_PAUSE: Duration = Duration::from_micros(100);
 
 /// Several `rm -rf` of one tree at once.
 pub(super) fn remove(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow::Result<Figure> {
@@ -57,6 +60,26 @@ pub(super) fn maildirs(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow::Result<
                 collect(&mailbox, job)?;
             }
             std::thread::sleep(PAUSE);
+            Ok(())
+        };
+        repeat(runtime, step).map(drop)
+    })?;
+    Ok(rate(latencies_us.try_iter().collect(), began.elapsed()))
+}
+
+/// Threads take turns with an exclusive flock(2) of one file. The latency is the wait for the lock.
+pub(super) fn lock(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow::Result<Figure> {
+    let (paths, runtime, is_held) = (shared_file(bench, mounts)?, bench.runtime(), AtomicBool::new(false));
+    let ((acquired, latencies_us), began) = (mpsc::channel::<f64>(), Instant::now());
+    at_once(JOBS, |job| {
+        let file = File::options().write(true).open(&paths[job % 2])?;
+        let step = || -> anyhow::Result<()> {
+            acquired.send(timed(|| Ok(file.lock()?))?.as_secs_f64() * 1e6)?;
+            anyhow::ensure!(!is_held.swap(true, Ordering::SeqCst), "two threads hold the exclusive lock at once");
+            std::thread::sleep(LOCK_PAUSE);
+            is_held.store(false, Ordering::SeqCst);
+            file.unlock()?;
+            std::thread::sleep(LOCK_PAUSE);
             Ok(())
         };
         repeat(runtime, step).map(drop)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 
 use super::{Bench, seconds, timed};
-use crate::command::{install, shell};
+use crate::command::shell;
 use crate::figures::{Figure, Unit, percentile};
 
 const FILES_IN_DIRECTORY: usize = 100;
@@ -15,6 +15,9 @@ const FILES_IN_DIRECTORY: usize = 100;
 const PAIRS: usize = 5;
 /// Pause before each pair: what the kernel believes for a second has run out by then.
 const PAUSE: Duration = Duration::from_millis(1500);
+/// Size of pgbench's tables for each unit of its scale factor.
+const PGBENCH_UNIT_MB: usize = 16;
+const PGBENCH_SCALE_MAX: usize = 10;
 
 pub(super) fn git_status(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     second_time(bench, "git status --porcelain")
@@ -26,18 +29,19 @@ pub(super) fn make(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
 
 /// Transactions a second of four clients, with PostgreSQL's own settings: each commit is synced.
 pub(super) fn pgbench(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
-    install(&["postgresql"])?;
+    let scale = (bench.options.size_mb / PGBENCH_UNIT_MB).clamp(1, PGBENCH_SCALE_MAX);
     let script = format!(
         r#"programs=(/usr/lib/postgresql/*/bin)
         export PATH=${{programs[-1]}}:$PATH PGDATA=$PWD/data PGHOST=$(mktemp -d) PGUSER=nobody PGDATABASE=postgres
+        export PGCTLTIMEOUT={}
         unprivileged() {{ setpriv --reuid nobody --regid nogroup --clear-groups "$@" > /dev/null; }}
         chown nobody . "$PGHOST"
         unprivileged initdb --auth trust --no-sync
         unprivileged pg_ctl -l log -o "-c listen_addresses= -c unix_socket_directories=$PGHOST" start
         trap 'unprivileged pg_ctl stop; rmdir "$PGHOST"' EXIT
-        pgbench -i -q -s 10
-        pgbench -c 4 -T {:.0} | sed -n 's/^tps = \([0-9.]*\).*/\1/p'"#,
-        bench.options.runtime.ceil()
+        pgbench -i -q -s {scale}
+        pgbench -c 4 -T {} | sed -n 's/^tps = \([0-9.]*\).*/\1/p'"#,
+        bench.options.hang_timeout, bench.options.pgbench_runtime
     );
     let printed = shell(&bench.fresh_directory("database")?, &script)?;
     let value = printed.trim().parse().with_context(|| format!("pgbench printed {printed:?}"))?;

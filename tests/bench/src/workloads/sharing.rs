@@ -196,7 +196,7 @@ pub(super) fn shared_directory(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow:
     Ok([here, there])
 }
 
-fn shared_file(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow::Result<[PathBuf; 2]> {
+pub(super) fn shared_file(bench: &mut Bench<'_>, mounts: Mounts) -> anyhow::Result<[PathBuf; 2]> {
     let [here, there] = shared_directory(bench, mounts)?.map(|directory| directory.join("file"));
     File::create_new(&here)?;
     await_visible(&there)?;

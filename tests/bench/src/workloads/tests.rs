@@ -41,10 +41,12 @@ fn options(only: &[&str]) -> Options {
         files: 16,
         find_files: Some(20),
         runtime: 0.01,
+        pgbench_runtime: 1,
         only,
         hang_timeout: 60,
         tar: None,
         programs: true,
+        applications: false,
     }
 }
 
@@ -100,7 +102,7 @@ fn options_survive_being_arguments() {
         options: Options,
     }
     let mut before = options(&["seq_write_1m", "untar"]);
-    before.tar = Some("/tmp/x y.tar".into());
+    (before.tar, before.applications) = (Some("/tmp/x y.tar".into()), true);
     let arguments = std::iter::once("bench".to_owned()).chain(before.arguments());
     let after = <Outer as clap::Parser>::parse_from(arguments).options;
     assert_eq!(format!("{after:?}"), format!("{before:?}"));
@@ -111,6 +113,17 @@ fn an_unknown_figure_is_refused_before_anything_starts() {
     let figures: Vec<_> = names().collect();
     assert!(options(&["seq_wrte"]).check(&figures).unwrap_err().to_string().contains("seq_write_1m"));
     assert!(options(&[]).check(&figures).is_ok());
+}
+
+#[test]
+fn applications_selects_its_workloads_and_only_narrows_them() {
+    let applications = |only| Options { applications: true, programs: false, ..options(only) };
+    let chosen =
+        |options: Options| Vec::from_iter(WORKLOADS.iter().filter(|it| options.includes(it)).map(|it| it.name));
+    assert_eq!(chosen(applications(&[])), APPLICATIONS);
+    assert_eq!(chosen(applications(&["uv_install"])), ["uv_install"]);
+    let refusal = applications(&["mkdir_1t"]).check(&Vec::from_iter(names())).unwrap_err();
+    assert!(refusal.to_string().contains("not part of --applications"));
 }
 
 #[test]

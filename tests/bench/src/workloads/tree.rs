@@ -1,4 +1,4 @@
-//! A source tree that is unpacked, copied, cloned, read and removed. Changes are timed until they are durable.
+//! A source tree that is unpacked, copied, cloned, added to git, installed, read and removed. Changes are timed until they are durable.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use holdfast_common::Random;
 
 use super::{Bench, Options, seconds, timed};
-use crate::command::{install, shell, utf8};
+use crate::command::{PYTHON, conda_program, shell, utf8};
 use crate::figures::Figure;
 use crate::host::WorkDirectory;
 
 /// Files in each directory of the generated tree, and directories in each of their parents.
 const FAN_OUT: usize = 16;
 
-/// One tree in three forms on a local disk: `archive`, `tree`, and on demand the repository `git`.
+/// One tree in several forms on a local disk: `archive`, `tree`, and on demand the repository `git` and a wheel.
 pub(super) struct Source(WorkDirectory);
 
 impl Source {
@@ -41,7 +41,6 @@ pub(super) fn copy(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
 }
 
 pub(super) fn clone(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
-    install(&["git"])?;
     let (source, target) = (source(bench)?, bench.fresh_directory("clone")?);
     let commit = "git -c gc.auto=0 -c maintenance.auto=false -c user.name=Bench -c user.email=bench@example.invalid commit -qm Tree";
     let script = format!(
@@ -51,6 +50,32 @@ pub(super) fn clone(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     // With `--no-local` git receives a pack, as from a server, and makes no hard links on the local file system.
     let git = ["GIT_CONFIG_GLOBAL=/dev/null", "git", "clone", "-q", "--no-local"];
     until_durable(bench, &[&git[..], &[utf8(&source.join("git"))?, utf8(&target)?]].concat())
+}
+
+/// The repository is beside the unpacked tree, which later workloads must find unchanged.
+pub(super) fn add(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    require_tree(bench)?;
+    let (tree, repository) = (bench.path("tree"), bench.fresh_directory("repository")?);
+    shell(&repository, "git init -q --bare")?;
+    let git = ["GIT_CONFIG_GLOBAL=/dev/null", "git", "-C", utf8(&tree)?, "--git-dir", utf8(&repository)?];
+    until_durable(bench, &[&git[..], &["--work-tree=.", "add", "-Af"]].concat())
+}
+
+/// uv unpacks the tree from a wheel into an empty cache, and links each file into the target. Both are on the mount.
+pub(super) fn install_wheel(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    const WHEEL: &str = "tree-1-py3-none-any.whl";
+    let (source, top, uv) = (source(bench)?, bench.fresh_directory("uv")?, conda_program("uv", "uv")?);
+    let script = format!(
+        r"info=tree-1.dist-info; mkdir $info
+        printf 'Metadata-Version: 2.1\nName: tree\nVersion: 1\n' > $info/METADATA
+        printf 'Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n' > $info/WHEEL
+        touch $info/RECORD; find tree $info -type f -printf '%p,,\n' > $info/RECORD
+        {PYTHON} -m zipfile -c {WHEEL} tree $info"
+    );
+    shell(&source, &script)?;
+    let install = ["-C", utf8(&top)?, utf8(&uv)?, "pip", "install", "-q", "--no-config", "--offline", "--no-index"];
+    let places = ["--python", PYTHON, "--cache-dir=cache", "--link-mode=hardlink", "--target=target"];
+    until_durable(bench, &[&install[..], &places, &[utf8(&source.join(WHEEL))?]].concat())
 }
 
 pub(super) fn read_cold(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {

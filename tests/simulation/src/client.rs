@@ -39,8 +39,8 @@ use link::{Link, Outgoing};
 
 /// Memory of a mount: little, so that budgets are met.
 const MEMORY_BYTES: usize = 2 << 20;
-/// The same in runs with bulk transfers, so that memory does not limit what is in flight.
-const BULK_MEMORY_BYTES: usize = 512 << 20;
+/// The same where memory must not limit what is in flight, or keep data from staying buffered after a close.
+const AMPLE_MEMORY_BYTES: usize = 512 << 20;
 /// The shortest segments take entries of 2 KiB.
 const INLINE_BYTES_MAX: usize = 1200;
 /// Pause before a mount that failed is tried again, and between looks at what is to be done.
@@ -348,7 +348,11 @@ fn configure(
         client_key: key_of(client),
         description: String::new(),
         read_only: false,
-        memory_bytes: if features.has(Feature::Bulk) { BULK_MEMORY_BYTES } else { MEMORY_BYTES },
+        memory_bytes: if features.has(Feature::Bulk) || (features.defers() && !seed.is_multiple_of(3)) {
+            AMPLE_MEMORY_BYTES
+        } else {
+            MEMORY_BYTES
+        },
         // Some mounts leave all to the datanodes.
         inline_bytes_max: if seed.is_multiple_of(4) { 0 } else { INLINE_BYTES_MAX },
         sabotage: sabotage.client(),

@@ -422,6 +422,8 @@ fn a_rename_that_waits_for_other_mounts_leaves_its_batch_and_gets_its_own_verdic
     bench.mutated(&send, mutate_says(Code::Recalling));
     let again = bench.take("Batch");
     assert_eq!(batch_of(&again), Batch { rename: None, ..batch_of(&send) });
+    // So that it does not first ask for the lease that this answer lacks.
+    bench.core.asyncdirs.pause(InodeId::ROOT, bench.now);
     batch_says(&mut bench, &again, false);
     let rename = bench.take("another change");
     bench.mutated(&rename, mutate_says(Code::IsDirectory));

@@ -1,18 +1,18 @@
 //! One Raft group as a sans-IO core around raft-rs: inputs in, effects out. Pure; knows eraftpb, which nothing above
 //! does.
 //!
-//! The order that must hold is `inputs -> collect -> (shell makes records durable) -> persisted -> collect ...`: votes,
-//! append responses and answers leave only after what they promise is durable; a leader's own messages may go before.
+//! Inputs are followed by `collect`. Votes, append responses and answers leave only after what they promise is durable;
+//! see [`persistence`].
 
 use holdfast_common::{LogIndex, NodeId, OrderedMap, RaftGroupId, Random, ReplicaId, Term};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use raft::{Config, RawNode, Ready, Storage};
+use raft::{Config, RawNode, Storage};
 
 use crate::config::{ELECTION_TICKS, HEARTBEAT_TICKS};
-use crate::log::record::{HardState, Record, SnapshotMark};
+use crate::log::record::{HardState, SnapshotMark};
 use crate::log::replay::Replayed;
 use crate::members::Members;
 use crate::outbox::GroupMessage;
@@ -21,8 +21,9 @@ use crate::status::{ProposeError, ReadError};
 use crate::stop::StopReason;
 use changes::Course;
 use deferred::Deferred;
-use effects::{Apply, Command, Effects, Install, SnapshotOut};
+use effects::{Apply, Command, Effects, SnapshotOut};
 use flow::{APPEND_BYTES_MAX, APPENDS_IN_FLIGHT_MAX};
+use persistence::Unsynced;
 use reads::{Reads, lease_ns};
 use sleep::Sleep;
 use space::{Footprint, Space};
@@ -35,6 +36,7 @@ pub(crate) mod deferred;
 pub(crate) mod effects;
 mod elections;
 mod flow;
+mod persistence;
 mod reads;
 mod retention;
 mod sleep;
@@ -60,20 +62,6 @@ pub(crate) struct CoreOptions {
     pub(crate) tail_entries: u64,
     pub(crate) backlog_bytes: u64,
     pub(crate) sabotage: Sabotage,
-}
-
-/// Records that a turn's readies left to make durable.
-struct Awaiting {
-    ready: u64,
-    messages: Vec<Message>,
-    install: Option<Installing>,
-}
-
-/// A delivered snapshot whose record is on its way to the disk.
-struct Installing {
-    new: SnapshotMark,
-    /// Its file goes only when the record is durable (R25).
-    old: SnapshotMark,
 }
 
 /// One Raft group. `P` and `R` are the tickets that its shell gets back with the answers to proposals and reads.
@@ -105,7 +93,7 @@ pub(crate) struct GroupCore<P, R> {
     is_new: bool,
     applied: LogIndex,
     deferred: Deferred,
-    awaiting: Option<Awaiting>,
+    unsynced: Unsynced,
     logged: HardState,
     /// A snapshot of the leader that was delivered and verified, until raft takes it or not.
     delivered: Option<SnapshotMark>,
@@ -197,7 +185,7 @@ impl<P, R> GroupCore<P, R> {
             is_new: false,
             applied,
             deferred: Deferred::default(),
-            awaiting: None,
+            unsynced: Unsynced::default(),
             logged,
             delivered: None,
             written: None,
@@ -304,15 +292,7 @@ impl<P, R> GroupCore<P, R> {
         self.note_recovery(sender);
     }
 
-    /// The record that creates this group. Nothing leaves before it is durable: not even a heartbeat may be answered by a
-    /// replica that could forget its leader's lease together with its own existence.
-    pub(crate) fn creation(&mut self) -> Record {
-        self.awaiting = Some(Awaiting { ready: 0, messages: Vec::new(), install: None });
-        self.is_new = true;
-        Record::Group(self.group, self.raw.store().current_state())
-    }
-
-    /// Gathers everything there is to do until something has to be made durable first.
+    /// Gathers everything that can be done now.
     pub(crate) fn collect(&mut self, now: u64, space: Space, next_file: &mut u64, out: &mut Effects<P, R>) {
         self.take_readies(out);
         self.apply_due(out);
@@ -331,102 +311,8 @@ impl<P, R> GroupCore<P, R> {
         out.touched.insert(self.group);
     }
 
-    fn take_readies(&mut self, out: &mut Effects<P, R>) {
-        while self.awaiting.is_none() && self.raw.has_ready() {
-            self.take_ready(out);
-        }
-    }
-
-    fn take_ready(&mut self, out: &mut Effects<P, R>) {
-        let mut ready = self.raw.ready();
-        self.send(ready.take_messages(), out);
-        self.reads.confirm(ready.take_read_states());
-        let before = out.records.len();
-        let install = self.record(&ready, out);
-        let messages = ready.take_persisted_messages();
-        // Deferred commands precede a snapshot, and those of a deposed leader have callers.
-        let may_wait = !self.leads() && !ready.entries().is_empty() && install.is_none() && self.proposals.is_empty();
-        self.deferred.add(ready.take_committed_entries(), may_wait);
-        let number = ready.number();
-        self.raw.advance_append_async(ready);
-        self.apply_due(out);
-        let early = self.options.sabotage == Sabotage::AnswersBeforeSync && install.is_none();
-        if out.records.len() == before || early {
-            self.raw.on_persist_ready(number);
-            self.send(messages, out);
-        } else {
-            self.awaiting = Some(Awaiting { ready: number, messages, install });
-        }
-    }
-
-    /// Writes down what a ready wants durable, and lets raft read it back from the store.
-    fn record(&mut self, ready: &Ready, out: &mut Effects<P, R>) -> Option<Installing> {
-        if let Some(hard) = ready.hs() {
-            self.raw.mut_store().set_hard(hard.clone());
-        }
-        let mut install = None;
-        if !ready.snapshot().is_empty() {
-            let metadata = ready.snapshot().get_metadata();
-            let mark = self.delivered.take().expect("raft only restores what was delivered");
-            let announced = (LogIndex(metadata.index), Term(metadata.term));
-            assert_eq!((mark.index, mark.term), announced, "another snapshot was delivered");
-            let old = self.raw.store().mark();
-            let members = wire::members(metadata.get_conf_state(), store::snapshot_plan(&ready.snapshot().data));
-            self.members = Arc::new(members.clone());
-            self.raw.mut_store().install(mark, members);
-            let mut state = self.raw.store().current_state();
-            state.installed = self.options.sabotage != Sabotage::InstalledEntriesKept;
-            // A later commit index may speak of entries that follow in this batch: it goes behind them.
-            state.hard.commit = mark.index;
-            self.logged = state.hard;
-            out.records.push(Record::Group(self.group, state));
-            install = Some(Installing { new: mark, old });
-        }
-        if !ready.entries().is_empty() {
-            self.raw.mut_store().append(ready.entries());
-            self.record_entries(ready.entries(), out);
-        }
-        // A commit index alone is not worth a sync; it goes along with the next batch.
-        if ready.must_sync() && self.options.sabotage != Sabotage::VotesUnwritten {
-            let hard = self.hard();
-            if hard != self.logged {
-                self.logged = hard;
-                out.records.push(Record::Hard(self.group, hard));
-            }
-        }
-        install
-    }
-
     fn hard(&self) -> HardState {
         wire::hard_state(&self.raw.store().initial_state().expect("in memory").hard_state)
-    }
-
-    /// Everything recorded so far is durable.
-    pub(crate) fn persisted(&mut self, next_file: &mut u64, out: &mut Effects<P, R>) {
-        self.durable_members = Arc::clone(&self.members);
-        if let Some((mark, members)) = self.written.take() {
-            let old = self.raw.store().mark();
-            if mark.replaces(&old) {
-                self.compact(mark, members, next_file);
-                self.freeze_at_bytes = 0;
-                out.remove(self.group, Some(old));
-            } else {
-                out.remove(self.group, Some(mark));
-            }
-        }
-        let Some(awaiting) = self.awaiting.take() else { return };
-        self.raw.on_persist_ready(awaiting.ready);
-        if let Some(Installing { new: mark, old }) = awaiting.install {
-            self.applied = mark.index;
-            self.footprint.installed();
-            self.raw.advance_apply_to(mark.index.0);
-            out.remove(self.group, Some(old));
-            out.installs.push(Install { group: self.group, mark });
-        }
-        self.send(awaiting.messages, out);
-        if std::mem::take(&mut self.is_new) {
-            self.greet(out);
-        }
     }
 
     fn send(&mut self, messages: Vec<Message>, out: &mut Effects<P, R>) {
@@ -477,7 +363,7 @@ impl<P, R> GroupCore<P, R> {
         let lost = std::mem::take(&mut self.proposals);
         out.failed.extend(lost.into_values().map(|(_, p)| (p, ProposeError::Unknown)));
         out.reads.extend(self.reads.reset().into_iter().map(|ticket| (group, ticket, Err(ReadError::Stopped))));
-        self.awaiting = None;
+        self.unsynced = Unsynced::default();
         self.drop_backlog(out);
         out.touched.insert(self.group);
     }

@@ -1,6 +1,5 @@
-//! Drives all Raft groups of a node (D4), and owns the order: send what may go early, apply what is durable, write one
-//! batch, sync once, then send, apply and answer what that allows. One drives at a time: the thread, or a visitor (see
-//! [`crate::queue`]), who never gets to the disk and leaves his records to the thread.
+//! Drives all Raft groups of a node (D4): takes inputs, sends, applies and answers what may be, and hands records to the log's
+//! [`writer`]. One drives at a time: the thread, or a visitor (see [`crate::queue`]), who never gets to the disk.
 
 use holdfast_common::{OrderedMap, RaftGroupId};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,31 +8,30 @@ use std::time::{Duration, Instant};
 
 use holdfast_common::clock;
 use holdfast_metrics::serial::Section;
-use holdfast_metrics::{Layer, Stopwatch};
 use parking_lot::{Mutex, RwLock};
 
 use crate::core::backlog::BacklogJob;
 use crate::core::effects::Effects;
 use crate::group::{Common, Group};
-use crate::log::Log;
-use crate::log::record::Record;
 use crate::machine::StateMachine;
 use crate::members::Founding;
 use crate::order;
 use crate::outbox::Outbox;
-use crate::queue::{ControlTicket, Item, ProposeTicket, Queue, ReadTicket};
+use crate::queue::{Chore, ControlTicket, Item, ProposeTicket, Queue, ReadTicket};
 use crate::room::Room;
 use crate::scrub::Needed;
 use crate::stop::{Panicked, StopReason};
 use crate::turn::{Input, NodeCore};
-use holdfast_storage::{Directory, IoMonitor, Responsiveness, is_out_of_descriptors};
+use holdfast_storage::{Directory, IoMonitor, Responsiveness};
 use replay_memory::ReplayMemory;
 use site::DriverSite;
 use worker::{Job, Make, Restored};
+use writer::Writer;
 
 pub(crate) mod replay_memory;
 mod site;
 pub(crate) mod worker;
+pub(crate) mod writer;
 
 /// The Raft groups of a node as its handles see them.
 pub(crate) type Groups<S> = Arc<RwLock<OrderedMap<RaftGroupId, Group<S>>>>;
@@ -42,7 +40,7 @@ type TurnEffects = Effects<ProposeTicket, ReadTicket>;
 /// Parts that driving needs.
 pub(crate) struct Driver<S> {
     pub(crate) core: NodeCore<ProposeTicket, ReadTicket>,
-    pub(crate) log: Log,
+    pub(crate) writer: Writer,
     pub(crate) replay_memory: ReplayMemory,
     pub(crate) monitor: Arc<IoMonitor>,
     pub(crate) room: Room,
@@ -56,17 +54,41 @@ pub(crate) struct Driver<S> {
     pub(crate) restored: Restored<S>,
     pub(crate) tick: Duration,
     pub(crate) common: Arc<Common>,
-    /// Records of a visitor's turn, which ends when they are durable; or what his panic said: nothing can be relied on then.
-    pub(crate) left: Result<Vec<Record>, Panicked>,
+    pub(crate) pending: Pending<S>,
+}
+
+/// Work that one turn leaves to a later one.
+pub(crate) struct Pending<S> {
+    chores: Vec<Chore>,
+    /// A tick has passed, and the log was not yet free for its upkeep.
+    is_upkeep_due: bool,
+    controls: Controls<S>,
+    /// The running write frees a replayed log.
+    frees_replay: bool,
+    /// A visitor has panicked, or found that the log failed.
+    failure: Option<StopReason>,
+}
+
+impl<S> Default for Pending<S> {
+    fn default() -> Self {
+        Self {
+            chores: Vec::new(),
+            is_upkeep_due: false,
+            controls: Controls::default(),
+            frees_replay: false,
+            failure: None,
+        }
+    }
 }
 
 /// The one place of the driver; empty once its thread has ended.
 pub(crate) type Seat<S> = Arc<Mutex<Option<Driver<S>>>>;
 
-/// Creations and drops of a turn, answered when they are durable.
+/// Creations and drops under way, answered when they are durable.
 struct Controls<S> {
     created: OrderedMap<RaftGroupId, Group<S>>,
-    dropped: Vec<RaftGroupId>,
+    /// Each with the file number from which on files are not its own.
+    dropped: Vec<(RaftGroupId, u64)>,
     tickets: Vec<ControlTicket>,
 }
 
@@ -103,17 +125,34 @@ pub(crate) fn run<S: StateMachine>(seat: &Mutex<Option<Driver<S>>>, queue: &Queu
 
 fn run_turns<S: StateMachine>(seat: &Mutex<Option<Driver<S>>>, queue: &Queue) -> Result<(), StopReason> {
     let mut next_tick = Instant::now();
-    while let Some(items) = queue.take(next_tick) {
+    while let Some(mut items) = queue.take(next_tick) {
         let mut driver = seat.lock();
         let Some(driver) = &mut *driver else { break };
-        // An idle leader would otherwise keep its groups until a client's write runs into the disk.
-        while driver.must_stand_aside() {
-            if queue.closes_within(driver.tick) {
+        driver.pending.failure.take().map_or(Ok(()), Err)?;
+        // During a pause this thread keeps the right to drive, so inputs stay in the queue.
+        loop {
+            // An idle leader would otherwise keep its groups until a client's write runs into the disk.
+            while driver.must_stand_aside() {
+                if queue.closes_within(driver.tick) {
+                    return Ok(());
+                }
+            }
+            let is_durable = match driver.core.is_paused() {
+                true => driver.writer.wait().map(|()| true)?,
+                false => driver.writer.poll()?,
+            };
+            let _section = Section::enter(SECTION);
+            if is_durable {
+                driver.end_write(&mut items);
+            }
+            driver.take_turn(std::mem::take(&mut items), &mut next_tick)?;
+            if !driver.core.is_paused() {
+                break;
+            }
+            if queue.is_closed() {
                 return Ok(());
             }
         }
-        let _section = Section::enter(SECTION);
-        driver.take_turn(items, &mut next_tick)?;
     }
     Ok(())
 }
@@ -123,8 +162,11 @@ pub(crate) fn visit<S: StateMachine>(seat: &Mutex<Option<Driver<S>>>, items: Vec
     let mut driver = seat.lock();
     let Some(driver) = &mut *driver else { return false };
     let _section = Section::enter(SECTION);
-    driver.left = catch_unwind(AssertUnwindSafe(|| driver.visit(items))).map_err(|panic| Panicked::of(&*panic));
-    !driver.left.as_ref().is_ok_and(Vec::is_empty)
+    let visited = catch_unwind(AssertUnwindSafe(|| driver.visit(items)));
+    visited.unwrap_or_else(|panic| Err(Panicked::of(&*panic).into())).unwrap_or_else(|reason| {
+        driver.pending.failure = Some(reason);
+        true
+    })
 }
 
 impl<S: StateMachine> Driver<S> {
@@ -134,48 +176,45 @@ impl<S: StateMachine> Driver<S> {
             && self.groups.read().values().any(|group| group.status().members.voters.len() > 1)
     }
 
-    fn visit(&mut self, items: Vec<Item>) -> Vec<Record> {
-        // Inputs were taken before this: reads among them came before it.
-        let now = clock::now_ns();
-        let mut controls = Controls::default();
-        let inputs = items.into_iter().filter_map(|item| self.input(item, &mut controls)).collect();
-        let effects = self.core.step(now, inputs);
-        self.perform(effects, &controls.created)
+    /// Returns whether the thread must drive next.
+    fn visit(&mut self, mut items: Vec<Item>) -> Result<bool, StopReason> {
+        if self.writer.poll()? {
+            self.end_write(&mut items);
+        }
+        let inputs: Vec<_> = items.into_iter().filter_map(|item| self.input(item)).collect();
+        if !inputs.is_empty() {
+            self.step(inputs);
+        }
+        // Under steady load, chores have no other time than before the next write.
+        if !self.core.is_writing() && (self.pending.is_upkeep_due || !self.pending.chores.is_empty()) {
+            return Ok(true);
+        }
+        self.begin_write();
+        Ok(self.core.is_paused())
     }
 
-    fn take_turn(&mut self, mut items: Vec<Item>, next_tick: &mut Instant) -> Result<(), StopReason> {
-        let left = std::mem::replace(&mut self.left, Ok(Vec::new()))?;
-        let mut controls = Controls::default();
-        if !left.is_empty() {
-            self.make_durable(left, &controls.created)?;
-            // Much comes during a sync, and one batch is enough for it.
-            self.queue.take_more(&mut items);
-        }
-        // Inputs were taken before this: reads among them came before it.
-        let now = clock::now_ns();
-        let mut inputs = Vec::with_capacity(items.len() + 1);
-        for item in items {
-            inputs.extend(self.input(item, &mut controls));
-        }
-        let mut recalled = Vec::new();
+    fn take_turn(&mut self, items: Vec<Item>, next_tick: &mut Instant) -> Result<(), StopReason> {
+        let mut inputs: Vec<_> = items.into_iter().filter_map(|item| self.input(item)).collect();
         let instant = Instant::now();
         if instant >= *next_tick {
             // Missed ticks are not made up for: an election timeout must never pass faster than real time.
             *next_tick = instant + self.tick * self.core.tick_percent() / 100;
             inputs.push(Input::Tick);
-            self.room.tend(&mut self.core, &mut self.log)?;
-            recalled = order::carry_forward(&mut self.core, &self.log);
+            self.pending.is_upkeep_due = true;
         }
-        self.room.watch_log(&mut self.core, &self.log);
-        let effects = self.core.step(now, inputs);
-        let mut records = self.perform(effects, &controls.created);
-        records.append(&mut recalled);
-        self.make_durable(records, &controls.created)?;
-        self.conclude(controls);
+        self.do_chores()?;
+        self.step(inputs);
+        self.begin_write();
         Ok(())
     }
 
-    fn input(&mut self, item: Item, controls: &mut Controls<S>) -> Option<Input<ProposeTicket, ReadTicket>> {
+    fn step(&mut self, inputs: Vec<Input<ProposeTicket, ReadTicket>>) {
+        // Inputs were taken before this: reads among them came before it.
+        let effects = self.core.step(clock::now_ns(), inputs);
+        self.perform(effects);
+    }
+
+    fn input(&mut self, item: Item) -> Option<Input<ProposeTicket, ReadTicket>> {
         match item {
             Item::Propose { group, command, ticket } => {
                 let frees = !self.core.is_tight() || S::frees(&command);
@@ -186,90 +225,91 @@ impl<S: StateMachine> Driver<S> {
                 let number = self.core.reserve_file();
                 self.job(Job::Receive { from, message, path: file, file: number });
             }
-            Item::Create { group, founding, ticket } => self.create(group, &founding, ticket, controls),
-            Item::Drop { group, ticket } => {
-                if self.core.drop_group(group) {
-                    controls.created.remove(&group);
-                    controls.dropped.push(group);
-                }
-                controls.tickets.push(ticket);
-            }
             Item::Unapplied { group, ticket } => drop(ticket.send(self.core.unapplied(group))),
-            Item::Stored { group, ticket } => {
-                let stored =
-                    self.log.stored(group).inspect_err(|error| tracing::error!(%group, %error, "cannot read the log"));
-                drop(ticket.send(stored.ok().flatten()));
-            }
-            Item::Scrub { ticket } => self.job(Job::Scrub { needed: Needed::of(&self.core, &self.log), ticket }),
-            Item::Scrubbed { found, ticket } => drop(ticket.send(found.replace(&mut self.core, &mut self.log))),
+            Item::Chore(chore) => self.pending.chores.push(chore),
+            Item::Written => {}
         }
         None
     }
 
-    fn create(&mut self, group: RaftGroupId, founding: &Founding, ticket: ControlTicket, controls: &mut Controls<S>) {
+    /// Does what needs the log, unless a write runs. A step must follow.
+    fn do_chores(&mut self) -> Result<(), StopReason> {
+        let takes_controls = self.core.takes_controls();
+        for chore in std::mem::take(&mut self.pending.chores) {
+            match (chore, self.writer.log()) {
+                (Chore::Create { group, founding, ticket }, _) if takes_controls => {
+                    self.create(group, &founding, ticket)
+                }
+                (Chore::Drop { group, ticket }, _) if takes_controls => self.drop_group(group, ticket),
+                (Chore::Stored { group, ticket }, Some(log)) => {
+                    let stored =
+                        log.stored(group).inspect_err(|error| tracing::error!(%group, %error, "cannot read the log"));
+                    drop(ticket.send(stored.ok().flatten()));
+                }
+                (Chore::Scrub { ticket }, Some(log)) => {
+                    let needed = Needed::of(&self.core, log);
+                    self.job(Job::Scrub { needed, ticket });
+                }
+                (Chore::Scrubbed { found, ticket }, Some(log)) => drop(ticket.send(found.replace(&mut self.core, log))),
+                (chore, _) => self.pending.chores.push(chore),
+            }
+        }
+        if let Some(log) = self.writer.log()
+            && std::mem::take(&mut self.pending.is_upkeep_due)
+        {
+            self.room.tend(&mut self.core, log)?;
+            order::carry_forward(&mut self.core, log);
+            self.room.watch_log(&mut self.core, log);
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, group: RaftGroupId, founding: &Founding, ticket: ControlTicket) {
         match self.core.create(group, founding) {
             Ok(new) => {
                 if new {
                     let state = (self.make.lock())(group);
                     let handle = Group::new(group, state, Arc::clone(&self.common));
-                    controls.created.insert(group, handle);
+                    self.pending.controls.created.insert(group, handle);
                 }
-                controls.tickets.push(ticket);
+                self.pending.controls.tickets.push(ticket);
             }
             Err(error) => drop(ticket.send(Err(error))),
         }
     }
 
-    /// The rest of a turn: writes and syncs records, with as many batches as it takes until none follow.
-    fn make_durable(
-        &mut self,
-        mut records: Vec<Record>,
-        created: &OrderedMap<RaftGroupId, Group<S>>,
-    ) -> Result<(), StopReason> {
-        while !records.is_empty() {
-            let frees_replay = self.replay_memory.note(&records);
-            self.write(records)?;
-            let effects = self.core.persisted();
-            if frees_replay {
-                self.job(Job::TrimMemory);
-            }
-            records = self.perform(effects, created);
+    fn drop_group(&mut self, group: RaftGroupId, ticket: ControlTicket) {
+        let controls = &mut self.pending.controls;
+        if self.core.drop_group(group) {
+            controls.created.remove(&group);
+            controls.dropped.push((group, self.core.reserve_file()));
         }
-        Ok(())
+        controls.tickets.push(ticket);
     }
 
-    /// Writes and syncs records; without room or a file descriptor it waits, because they were promised to nobody yet, and leaves
-    /// the other replicas to themselves meanwhile.
-    fn write(&mut self, records: Vec<Record>) -> Result<(), StopReason> {
-        let _measuring = Stopwatch::start(Layer::Raft, "write_log");
-        self.log.append(records)?;
-        if self.log.sync_if_possible()? {
-            return Ok(());
+    fn begin_write(&mut self) {
+        if let Some(records) = self.core.begin_write() {
+            self.pending.frees_replay = self.replay_memory.note(&records);
+            self.writer.begin(records);
         }
-        match self.log.lack() {
-            Some(lack) if is_out_of_descriptors(lack) => {
-                tracing::error!("out of file descriptors for the Raft log; waiting");
-            }
-            Some(_) => tracing::error!("the Raft log disk is full; waiting for free space"),
-            None => {}
+    }
+
+    /// The running write is durable. Adds what has come meanwhile to this turn, so that the next write covers it.
+    fn end_write(&mut self, items: &mut Vec<Item>) {
+        self.room.watch_log(&mut self.core, self.writer.log().expect("the write has ended"));
+        let effects = self.core.persisted();
+        if self.pending.frees_replay {
+            self.job(Job::TrimMemory);
         }
-        self.log.lack().inspect(|lack| self.room.note_lack(lack));
-        while !self.queue.closes_within(self.tick) {
-            self.log.try_again()?;
-            if self.log.sync_if_possible()? {
-                return Ok(());
-            }
-        }
-        Err(StopReason::ShutDownWaiting)
+        self.perform(effects);
+        self.queue.take_more(items);
     }
 
     /// Makes durable creations and drops known.
-    fn conclude(&mut self, controls: Controls<S>) {
-        if controls.tickets.is_empty() {
-            return;
-        }
+    fn conclude(&mut self) {
+        let controls = std::mem::take(&mut self.pending.controls);
         let mut groups = self.groups.write();
-        for group in &controls.dropped {
+        for (group, _) in &controls.dropped {
             if let Some(dropped) = groups.remove(group) {
                 dropped.shared().stop(&StopReason::Dropped);
                 self.job(Job::Free(Box::new(dropped)));
@@ -277,25 +317,25 @@ impl<S: StateMachine> Driver<S> {
         }
         groups.extend(controls.created);
         drop(groups);
-        for group in controls.dropped {
-            let below = self.core.reserve_file();
-            self.job(Job::RemoveGroup { group, below });
-        }
+        controls.dropped.into_iter().for_each(|(group, below)| self.job(Job::RemoveGroup { group, below }));
         // Whoever does not wait any more need not be told.
         controls.tickets.into_iter().for_each(|ticket| drop(ticket.send(Ok(()))));
     }
 
-    fn perform(&mut self, effects: TurnEffects, created: &OrderedMap<RaftGroupId, Group<S>>) -> Vec<Record> {
+    fn perform(&mut self, effects: TurnEffects) {
         let mut site = DriverSite {
             outbox: &*self.outbox,
             groups: &self.groups,
-            created,
+            created: &self.pending.controls.created,
             snapshots: &*self.snapshots,
             jobs: &self.jobs,
             backlog_jobs: &self.backlog_jobs,
             restored: &self.restored,
         };
-        order::perform(&mut self.core, &mut site, effects)
+        order::perform(&mut self.core, &mut site, effects);
+        if !self.pending.controls.tickets.is_empty() && self.core.takes_controls() {
+            self.conclude();
+        }
     }
 
     fn job(&self, job: Job) {

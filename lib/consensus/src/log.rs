@@ -1,6 +1,6 @@
 //! The shared write-ahead log of all Raft groups of a process (R23 to R25, docs/internals/formats/log.md).
 //!
-//! It is written by one thread: `append` batches, then `sync` once. Segments are filled with zeros before they are used
+//! One thread at a time has it: `append` batches, then `sync` once. Segments are filled with zeros before they are used
 //! and recycled afterwards, so that `append` and `sync` never change a file's length or blocks. After a failed write
 //! or sync the log is poisoned (D6): whether the bytes are durable is unknown for good, so nothing may be acknowledged or
 //! voted any more, and trying again would let the kernel claim a success that it cannot keep.

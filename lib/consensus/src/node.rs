@@ -12,7 +12,8 @@ use tokio::sync::oneshot;
 use crate::config::{ExpectedLog, LOG_DIRECTORY, NodeConfig, SNAPSHOT_DIRECTORY};
 use crate::driver::replay_memory::{self, ReplayMemory};
 use crate::driver::worker::{Job, Make, Restored, WORKERS, Worker};
-use crate::driver::{self, Driver, Groups, Seat};
+use crate::driver::writer::Writer;
+use crate::driver::{self, Driver, Groups, Pending, Seat};
 use crate::group::{Common, Group};
 use crate::health::LogHealth;
 use crate::log::LogOptions;
@@ -21,7 +22,7 @@ use crate::machine::StateMachine;
 use crate::members::Founding;
 use crate::opening;
 use crate::outbox::{GroupMessage, Outbox};
-use crate::queue::{ControlTicket, Item, Queue};
+use crate::queue::{Chore, ControlTicket, Item, Queue};
 use crate::reserve::{Reserve, SpaceClaim};
 use crate::room::Room;
 use crate::scrub::DamagedFile;
@@ -113,10 +114,11 @@ impl<S: StateMachine> Node<S> {
             restored: Arc::clone(&restored),
         };
         let groups: Groups<S> = Arc::new(RwLock::new(groups));
+        let (writer, write) = Writer::new(log, Arc::clone(&queue), Arc::clone(&reserve), config.tick);
         let driver = Driver {
             replay_memory: ReplayMemory::of(&opened.groups),
             core: NodeCore::new(config.core_options(), opened.groups, opened.next_file),
-            log,
+            writer,
             monitor: log_disk.monitor().clone(),
             room: Room::new(Arc::clone(&reserve), config.segment_bytes),
             queue: Arc::clone(&queue),
@@ -129,7 +131,7 @@ impl<S: StateMachine> Node<S> {
             restored,
             tick: config.tick,
             common: Arc::clone(&common),
-            left: Ok(Vec::new()),
+            pending: Pending::default(),
         };
         for (id, group) in &*groups.read() {
             if let Some((status, lease_until_ns)) = driver.core.status(*id) {
@@ -140,6 +142,7 @@ impl<S: StateMachine> Node<S> {
         let (visited, driven) = (Arc::clone(&seat), Arc::clone(&queue));
         let mut tasks: Vec<(&str, Task)> = vec![
             ("consensus-fill", Box::new(fill)),
+            ("consensus-write", Box::new(write)),
             ("consensus-drive", Box::new(move || driver::run(&seat, &driven))),
         ];
         let (worker, work) = (Arc::new(worker), Arc::new(Mutex::new(work)));
@@ -161,7 +164,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// See [`GroupError`].
     pub fn create_group(&self, group: RaftGroupId, founding: Founding) -> Result<(), GroupError> {
-        self.control(|ticket| Item::Create { group, founding, ticket })
+        self.control(|ticket| Chore::Create { group, founding, ticket })
     }
 
     /// Drops this node's replica of a group, if there is one, with its snapshots; durable when it returns. Blocks for
@@ -170,12 +173,12 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// See [`GroupError`].
     pub fn drop_group(&self, group: RaftGroupId) -> Result<(), GroupError> {
-        self.control(|ticket| Item::Drop { group, ticket })
+        self.control(|ticket| Chore::Drop { group, ticket })
     }
 
-    fn control(&self, item: impl FnOnce(ControlTicket) -> Item) -> Result<(), GroupError> {
+    fn control(&self, chore: impl FnOnce(ControlTicket) -> Chore) -> Result<(), GroupError> {
         let (ticket, result) = mpsc::channel();
-        self.queue.push_always(item(ticket))?;
+        self.queue.push_always(Item::Chore(chore(ticket)))?;
         result.recv().unwrap_or(Err(GroupError::Stopped))
     }
 
@@ -243,7 +246,7 @@ impl<S: StateMachine> Node<S> {
     /// Reads a stopped group from the disk, while the other groups wait. `None` if it does not exist, or the log cannot be read.
     pub async fn stored(&self, group: RaftGroupId) -> Option<StoredGroup> {
         let (ticket, answer) = oneshot::channel();
-        self.queue.push_always(Item::Stored { group, ticket }).ok()?;
+        self.queue.push_always(Item::Chore(Chore::Stored { group, ticket })).ok()?;
         Some(StoredGroup { id: group, log: answer.await.ok()??, snapshot_directory: self.snapshot_directory() })
     }
 
@@ -254,7 +257,7 @@ impl<S: StateMachine> Node<S> {
     /// [`GroupError::Stopped`].
     pub fn scrub(&self) -> impl Future<Output = Result<Vec<DamagedFile>, GroupError>> + use<S> {
         let (ticket, answer) = oneshot::channel();
-        let pushed = self.queue.push_always(Item::Scrub { ticket });
+        let pushed = self.queue.push_always(Item::Chore(Chore::Scrub { ticket }));
         async move {
             pushed?;
             answer.await.map_err(|_| GroupError::Stopped)

@@ -1,5 +1,5 @@
 //! The order in which a turn's effects are performed: send, install, apply and answer, refuse, publish, read, freeze,
-//! remove. What is left are records, and nothing of the next effects happens before they are durable (D6).
+//! remove. Its records join the next write of the log.
 //!
 //! Every shell of a [`NodeCore`] goes through here and offers a [`Site`] for the doing.
 
@@ -12,7 +12,6 @@ use crate::core::backlog::BacklogJob;
 use crate::core::effects::{Apply, Command, Effects, Freeze, Install, SnapshotOut};
 use crate::core::space::Sizes;
 use crate::log::Log;
-use crate::log::record::Record;
 use crate::machine::StateMachine;
 use crate::outbox::GroupMessage;
 use crate::status::{GroupStatus, ProposeError, ReadError, Role};
@@ -44,12 +43,8 @@ pub(crate) trait Site<P, R> {
     fn backlog(&mut self, group: RaftGroupId, job: BacklogJob);
 }
 
-/// Performs what may happen now. Gives back the records that must be durable before the core may go on.
-pub(crate) fn perform<P, R>(
-    core: &mut NodeCore<P, R>,
-    site: &mut impl Site<P, R>,
-    effects: Effects<P, R>,
-) -> Vec<Record> {
+/// Performs the effects of a turn.
+pub(crate) fn perform<P, R>(core: &mut NodeCore<P, R>, site: &mut impl Site<P, R>, effects: Effects<P, R>) {
     for (to, messages) in effects.messages {
         site.send(to, messages);
     }
@@ -91,7 +86,7 @@ pub(crate) fn perform<P, R>(
     for (group, job) in effects.backlog {
         site.backlog(group, job);
     }
-    effects.records
+    core.add_records(effects.records);
 }
 
 fn perform_apply<P, R>(core: &mut NodeCore<P, R>, site: &mut impl Site<P, R>, apply: Apply<P>) {
@@ -166,17 +161,15 @@ pub(crate) fn apply_one<S: StateMachine>(state: &mut S, index: LogIndex, data: &
     }
 }
 
-/// Lets groups that hold an old segment of the log write their state again. Returns the records of those whose memory
-/// cannot be trusted, as the log has them; they go behind the records of the same turn.
-pub(crate) fn carry_forward<P, R>(core: &mut NodeCore<P, R>, log: &Log) -> Vec<Record> {
-    let mut records = Vec::new();
+/// Lets groups that hold an old segment of the log write their state again. The records of those whose memory
+/// cannot be trusted are read from the log. No write may be running.
+pub(crate) fn carry_forward<P, R>(core: &mut NodeCore<P, R>, log: &Log) {
     for group in core.carry_forward(&log.holders()) {
         match log.recall(group) {
-            Ok(recalled) => records.extend(recalled),
+            Ok(recalled) => core.add_records(recalled),
             Err(error) => {
                 tracing::error!(%group, %error, "cannot read a stopped group's records; their log segments cannot be recycled")
             }
         }
     }
-    records
 }

@@ -1,8 +1,8 @@
 //! Inputs that wait for the driver, bounded in count and bytes and taken in turns, and the right to drive.
 //!
 //! The driver's thread does, and sleeps when there is nothing to do. Whoever then brings a proposal, a read or a message
-//! drives it himself, as a visitor, as far as nothing waits for the disk; what is left is the thread's. So an entry that
-//! comes alone costs two changes of threads less on each replica.
+//! drives it himself, as a visitor, and so does the log's writer after a sync; what needs a file is left to the thread. So an
+//! entry that comes alone changes threads once on each replica, to the writer.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -40,12 +40,30 @@ const ITEM_COST_BYTES: usize = 64;
 
 /// One input for the driver.
 pub(crate) enum Item {
-    Propose { group: RaftGroupId, command: Bytes, ticket: ProposeTicket },
+    Propose {
+        group: RaftGroupId,
+        command: Bytes,
+        ticket: ProposeTicket,
+    },
     Input(Input<ProposeTicket, ReadTicket>),
-    SnapshotFile { from: NodeId, message: GroupMessage, file: PathBuf },
+    SnapshotFile {
+        from: NodeId,
+        message: GroupMessage,
+        file: PathBuf,
+    },
+    Unapplied {
+        group: RaftGroupId,
+        ticket: oneshot::Sender<Option<Unapplied>>,
+    },
+    Chore(Chore),
+    /// A write of the log has ended. This only causes a turn, which asks the writer for the outcome.
+    Written,
+}
+
+/// A rare input that is handled between two writes of the log.
+pub(crate) enum Chore {
     Create { group: RaftGroupId, founding: Founding, ticket: ControlTicket },
     Drop { group: RaftGroupId, ticket: ControlTicket },
-    Unapplied { group: RaftGroupId, ticket: oneshot::Sender<Option<Unapplied>> },
     Stored { group: RaftGroupId, ticket: oneshot::Sender<Option<Replayed>> },
     Scrub { ticket: ScrubTicket },
     Scrubbed { found: Found, ticket: ScrubTicket },
@@ -54,7 +72,7 @@ pub(crate) enum Item {
 impl Item {
     /// Whether a visitor may drive it: it is frequent, and needs no file.
     fn is_light(&self) -> bool {
-        matches!(self, Self::Propose { .. } | Self::Input(Input::Read { .. } | Input::Message { .. }))
+        matches!(self, Self::Propose { .. } | Self::Written | Self::Input(Input::Read { .. } | Input::Message { .. }))
     }
 
     fn cost(&self) -> usize {
@@ -253,7 +271,7 @@ impl Queue {
         Some(items)
     }
 
-    /// Fills up the turn with what has come since [`Self::take`].
+    /// Fills up the turn with what has come since it began. For whoever drives.
     pub(crate) fn take_more(&self, turn: &mut Vec<Item>) {
         self.state.lock().take(turn);
     }
@@ -264,6 +282,10 @@ impl Queue {
         let mut state = self.state.lock();
         while !state.closed && !self.woken.wait_until(&mut state, until).timed_out() {}
         state.closed
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.state.lock().closed
     }
 
     /// Refuses everything from now on; what waits is let go, which tells those who wait.

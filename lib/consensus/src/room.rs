@@ -60,7 +60,7 @@ impl Room {
         Ok(())
     }
 
-    /// Before each step: a follower that catches up fills a segment within a tick.
+    /// Whenever no write runs: a follower that catches up fills a segment within a tick.
     pub(crate) fn watch_log<P, R>(&self, core: &mut NodeCore<P, R>, log: &Log) {
         core.set_exhausted(self.is_tight && log.is_running_out());
     }
@@ -70,11 +70,6 @@ impl Room {
             true => "its disk is full, so its replicas cannot follow their leaders",
             false => "its disk is nearly full, so only changes that free space are accepted",
         })
-    }
-
-    /// The driver is about to wait, and will not call [`Self::tend`] until that is over.
-    pub(crate) fn note_lack(&self, lack: &std::io::Error) {
-        self.reserve.health.set_shortage(Some(lack.to_string()), true);
     }
 
     fn look(&mut self, available_bytes: u64, missing_bytes: u64) {

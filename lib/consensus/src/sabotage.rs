@@ -7,6 +7,8 @@ holdfast_common::injected_bugs! {
         None,
         /// Votes, append responses and answers leave before what they promise is durable (D6).
         AnswersBeforeSync,
+        /// The end of a sync also acknowledges the records that came during it (D6).
+        LaterRecordsAcknowledged,
         /// A failed sync is tried again, and the kernel's word taken for it (D6).
         FailedSyncRetried,
         /// Term and vote are not written: a later life may vote again in the same term (D6).

@@ -11,8 +11,8 @@ use holdfast_common::{LogIndex, NodeId, RaftGroupId};
 use holdfast_storage::Directory;
 
 use crate::config::NodeConfig;
+use crate::core::effects::Effects;
 use crate::health::LogHealth;
-use crate::log::record::Record;
 use crate::log::{Log, LogFailed};
 use crate::machine::StateMachine;
 use crate::members::Founding;
@@ -44,7 +44,7 @@ pub struct SnapshotOut {
 /// Outcome of a turn, to be performed in the order of its fields.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Turn {
-    /// The log is being written: [`SteppedNode::synced`] is due, and what comes waits for it.
+    /// The log is being written: [`SteppedNode::synced`] is due.
     pub syncing: bool,
     /// To be sent, by node.
     pub messages: Vec<(NodeId, Vec<GroupMessage>)>,
@@ -88,10 +88,11 @@ pub struct SteppedNode<S> {
     make: Box<dyn Fn(RaftGroupId) -> S + Send>,
     controls: VecDeque<Control>,
     ticked: bool,
-    syncing: bool,
+    /// A tick has passed, and the log was not yet free for its upkeep.
+    is_upkeep_due: bool,
     /// Outcome of the write whose sync is due.
     appended: Result<(), LogFailed>,
-    /// Groups whose creation or drop becomes durable with the sync under way.
+    /// Groups whose creation or drop is under way.
     created: Vec<RaftGroupId>,
     dropped: Vec<RaftGroupId>,
     command_bytes_max: usize,
@@ -123,7 +124,7 @@ impl<S: StateMachine> SteppedNode<S> {
             make: Box::new(make),
             controls: VecDeque::new(),
             ticked: false,
-            syncing: false,
+            is_upkeep_due: false,
             appended: Ok(()),
             created: Vec::new(),
             dropped: Vec::new(),
@@ -218,14 +219,19 @@ impl<S: StateMachine> SteppedNode<S> {
     /// Whether [`Self::turn`] would do or say anything.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        let waits = self.ticked || !self.site.inbox.is_empty() || !self.controls.is_empty();
-        (waits && !self.syncing) || !self.site.out.says_nothing()
+        let has_inputs = self.ticked || !self.site.inbox.is_empty();
+        (has_inputs && !self.core.is_paused()) || self.has_chores() || !self.site.out.says_nothing()
+    }
+
+    /// Whether work that needs the log between two writes can be done now.
+    fn has_chores(&self) -> bool {
+        (self.is_upkeep_due && !self.is_syncing()) || (!self.controls.is_empty() && self.core.takes_controls())
     }
 
     /// Whether [`Self::synced`] is due.
     #[must_use]
     pub fn is_syncing(&self) -> bool {
-        self.syncing
+        self.core.is_writing()
     }
 
     /// Whether the write waits, because the log's disk is full or no file descriptor is left: [`Self::synced`] tries again, best a
@@ -241,38 +247,43 @@ impl<S: StateMachine> SteppedNode<S> {
         self.log.check().is_err()
     }
 
-    /// Takes what waits, steps, performs what may happen now, and writes what must be durable first. While a sync is under
-    /// way everything waits but reads under the lease. `now_ns` is read at the call.
+    /// Takes what waits, steps, performs what may happen now, and begins a write unless a sync is under way. If that sync
+    /// takes too long, or too much waits for it, only reads under the lease go on. `now_ns` is read at the call.
     ///
     /// # Errors
     /// [`LogFailed`] if the log failed in an earlier call. A write that fails in this call is told by [`Self::synced`], so
     /// that nothing which happened before it gets lost.
     pub fn turn(&mut self, now_ns: u64) -> Result<Turn, LogFailed> {
         self.log.check()?;
-        if !self.syncing {
-            self.take_controls();
+        if !self.core.is_paused() {
+            if self.core.takes_controls() {
+                self.take_controls();
+            }
             let mut inputs = self.take_inputs();
-            let mut recalled = Vec::new();
             if std::mem::take(&mut self.ticked) {
                 inputs.push(Input::Tick);
-                self.room.tend(&mut self.core, &mut self.log)?;
-                recalled = order::carry_forward(&mut self.core, &self.log);
+                self.is_upkeep_due = true;
             }
-            self.room.watch_log(&mut self.core, &self.log);
+            if !self.is_syncing() {
+                if std::mem::take(&mut self.is_upkeep_due) {
+                    self.room.tend(&mut self.core, &mut self.log)?;
+                    order::carry_forward(&mut self.core, &self.log);
+                }
+                self.room.watch_log(&mut self.core, &self.log);
+            }
             let effects = self.core.step(now_ns, inputs);
-            let mut records = order::perform(&mut self.core, &mut self.site, effects);
-            records.append(&mut recalled);
-            self.write(records);
+            self.perform(effects);
+            self.write();
         }
         Ok(self.told())
     }
 
-    /// Syncs the log and performs what that allows, unless it waits to write. There may be more to write then, and another sync due.
+    /// Syncs the log and performs what that allows, unless it waits to write. Another sync may be due then.
     ///
     /// # Errors
     /// [`LogFailed`] if the log could not be written or synced: this value is of no use any more, and the process would stop.
     pub fn synced(&mut self) -> Result<Turn, LogFailed> {
-        if self.syncing {
+        if self.is_syncing() {
             let appended = std::mem::replace(&mut self.appended, Ok(())).and_then(|()| self.log.try_again());
             let synced = appended.and_then(|()| self.log.sync_if_possible());
             if let Err(error) = &synced {
@@ -281,9 +292,13 @@ impl<S: StateMachine> SteppedNode<S> {
             if !synced? {
                 return Ok(self.told());
             }
+            self.room.watch_log(&mut self.core, &self.log);
             let effects = self.core.persisted();
-            let records = order::perform(&mut self.core, &mut self.site, effects);
-            self.write(records);
+            self.perform(effects);
+            // Otherwise the next turn begins the write.
+            if !self.has_chores() {
+                self.write();
+            }
         }
         Ok(self.told())
     }
@@ -337,7 +352,6 @@ impl<S: StateMachine> SteppedNode<S> {
         self.site.groups.iter().filter(|(_, held)| held.is_durable).map(|(group, _)| *group).collect()
     }
 
-    /// Only at the start of a turn: a sync under way does not cover the records of groups that are made under it.
     fn take_controls(&mut self) {
         for control in std::mem::take(&mut self.controls) {
             match control {
@@ -370,11 +384,15 @@ impl<S: StateMachine> SteppedNode<S> {
         inputs
     }
 
-    fn write(&mut self, records: Vec<Record>) {
-        self.syncing = !records.is_empty();
-        if !self.syncing {
-            return self.conclude();
+    fn perform(&mut self, effects: Effects<u64, u64>) {
+        order::perform(&mut self.core, &mut self.site, effects);
+        if self.core.takes_controls() {
+            self.conclude();
         }
+    }
+
+    fn write(&mut self) {
+        let Some(records) = self.core.begin_write() else { return };
         self.appended = self.log.append(records);
         if let Err(error) = &self.appended {
             self.site.stop_all(&error.into());
@@ -397,6 +415,6 @@ impl<S: StateMachine> SteppedNode<S> {
     }
 
     fn told(&mut self) -> Turn {
-        Turn { syncing: self.syncing, ..std::mem::take(&mut self.site.out) }
+        Turn { syncing: self.is_syncing(), ..std::mem::take(&mut self.site.out) }
     }
 }

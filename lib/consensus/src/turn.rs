@@ -1,5 +1,5 @@
-//! All Raft groups of a node as one sans-IO core: a turn takes inputs, says what must be durable, and then what
-//! follows. Pure; driven by `driver` and by the simulation alike.
+//! All Raft groups of a node as one sans-IO core: a turn takes inputs, and says what to do and what to write.
+//! Turns go on while the log is written. Pure; driven by `driver` and by the simulation alike.
 
 use holdfast_common::{LogIndex, NodeId, OrderedMap, OrderedSet, RaftGroupId, Term};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,10 +19,12 @@ use crate::status::{GroupError, GroupStatus, ProposeError, ReadError, Unapplied}
 use crate::stop::{Panicked, StopReason};
 use replicas::Replicas;
 use space::Refusal;
+use writes::Writes;
 
 mod replicas;
 mod retention;
 mod space;
+pub(crate) mod writes;
 
 /// Most live entries of one Raft group that are written again when it pins the log; one with more is snapshot instead.
 const CARRY_BYTES_MAX: u64 = 256 << 10;
@@ -111,6 +113,22 @@ impl<P, R> Input<P, R> {
             _ => 0,
         }
     }
+
+    /// The group that it is for; none for a tick.
+    fn group(&self) -> Option<RaftGroupId> {
+        match self {
+            Self::Tick => None,
+            Self::Propose { group, .. }
+            | Self::Read { group, .. }
+            | Self::Message { group, .. }
+            | Self::SnapshotOffered { group, .. }
+            | Self::SnapshotDelivered { group, .. }
+            | Self::SnapshotWritten { group, .. }
+            | Self::Backlog { group, .. }
+            | Self::Advice(group, _)
+            | Self::SnapshotReported { group, .. } => Some(*group),
+        }
+    }
 }
 
 /// The Raft groups of a node.
@@ -125,8 +143,7 @@ pub(crate) struct NodeCore<P, R> {
     next_file: u64,
     /// Time at which this turn's inputs were taken.
     now: u64,
-    /// Raft groups with something to be durable.
-    recorded: OrderedSet<RaftGroupId>,
+    writes: Writes<P, R>,
     space: Space,
     is_exhausted: bool,
     refusals: OrderedMap<RaftGroupId, Refusal>,
@@ -137,8 +154,7 @@ impl<P, R> NodeCore<P, R> {
     /// Starts with the Raft groups as the log has them. `next_file` is above all snapshot files there are.
     pub(crate) fn new(options: CoreOptions, groups: OrderedMap<RaftGroupId, Replayed>, next_file: u64) -> Self {
         let groups = Replicas::resume(options, groups);
-        let (recorded, mut out) = (OrderedSet::new(), Effects::default());
-        out.broken = groups.loaded().filter_map(|(id, core)| Some((id, core.stopped()?.clone()))).collect();
+        let broken = groups.loaded().filter_map(|(id, core)| Some((id, core.stopped()?.clone()))).collect();
         let stirred = groups.loaded().map(|(id, _)| id).collect();
         Self {
             options,
@@ -147,11 +163,11 @@ impl<P, R> NodeCore<P, R> {
             backlogged: OrderedSet::new(),
             next_file,
             now: 0,
-            recorded,
+            writes: Writes::default(),
             space: Space::Ample,
             is_exhausted: false,
             refusals: OrderedMap::new(),
-            out,
+            out: Effects { broken, ..Effects::default() },
         }
     }
 
@@ -197,7 +213,7 @@ impl<P, R> NodeCore<P, R> {
         if is_same { Ok(false) } else { Err(GroupError::Exists(group)) }
     }
 
-    /// Makes a replica, durably with this turn's records. Says whether it was not there.
+    /// Makes a replica, if [`Self::takes_controls`]. Says whether it was not there.
     pub(crate) fn create(&mut self, group: RaftGroupId, founding: &Founding) -> Result<bool, GroupError> {
         if !self.may_create(group, founding)? {
             return Ok(false);
@@ -213,15 +229,16 @@ impl<P, R> NodeCore<P, R> {
         let mut core = GroupCore::new(group, self.options, replayed, false);
         self.out.records.push(core.creation());
         self.groups.insert(group, core);
-        self.recorded.insert(group);
+        self.stirred.insert(group);
+        self.writes.add_control(group);
         Ok(true)
     }
 
-    /// Drops a group, durably with this turn's records. Says whether it was there.
+    /// Drops a group, if [`Self::takes_controls`]. Says whether it was there.
     pub(crate) fn drop_group(&mut self, group: RaftGroupId) -> bool {
         let Some(mut core) = self.groups.remove(group) else { return false };
         core.stop(StopReason::Dropped, &mut self.out);
-        self.recorded.remove(&group);
+        self.writes.add_control(group);
         self.refusals.remove(&group);
         self.out.records.push(Record::Drop(group));
         true
@@ -238,6 +255,7 @@ impl<P, R> NodeCore<P, R> {
         let mut proposals: OrderedMap<RaftGroupId, Vec<(Bytes, P)>> = OrderedMap::new();
         let mut refused = Vec::new();
         for input in inputs {
+            let Some(input) = self.admit(input) else { continue };
             match input {
                 Input::Propose { group, command, ticket, frees } => {
                     // Whoever does not lead says so: the leader may have room.
@@ -249,10 +267,13 @@ impl<P, R> NodeCore<P, R> {
                     }
                 }
                 Input::Tick => {
+                    self.writes.tick();
                     for group in self.groups.take_waking() {
-                        touched.extend(self.take(Input::Advice(group, Advice::Wake)));
+                        let wake = self.admit(Input::Advice(group, Advice::Wake));
+                        touched.extend(wake.and_then(|wake| self.take(wake)));
                     }
-                    for group in self.groups.awake.iter().copied().collect::<Vec<_>>() {
+                    let ticking = self.groups.awake.iter().copied().filter(|group| !self.groups.is_blocked(*group));
+                    for group in ticking.collect::<Vec<_>>() {
                         touched.insert(group);
                         self.with(group, |core, _, _| core.tick(now));
                     }
@@ -270,7 +291,6 @@ impl<P, R> NodeCore<P, R> {
                 self.out.failed.extend(commands.into_iter().map(|(_, ticket)| (ticket, ProposeError::Stopped)));
             }
         }
-        touched.extend(&self.recorded);
         let effects = self.collect(touched.clone());
         for group in touched {
             self.with(group, |core, _, _| core.fall_asleep(now));
@@ -314,7 +334,6 @@ impl<P, R> NodeCore<P, R> {
                 if taken.is_none() {
                     self.out.removals.push((group, mark.file));
                 }
-                self.recorded.extend(taken);
                 taken
             }
             Input::Advice(group, Advice::HandOver(to)) => {
@@ -348,33 +367,22 @@ impl<P, R> NodeCore<P, R> {
             let Some(core) = self.groups.load(*group) else { continue };
             let carried = core.carry_forward(bytes_max, &mut self.out);
             self.stirred.insert(*group);
-            to_recall.extend((!carried).then_some(*group));
+            // The segments lack the records that wait for the next write.
+            to_recall.extend((!carried && !self.writes.has_records_of(*group)).then_some(*group));
         }
         to_recall
-    }
-
-    /// All records handed out are durable: what may follow from it. There may be new records in it.
-    pub(crate) fn persisted(&mut self) -> Effects<P, R> {
-        let recorded = std::mem::take(&mut self.recorded);
-        for group in &recorded {
-            self.with(*group, |core, next_file, out| core.persisted(next_file, out));
-        }
-        self.collect(recorded)
     }
 
     fn collect(&mut self, touched: OrderedSet<RaftGroupId>) -> Effects<P, R> {
         let (now, space) = (self.now, self.space);
         for group in touched {
-            let records = self.out.records.len();
-            let mut has_backlog = false;
+            let (mut has_backlog, mut awaits_write) = (false, false);
             self.with(group, |core, next_file, out| {
                 core.collect(now, space, next_file, out);
-                has_backlog = core.has_backlog();
+                (has_backlog, awaits_write) = (core.has_backlog(), core.awaits_next_write());
             });
             self.backlogged.extend(has_backlog.then_some(group));
-            if self.out.records.len() > records {
-                self.recorded.insert(group);
-            }
+            self.writes.next_groups.extend(awaits_write.then_some(group));
         }
         for (group, reason) in std::mem::take(&mut self.out.broken) {
             if let Some(core) = self.groups.load(group) {

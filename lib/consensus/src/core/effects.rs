@@ -1,5 +1,4 @@
-//! Effects of a turn. [`crate::order`] says in which order they happen; `records` must be durable before the core is
-//! told `persisted`.
+//! Effects of a turn. [`crate::order`] says in which order they happen; `records` join the next write of the log.
 
 use holdfast_common::{LogIndex, NodeId, OrderedMap, OrderedSet, RaftGroupId};
 

@@ -18,7 +18,9 @@ impl<P, R> GroupCore<P, R> {
     /// Once a tick, while it does not lead.
     pub(super) fn tick_patience(&mut self) {
         self.knock_ticks = self.knock_ticks.saturating_sub(1);
-        if self.raw.raft.promotable() && self.knock_ticks == 0 && self.raw.raft.election_elapsed >= self.patience() {
+        // The only voter wins at once, and raft-rs requires that a new leader's entries are durable.
+        let may_ask = self.raw.raft.promotable() && self.knock_ticks == 0 && self.unsynced.is_empty();
+        if may_ask && self.raw.raft.election_elapsed >= self.patience() {
             self.campaign();
         }
     }

@@ -35,8 +35,9 @@ pub(super) struct Reads<R> {
     until_ns: u64,
     /// No lease any more in this term.
     is_barred: bool,
-    /// Confirmed, and to wait until this is applied.
-    granted: Option<Granted>,
+    /// Confirmed rounds that wait until their index is applied, oldest first. If the leader's disk is slower than its followers', the
+    /// newest one is always ahead of it.
+    granted: VecDeque<Granted>,
     /// When the last round began that was confirmed and applied: reads that came before it may go ahead.
     confirmed_ns: Option<u64>,
     rounds: VecDeque<Round>,
@@ -52,7 +53,7 @@ impl<R> Reads<R> {
             lease_ns,
             until_ns: 0,
             is_barred: false,
-            granted: None,
+            granted: VecDeque::new(),
             confirmed_ns: None,
             rounds: VecDeque::new(),
             next_context: 1,
@@ -93,6 +94,11 @@ impl<R> Reads<R> {
         !self.waiting.is_empty()
     }
 
+    /// Whether a read waits that came after all confirmed rounds began.
+    fn needs_round(&self) -> bool {
+        self.waiting.last().is_some_and(|(came, _)| self.granted.back().is_none_or(|last| *came > last.began_ns))
+    }
+
     pub(super) fn round_runs(&self) -> bool {
         !self.rounds.is_empty()
     }
@@ -116,15 +122,14 @@ impl<R> Reads<R> {
             };
             let began_ns = self.rounds[position].began_ns;
             self.rounds.drain(..=position);
-            let index =
-                self.granted.as_ref().map_or(LogIndex::ZERO, |granted| granted.index).max(LogIndex(state.index));
-            self.granted = Some(Granted { began_ns, index });
+            self.granted.truncate(ROUNDS_MAX - 1);
+            self.granted.push_back(Granted { began_ns, index: LogIndex(state.index) });
         }
     }
 
     /// Turns what was granted into a lease if enough is applied.
     pub(super) fn settle(&mut self, applied: LogIndex) {
-        if let Some(granted) = self.granted.take_if(|granted| applied >= granted.index) {
+        while let Some(granted) = self.granted.pop_front_if(|granted| applied >= granted.index) {
             if !self.is_barred {
                 self.until_ns = self.until_ns.max(granted.began_ns.saturating_add(self.lease_ns));
             }
@@ -147,7 +152,7 @@ impl<R> Reads<R> {
     /// Leadership is gone: takes back the lease and hands out whoever waits.
     pub(super) fn reset(&mut self) -> Vec<R> {
         (self.until_ns, self.is_barred) = (0, false);
-        self.granted = None;
+        self.granted.clear();
         self.confirmed_ns = None;
         self.rounds.clear();
         self.round_wanted = false;
@@ -186,7 +191,7 @@ impl<P, R> GroupCore<P, R> {
         }
         self.reads.settle(self.applied);
         out.reads.extend(self.reads.served(now).into_iter().map(|ticket| (group, ticket, Ok(()))));
-        self.reads.round_wanted = ready && !self.alone() && self.reads.waits() && !self.reads.round_runs();
+        self.reads.round_wanted = ready && !self.alone() && self.reads.needs_round() && !self.reads.round_runs();
     }
 
     /// Until when reads may be served without asking anybody; 0 for never.

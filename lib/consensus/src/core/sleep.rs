@@ -80,7 +80,7 @@ impl<P, R> GroupCore<P, R> {
     /// Whether everything up to an entry is here, nothing else, and nothing is being written.
     fn has_all(&self, index: LogIndex) -> bool {
         (self.applied, self.last_index(), self.commit()) == (index, index, index)
-            && self.awaiting.is_none()
+            && self.unsynced.is_empty()
             && self.freezing.is_none()
             && self.written.is_none()
             && self.freeze_pause_ticks == 0
@@ -148,7 +148,7 @@ impl<P, R> GroupCore<P, R> {
     /// Asks for votes if nobody ever has.
     pub(super) fn ask_first(&mut self) {
         let is_first = self.successors().next() == Some(self.id);
-        if is_first && self.term() == Term::ZERO && self.awaiting.is_none() && self.raw.raft.promotable() {
+        if is_first && self.term() == Term::ZERO && self.unsynced.is_empty() && self.raw.raft.promotable() {
             self.campaign();
         }
     }

@@ -62,6 +62,7 @@ impl<P, R> GroupCore<P, R> {
             let state = self.raw.store().group_state(mark, members.clone(), false);
             out.records.push(Record::Group(self.group, state));
             self.written = Some((mark, members));
+            self.unsynced.add_snapshot();
         }
     }
 

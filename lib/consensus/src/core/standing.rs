@@ -45,7 +45,8 @@ impl<P, R> GroupCore<P, R> {
     }
 
     pub(crate) fn unapplied(&self) -> Unapplied {
-        let mut entries = self.raw.store().live_entries();
+        // Entries after a leader's snapshot do not continue the state that it is about to replace.
+        let mut entries = if self.unsynced.has_install() { Vec::new() } else { self.raw.store().live_entries() };
         entries.retain(|entry| entry.index > self.applied && entry.kind == wire::COMMAND && !entry.data.is_empty());
         Unapplied { after: self.applied, commands: entries.into_iter().map(|entry| entry.data).collect() }
     }

@@ -56,7 +56,7 @@ impl<P, R> GroupCore<P, R> {
 
     /// Whether it sleeps, is small, and has nothing under way.
     fn is_dormant(&self) -> bool {
-        let is_writing = self.awaiting.is_some() || self.freezing.is_some() || self.written.is_some();
+        let is_writing = !self.unsynced.is_empty() || self.freezing.is_some() || self.written.is_some();
         let is_due = self.freeze_wanted
             || self.has_failed_snapshot()
             || self.damaged_file == Some(self.mark().file)

@@ -24,7 +24,7 @@ use crate::stop::StopReason;
 pub(super) struct DriverSite<'a, S> {
     pub(super) outbox: &'a dyn Outbox,
     pub(super) groups: &'a Groups<S>,
-    /// Raft groups of this turn, which no handle knows before they are durable.
+    /// New Raft groups, which no handle knows before they are durable.
     pub(super) created: &'a OrderedMap<RaftGroupId, Group<S>>,
     pub(super) snapshots: &'a dyn Directory,
     pub(super) jobs: &'a mpsc::Sender<Job>,

@@ -11,7 +11,7 @@ use crate::core::backlog::BacklogJob;
 use crate::log::record::SnapshotMark;
 use crate::machine::{Snapshot, StateMachine};
 use crate::outbox::GroupMessage;
-use crate::queue::{Item, Queue, ScrubTicket};
+use crate::queue::{Chore, Item, Queue, ScrubTicket};
 use crate::reserve::Reserve;
 use crate::sabotage::Sabotage;
 use crate::scrub::{Found, Needed};
@@ -66,7 +66,7 @@ impl<S: StateMachine> Worker<S> {
                 Job::TrimMemory => super::replay_memory::trim(),
                 Job::Scrub { needed, ticket } => {
                     let found = needed.verify(&*self.log_disk, &*self.disk, &self.reserve.pages);
-                    let _ = self.queue.push_always(Item::Scrubbed { found, ticket });
+                    let _ = self.queue.push_always(Item::Chore(Chore::Scrubbed { found, ticket }));
                 }
             }
         }
@@ -89,7 +89,9 @@ impl<S: StateMachine> Worker<S> {
     fn sent(&self, group: RaftGroupId, file: u64) {
         if self.reserve.pages.note_sent(group, file) {
             let found = Found::in_pages(&*self.disk, &self.reserve.pages, group, file);
-            let _ = self.queue.push_always(Item::Scrubbed { found, ticket: tokio::sync::oneshot::channel().0 });
+            let _ = self
+                .queue
+                .push_always(Item::Chore(Chore::Scrubbed { found, ticket: tokio::sync::oneshot::channel().0 }));
         }
     }
 

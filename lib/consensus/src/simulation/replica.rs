@@ -25,6 +25,8 @@ struct Living {
     woken: bool,
     syncs: bool,
     works: bool,
+    /// Longest ordinary sync. On a slow disk most inputs come during one.
+    sync_ns_max: u64,
 }
 
 pub(super) struct Replica {
@@ -143,7 +145,9 @@ impl Replica {
             node.create_group(GROUP, founding).unwrap();
         }
         node.tick();
-        self.process = Some(Living { node, woken: false, syncs: false, works: false });
+        let is_slow = !world.scenario.is_scripted() && world.streams.of("disk", self.node).one_in(3);
+        let sync_ns_max = if is_slow { 150 * MS } else { 3 * MS };
+        self.process = Some(Living { node, woken: false, syncs: false, works: false, sync_ns_max });
         world.after(TICK_NS, Event::Step(self.node, self.life, Self::tick));
         self.go_on(world)
     }
@@ -217,7 +221,7 @@ impl Replica {
             living.syncs = true;
             let slow = world.streams.of("sync", node).below(30) == 0;
             let slow = slow || living.node.waits_to_write();
-            let delay = world.streams.of("sync", node).below(if slow { 700 * MS } else { 3 * MS });
+            let delay = world.streams.of("sync", node).below(if slow { 700 * MS } else { living.sync_ns_max });
             world.after(delay, Event::Step(node, life, Self::synced));
         }
         if living.node.jobs() > 0 && !living.works {

@@ -22,6 +22,7 @@ fn recipe(sabotage: Sabotage) -> Option<(Scenario, &'static str)> {
             return None;
         }
         Sabotage::AnswersBeforeSync => (MIXED, "is out of range"),
+        Sabotage::LaterRecordsAcknowledged => (MIXED, "is out of range"),
         Sabotage::FailedSyncRetried => (MIXED, "of the log is damaged"),
         Sabotage::VotesUnwritten => (MIXED, "term should be set"),
         Sabotage::ReadsWithoutQuorum => (MIXED, "was visible before"),

@@ -16,6 +16,7 @@ mod full;
 mod scrub;
 mod slow_link;
 mod space;
+mod writes;
 
 const GROUP: RaftGroupId = RaftGroupId(6);
 const TICK_NS: u64 = 100_000_000;
@@ -129,23 +130,6 @@ fn a_group_that_is_dropped_while_it_holds_an_old_segment_is_not_written_behind_i
     assert_eq!(turns.iter().flat_map(|turn| &turn.dropped).collect::<Vec<_>>(), [&GROUP]);
     drop(node);
     assert_eq!(disks.open(1).groups(), [BUSY]);
-}
-
-#[test]
-fn what_comes_during_a_sync_waits_for_it_but_reads_under_the_lease_do_not() {
-    let disks = Disks::new();
-    let mut node = alone(&disks);
-    node.propose(GROUP, Bytes::from_static(b"abc"), 1);
-    assert!(node.turn(2).unwrap().syncing);
-    node.propose(GROUP, Bytes::from_static(b"de"), 2);
-    assert!(!node.has_work(), "it waits");
-    node.read(3, GROUP, 3);
-    assert!(node.has_work());
-    assert_eq!(node.turn(3).unwrap(), Turn { syncing: true, reads: vec![(3, Ok(()))], ..Turn::default() });
-    let synced = node.synced().unwrap();
-    assert_eq!(synced.proposals, [(1, Ok(Bytes::copy_from_slice(&3u64.to_le_bytes())))]);
-    let turns = settle(&mut node, 3);
-    assert!(turns.iter().any(|turn| turn.proposals == [(2, Ok(Bytes::copy_from_slice(&5u64.to_le_bytes())))]));
 }
 
 #[test]

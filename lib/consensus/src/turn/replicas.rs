@@ -94,6 +94,10 @@ impl<P, R> Replicas<P, R> {
         self.loaded.iter().map(|(group, core)| (*group, &**core))
     }
 
+    pub(super) fn is_blocked(&self, group: RaftGroupId) -> bool {
+        self.loaded.get(&group).is_some_and(|core| core.is_blocked())
+    }
+
     /// Records whether a replica is awake, at the end of a step that touched it.
     pub(super) fn note_awake(&mut self, group: RaftGroupId) {
         let Some(core) = self.loaded.get(&group) else { return };

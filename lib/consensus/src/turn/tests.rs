@@ -41,12 +41,18 @@ fn from(node: u64, messages: Messages, to: u64) -> Vec<Input<u64, u64>> {
     messages.map(|m| Input::Message { from: NodeId(node), group: m.group, bytes: m.bytes }).collect()
 }
 
+/// Writes and syncs records.
+fn persist(core: &mut Core, records: Vec<Record>) -> Effects<u64, u64> {
+    core.add_records(records);
+    core.begin_write().expect("there are records");
+    core.persisted()
+}
+
 /// A whole turn on a disk that is never slow: all effects at once.
 fn turn(core: &mut Core, now: u64, inputs: Vec<Input<u64, u64>>) -> Effects<u64, u64> {
     let mut all = core.step(now, inputs);
     while !all.records.is_empty() {
-        all.records.clear();
-        let next = core.persisted();
+        let next = persist(core, std::mem::take(&mut all.records));
         for (to, messages) in next.messages {
             all.messages.entry(to).or_default().extend(messages);
         }
@@ -95,8 +101,10 @@ fn a_group_says_nothing_before_its_creation_is_durable() {
     let early = three.step(now, beat.expect("a leader beats"));
     assert!(early.messages.is_empty(), "it answered a leader that it could forget");
     assert!(!early.records.is_empty());
-    let answered = (0..3).any(|_| !three.persisted().messages.is_empty());
-    assert!(answered, "it answers once it is durable, and the term it learned too");
+    let created = persist(&mut three, early.records);
+    assert!(created.messages.values().flatten().all(|message| message.bytes.is_empty()), "it only knocks");
+    let answers = persist(&mut three, created.records).messages;
+    assert!(!answers.is_empty(), "it answers once it is durable, and the term it learned too");
 }
 
 #[test]
@@ -147,8 +155,8 @@ fn append_responses_and_votes_wait_for_the_disk_and_appends_of_a_leader_do_not()
     let append = from(1, early.messages, 2);
     let follower = two.step(now, append);
     assert!(!follower.records.is_empty() && follower.messages.is_empty(), "it acknowledged before it wrote");
-    let response = from(2, two.persisted().messages, 1);
-    one.persisted();
+    let response = from(2, persist(&mut two, follower.records).messages, 1);
+    persist(&mut one, early.records);
     let out = turn(&mut one, now, response);
     assert_eq!(out.applies.iter().flat_map(|a| &a.commands).filter_map(|c| c.ticket).collect::<Vec<_>>(), vec![1]);
 }
@@ -289,8 +297,8 @@ fn many_short_entries_are_replaced_by_a_snapshot() {
     turn(&mut core, 0, Vec::new());
     let propose = |ticket| Input::Propose { group, command: Bytes::from_static(b"x"), ticket, frees: false };
     let freezes = [60_000, 10_000].map(|count| {
-        core.step(0, (0..count).map(propose).collect());
-        core.persisted().freezes.len()
+        let records = core.step(0, (0..count).map(propose).collect()).records;
+        persist(&mut core, records).freezes.len()
     });
     assert_eq!(freezes, [0, 1]);
 }

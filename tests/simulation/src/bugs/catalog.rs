@@ -149,6 +149,7 @@ pub const FOUND: &[Bug<'static>] = &[
 /// The bugs that whole clusters do not show, each with the reason. Each has a test in its own crate.
 pub const NOT_FOUND: &[(&str, &str)] = &[
     ("consensus-HandedOverUnderLease", "a read would have to come in the second in which two have a lease"),
+    ("consensus-LaterRecordsAcknowledged", "a node would have to die in the second of two consecutive syncs"),
     ("consensus-LeaseKeptAsleep", "a table with sessions does not sleep, and nobody reads the others"),
     ("consensus-WokenVotesAtOnce", "a table with sessions does not sleep, and nobody reads the others"),
     ("consensus-RestartedVotesAtOnce", "a read would have to come in the second in which there are two leaders"),

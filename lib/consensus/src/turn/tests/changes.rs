@@ -54,7 +54,7 @@ fn members_are_told_when_a_restart_would_find_them() {
     while !effects.records.is_empty() {
         let is_applied = !one.groups.load(GROUP).unwrap().members().learners.is_empty();
         assert!(!is_applied || learners(&one).is_empty(), "it is applied, and not durable yet");
-        effects = one.persisted();
+        effects = persist(&mut one, effects.records);
     }
     assert_eq!(learners(&one), [ReplicaId(2)]);
 }

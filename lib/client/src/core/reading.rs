@@ -4,11 +4,12 @@
 
 pub(crate) mod blocks;
 pub(crate) mod extent_map;
+mod locality;
 pub(crate) mod map_cache;
 pub(crate) mod plan;
 pub(crate) mod readahead;
 
-use super::effects::Reading;
+use super::effects::{PlanPiece, Reading};
 use super::{Advice, Answer, Asker, Core, OpId, ReadResult, Sabotage, Seek, State, Then, missing};
 use crate::{Error, FileHandle, Whence};
 use holdfast_common::limits::{FILE_BYTES_MAX, PAGE_BYTES};
@@ -82,12 +83,24 @@ impl Core {
         else {
             return;
         };
-        let inode = match self.files.opened(handle) {
-            Ok((_, inode)) => inode,
+        let (file, inode) = match self.files.opened(handle) {
+            Ok(opened) => opened,
             Err(error) => return self.finish(op, Err(error)),
         };
         match inode.find(offset, length_bytes) {
-            Found::Pieces(pieces) => self.finish(op, Ok(Answer::Plan(pieces, advice))),
+            Found::Pieces(mut pieces) => {
+                if let (FileOffset(0), Some(PlanPiece::Chunk { chunk, offset, .. })) = (offset, pieces.first()) {
+                    self.readers.locality.note(chunk.chunk, *offset, inode.size_bytes());
+                }
+                // A read of the whole file fetches only its pages, and may find them in the block of a neighbour.
+                if file.readahead.is_isolated
+                    && length_bytes < inode.size_bytes()
+                    && let Some(own) = inode.only_extent()
+                {
+                    plan::confine(&mut pieces, &own);
+                }
+                self.finish(op, Ok(Answer::Plan(pieces, advice)));
+            }
             Found::MapUnknown { offset } => {
                 inode.map_fetch.wait(op);
                 let id = inode.id;

@@ -93,12 +93,29 @@ fn the_headers_of_many_files_are_fetched_without_their_bodies() {
 }
 
 #[test]
-fn scattered_small_files_fetch_less_than_ten_times_their_length() {
+fn shuffled_files_are_fetched_without_their_neighbours_and_ordered_ones_with_them() {
     in_virtual_time(async {
-        let (cluster, files) = cluster_with(3001, 16 * KIB).await;
-        let some: Vec<_> = (0..100).map(|index| files[index * 1237 % files.len()]).collect();
-        let percent = cost(&cluster, &some, 0..1, 16 * KIB).await.percent;
-        assert!(percent < 1000, "{percent} %");
+        for (files_count, file_bytes, length) in [(3001, 16 * KIB, 16 * KIB), (601, 112 * KIB, 16 * KIB)] {
+            let (cluster, files) = cluster_with(files_count, file_bytes).await;
+            let offsets = (0..file_bytes).step_by(length as usize);
+            let shuffled: Vec<_> = (0..150).map(|index| files[index * 1237 % files.len()]).collect();
+            let percent = cost(&cluster, &shuffled, offsets.clone(), length).await.percent;
+            assert!(percent <= 120, "shuffled files of {file_bytes}: {percent} %");
+            let Cost { percent, waits_count } = cost(&cluster, &files[..300], offsets, length).await;
+            let blocks_count = 300 * file_bytes / (256 * KIB);
+            assert!(percent <= 120 && waits_count <= blocks_count, "{file_bytes}: {percent} %, {waits_count} waits");
+        }
+    });
+}
+
+#[test]
+fn shuffled_records_of_some_megabytes_are_read_ahead_only_to_their_ends() {
+    in_virtual_time(async {
+        let (cluster, files) = cluster_with(1, FILE_BYTES).await;
+        let records = [9, 3, 13, 0, 7, 11, 5].into_iter().map(|index| index * 4 * MIB);
+        let offsets = records.flat_map(|at| (at..at + 4 * MIB).step_by(256 * KIB as usize));
+        let Cost { percent, waits_count } = cost(&cluster, &files, offsets, 256 * KIB).await;
+        assert!(percent <= 110 && waits_count <= 7 * 4, "{percent} %, {waits_count} waits");
     });
 }
 

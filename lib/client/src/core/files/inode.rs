@@ -486,6 +486,11 @@ impl Inode {
         }
         Found::Pieces(plan.finish())
     }
+
+    /// See [`ExtentMap::only_extent`](crate::core::reading::extent_map::ExtentMap::only_extent).
+    pub(crate) fn only_extent(&self) -> Option<std::ops::Range<u64>> {
+        self.map.extents().only_extent()
+    }
 }
 
 fn is_op_beyond((through, waiter): &(u64, Waiter), generation: u64) -> bool {

@@ -170,6 +170,12 @@ impl ExtentMap {
         self.known.first_missing(from.0, to.0).map(FileOffset)
     }
 
+    /// The place in its chunk of the only known extent.
+    pub(crate) fn only_extent(&self) -> Option<Range<u64>> {
+        let extent = self.extents.values().next().filter(|_| self.extents.len() == 1)?;
+        Some(extent.chunk_offset..extent.chunk_offset + extent.length_bytes)
+    }
+
     /// The mapped parts of `from..to`, ascending, with holes between them. Only for known ranges.
     pub(crate) fn ranges(&self, from: FileOffset, to: FileOffset) -> Vec<MappedRange> {
         let start = self.extents.range(..=from).next_back().map_or(from, |(o, _)| *o);

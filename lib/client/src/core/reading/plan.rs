@@ -5,6 +5,7 @@ use crate::core::effects::PlanPiece;
 use bytes::Bytes;
 use holdfast_common::{FileOffset, OrderedMap};
 use holdfast_proto::meta::Inline;
+use std::ops::Range;
 
 /// A range being looked up. Nothing that is put covers what was put before.
 #[derive(Debug)]
@@ -77,6 +78,15 @@ impl Plan {
             self.pieces.insert(lo, (hi, PlanPiece::Zeros(hi - lo)));
         }
         self.pieces.into_values().map(|(_, piece)| piece).collect()
+    }
+}
+
+/// Keeps the blocks of the pieces within the part of their chunk that holds all of them.
+pub(super) fn confine(pieces: &mut [PlanPiece], own: &Range<u64>) {
+    for piece in pieces {
+        if let PlanPiece::Chunk { cacheable, .. } = piece {
+            cacheable.clone_from(own);
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The reads of an open file are grouped into *runs*. A run earns whole blocks, and then readahead, by the amount that it has read.
 
+use super::locality::Locality;
 use crate::core::Advice;
 use crate::core::budget::READAHEAD_SHARE;
 use holdfast_common::FileOffset;
@@ -19,6 +20,12 @@ const ALIGNMENT_BYTES: u64 = 1 << 20;
 const LONG_PATH_FACTOR: u64 = 2;
 /// Largest window, as a multiple of what its run has read.
 const WINDOW_FACTOR_MAX: u64 = 16;
+/// A run that began in mid-file may be a record. Its window is at most its length divided by this.
+const MID_FILE_DIVISOR: u64 = 2;
+/// The same for the length by which a run has exceeded the records that its reader has read before.
+const OVERRUN_DIVISOR: u64 = 4;
+/// Length up to which a run that has stopped counts as a record. A longer one has wasted little of its readahead.
+const RECORD_BYTES_MAX: u64 = 8 * WINDOW_MAX_BYTES;
 /// The kernel's own readahead runs in parallel and may arrive out of order by this much.
 const DISORDER_BYTES: u64 = 1 << 20;
 /// Gap that a read may leave in its run, as a multiple of its length.
@@ -31,6 +38,8 @@ const STREAM_BYTES_MIN: u64 = 1 << 20;
 const SEQUENTIAL_READS_MIN: u64 = 16;
 /// Runs that are tracked for one open file.
 const RUNS_MAX: usize = 8;
+/// A run has paused if the others have had more reads than this since its last one.
+const PAUSE_READS: u64 = 4 * RUNS_MAX as u64;
 /// Size up to which a file fills only a small part of its block.
 const SMALL_FILE_BYTES_MAX: u64 = 64 << 10;
 /// Initial and largest [`Allowance`].
@@ -45,6 +54,7 @@ pub(crate) struct Readers {
     streamed_bytes: u64,
     /// A file was begun, and none has been read through since: the program may want headers only.
     skims: bool,
+    pub(super) locality: Locality,
     /// Bytes in flight that fill the path to the datanodes.
     pub(super) path_bytes: u64,
     /// The configured bound of each window.
@@ -56,6 +66,10 @@ pub(crate) struct Readers {
 pub(crate) struct Readahead {
     /// The most recently used last.
     runs: Vec<Run>,
+    reads_count: u64,
+    /// The mount was reading files out of their stored order at its first read, so the data beside it is not fetched.
+    /// It does not change, because it decides the bounds of the file's blocks.
+    pub(super) is_isolated: bool,
 }
 
 /// Reads that follow each other closely, forwards or backwards.
@@ -69,6 +83,9 @@ struct Run {
     /// Length and count of the reads that extended it.
     read_bytes: u64,
     reads_count: u64,
+    /// Numbers, among the reads of the file, of its first one since it has paused, and of its last.
+    first_read: u64,
+    last_read: u64,
     /// It is taken for a stream from its first read on.
     is_presumed: bool,
     /// The end of the range that its reader has announced.
@@ -109,14 +126,19 @@ impl Readahead {
             let is_presumed = is_small_file || !std::mem::replace(&mut readers.skims, true);
             self.runs = vec![Run { is_presumed, ..Run::default() }];
         }
-        let run = self.run_of(offset, length);
+        if self.reads_count == 0 {
+            self.is_isolated = !readers.locality.is_ordered();
+        }
+        let is_isolated = self.is_isolated;
+        let (run, others) = self.run_of(offset, length);
         let advances = offset + length > run.next_offset;
         let was_read_through = run.is_read_through(size_bytes);
         run.extend(offset, length);
         if !is_small_file && !was_read_through && run.is_read_through(size_bytes) {
             readers.skims = false;
         }
-        if !run.is_sequential() {
+        // Nothing of the file is left for a later read, so no block is worth keeping.
+        if !run.is_sequential() || (is_isolated && length >= size_bytes) {
             return Advice::default();
         }
         let share_bytes = run.share.of(budget_bytes, length, readers);
@@ -124,22 +146,26 @@ impl Readahead {
         let long_bytes = run.share.part_of(readers.path_bytes.min(LONG_PATH_FACTOR * budget_bytes)).min(run.read_bytes);
         let earned_bytes = if long_bytes > WINDOW_MAX_BYTES { long_bytes } else { share_bytes.min(WINDOW_MAX_BYTES) };
         let allowed_bytes = earned_bytes.min(readers.window_bytes_max.unwrap_or(u64::MAX));
-        let ahead = if reads_ahead { run.move_window(allowed_bytes, size_bytes) } else { None };
+        let likely_bytes = run.likely_rest_bytes(others, length, size_bytes);
+        let ahead = if reads_ahead { run.move_window(allowed_bytes.min(likely_bytes), size_bytes) } else { None };
         let is_scan =
             run.next_offset - run.start > WINDOW_MAX_BYTES && size_bytes > budget_bytes * READAHEAD_SHARE as u64;
-        Advice { sequential: true, is_small_file, is_scan, ahead }
+        Advice { sequential: true, is_small_file: is_small_file && !is_isolated, is_scan, ahead }
     }
 
-    /// The run that a read continues, or a new one in place of the least recently used.
-    fn run_of(&mut self, offset: FileOffset, length: u64) -> &mut Run {
+    /// The run that a read continues, or a new one in place of the least recently used; and the other runs.
+    fn run_of(&mut self, offset: FileOffset, length: u64) -> (&mut Run, &mut [Run]) {
+        self.reads_count += 1;
         let run = match self.runs.iter().rposition(|run| run.admits(offset, length)) {
             Some(index) => self.runs.remove(index),
-            None => Run { start: offset, next_offset: offset, ..Run::default() },
+            None => Run { start: offset, next_offset: offset, first_read: self.reads_count, ..Run::default() },
         };
         if self.runs.len() == RUNS_MAX {
             self.runs.remove(0);
         }
-        self.runs.push_mut(run)
+        let first_read = if self.reads_count - run.last_read > PAUSE_READS { self.reads_count } else { run.first_read };
+        self.runs.push(Run { first_read, last_read: self.reads_count, ..run });
+        self.runs.split_last_mut().expect("one was pushed")
     }
 }
 
@@ -177,6 +203,28 @@ impl Run {
     /// Whether readahead from the file's first byte on was, or would have been, of use.
     fn is_read_through(&self, size_bytes: u64) -> bool {
         self.start == FileOffset(0) && (self.is_long() || self.next_offset >= FileOffset(size_bytes))
+    }
+
+    /// Whether its reader has left it for `later` before the end of the file, and has not come back.
+    fn is_record_before(&self, later: &Self, size_bytes: u64) -> bool {
+        let is_continued = (self.start..=self.ahead_to + DISORDER_BYTES).contains(&later.start);
+        self.is_long()
+            && self.last_read < later.first_read
+            && self.next_offset.0 < size_bytes
+            && self.next_offset - self.start <= RECORD_BYTES_MAX
+            && !is_continued
+    }
+
+    /// How much more its reader can be expected to want. One that reads records, such as tensors, ends this one as it did the others.
+    fn likely_rest_bytes(&self, others: &[Self], length: u64, size_bytes: u64) -> u64 {
+        let records = others.iter().filter(|other| other.is_record_before(self, size_bytes));
+        let own_bytes = self.next_offset - self.start;
+        match records.map(|record| record.next_offset - record.start).min() {
+            Some(record_bytes) if own_bytes < record_bytes => record_bytes - own_bytes,
+            Some(record_bytes) => (own_bytes - record_bytes) / OVERRUN_DIVISOR,
+            None if self.is_presumed || self.start == FileOffset(0) => u64::MAX,
+            None => (own_bytes / MID_FILE_DIVISOR).max(length),
+        }
     }
 
     /// The range to load, once a step or half of the window is consumed. In an announced range, a step is one shard.
@@ -372,6 +420,20 @@ mod tests {
         assert_eq!(read(&mut readahead, 500 * MIB, MIB, 1000 * MIB), Advice::default());
         let advice = read(&mut readahead, 501 * MIB, MIB, 1000 * MIB);
         assert_eq!(ahead(&advice), Some((502 * MIB, 502 * MIB + WINDOW_FIRST_BYTES)));
+    }
+
+    #[test]
+    fn readahead_stops_where_the_last_record_did_and_resumes_for_a_longer_run() {
+        let mut readahead = Readahead::default();
+        let mut excess_bytes = |start_mib: u64, length_mib: u64| {
+            let (start, end) = (start_mib * MIB, (start_mib + length_mib) * MIB);
+            let offsets = (0..4 * length_mib).map(|index| start + index * MIB / 4);
+            let loads = offsets.filter_map(|offset| ahead(&read(&mut readahead, offset, MIB / 4, 1000 * MIB)));
+            loads.last().unwrap().1 - end
+        };
+        assert!(excess_bytes(100, 4) <= 2 * MIB);
+        assert_eq!([300, 0, 200].map(|start| excess_bytes(start, 4)), [0; 3]);
+        assert!(excess_bytes(400, 50) >= WINDOW_MAX_BYTES / 2);
     }
 
     /// The kernel's own readahead brings reads out of order.

@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".holdfast.cluster")
+        .boxed(".holdfast.meta.ReadRequest.prefetch")
         .boxed(".holdfast.meta.ReadResponse.report")
         .boxed(".holdfast.volume.Policy.replica")
         .boxed(".holdfast.volume.Policy.rates")

@@ -131,7 +131,7 @@ wire_of! {
         ReserveSpaceRequest ReserveSpaceResponse ProbeRequest ProbeResponse RebuildShardsRequest RebuildShardsResponse
         RepackRequest RepackResponse RecoverDiskRequest RecoverDiskResponse,
     meta: MutateRequest MutateResponse ReadRequest ReadResponse ExportRequest ExportResponse BlockGroup ChunkRecord Deferred
-        DirectoryEntry Event FileMap KeyEntry KeyPage NodeAddress ObjectEvent SessionOwner,
+        DirectoryEntry Event FileMap Grant KeyEntry KeyPage NodeAddress ObjectEvent SessionOwner,
     network: RelayRequest,
     object: Record,
     raft: RaftBatch SnapshotPiece SnapshotPieceAnswer,

@@ -32,6 +32,10 @@ pub const INLINE_BYTES_MAX: usize = 64 << 10;
 pub const INLINE_EXTENTS_MAX: usize = 16;
 /// Names that one grant lists. With the longest names and largest maps they take half of a frame's header.
 pub const LISTED_MAX: usize = 512;
+/// Names that a reply brings ahead of a walk.
+pub const PREFETCHED_NAMES_MAX: usize = 2 * LISTED_MAX;
+/// Directories that a request proposes for that.
+pub const PREFETCHED_DIRECTORIES_MAX: usize = 256;
 /// Most access times in one entry of a table's log.
 pub const ACCESSES_MAX: usize = 1024;
 /// Most names of one inode (ext4 allows 65,000; a u32 is kept honest well above).

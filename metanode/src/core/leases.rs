@@ -14,6 +14,7 @@ mod directories;
 mod grants;
 mod lanes;
 mod limit;
+mod prefetch;
 mod programs;
 mod ranges;
 mod rates;
@@ -424,10 +425,6 @@ impl Lessor<'_> {
             self.all.fading.insert((inode, session), Fading { until_ms, recalled: OrderedSet::new() });
         }
     }
-
-    fn is_directory_for(&self, session: SessionId, inode: InodeId) -> bool {
-        self.table.kind_of(self.table.shown(session, inode).inode) == Some(Kind::Directory)
-    }
 }
 
 impl<L: LeaseAccess> Lessor<'_, L> {
@@ -437,6 +434,10 @@ impl<L: LeaseAccess> Lessor<'_, L> {
 
     pub(crate) fn is_suspended(&self, session: SessionId) -> bool {
         self.all.is_suspended(session)
+    }
+
+    fn is_directory_for(&self, session: SessionId, inode: InodeId) -> bool {
+        self.table.kind_of(self.table.shown(session, inode).inode) == Some(Kind::Directory)
     }
 
     /// Whether a request for an inode must wait for a session that has not attached.

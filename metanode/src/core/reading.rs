@@ -273,7 +273,7 @@ impl<V: View> Reader<'_, V> {
                 Op::Settle(op) => wait_for(leases.is_settled(session, InodeId(op.inode), waited.came_ms))?,
                 Op::Lock(op) => response.lock = Some(leases.lock(session, op).ok_or(NOT_YET)?),
                 Op::ListLocks(op) => response.locks = leases.locks_after(op.after_inode),
-                Op::Acquire(op) => response.grants = leases.acquire(session, op),
+                Op::Acquire(op) => response.grants = leases.acquire(session, op, request.prefetch.as_deref()),
                 op => look(leases, self.asked, (op, limits), response)?,
             }
             Ok(())

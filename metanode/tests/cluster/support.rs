@@ -328,6 +328,7 @@ impl MetaClient {
             unreached_replicas: Vec::new(),
             caches: false,
             list_after: None,
+            prefetch: None,
             knows_inline: true,
             knows_sealed: true,
             volume: VOLUME,

@@ -204,6 +204,10 @@ coverage! {
     recalled_ranges,
     /// Those of deferred changes.
     recalled_journals,
+    /// Directories that came ahead of a walk.
+    prefetched_directories,
+    /// Those of them that came with the right DEFER.
+    prefetched_deferrals,
     /// Changes that reached the table in batches.
     deferred_changes,
     /// Trees of which changes that had returned were lost with a session.

@@ -9,6 +9,7 @@ mod handover;
 mod loans;
 pub(crate) mod lookups;
 mod names;
+mod walks;
 
 use super::{Effects, Moment, Sabotage};
 use crate::kernel::{DIGESTION, Invalidation};
@@ -23,6 +24,8 @@ use loans::Loans;
 pub(crate) use names::Names;
 use std::collections::VecDeque;
 use std::time::Duration;
+pub(super) use walks::Extras;
+use walks::Walks;
 
 /// Leases without rights that stay for their stamps.
 const ENDED_MAX: usize = 1024;
@@ -37,7 +40,7 @@ pub(crate) struct Facts {
     pub(super) xattrs: Option<Box<[Xattr]>>,
     /// Of a directory, or of a file whose creation is deferred.
     pub(super) scope: Option<Box<QuotaScope>>,
-    /// See [`Grant::map`]. A copy: a part of an answer would keep all of it alive.
+    /// See [`Grant::map`]; for a symbolic link, [`Grant::target`]. A copy: a part of an answer would keep all of it alive.
     pub(super) map: Box<[u8]>,
     pub(super) names: Option<Box<Names>>,
 }
@@ -95,12 +98,13 @@ impl Lease {
                 names.withheld_until = [grant.withholds_files, grant.withholds_directories]
                     .map(|is_withheld| is_withheld.then_some(withheld_until));
             }
+            let map = if attr.kind() == Kind::Symlink { &grant.target } else { &grant.map };
             let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
             let acls = grant.acls.iter().map(|it| Xattr { name: copy(&it.name), value: copy(&it.value) });
             let xattrs = (!grant.has_xattrs || !grant.acls.is_empty()).then(|| acls.collect());
             let scope =
                 grant.scope.as_ref().map(|it| Box::new(QuotaScope { payer: it.payer.as_ref().map(copy), ..**it }));
-            self.facts = Some(Box::new(Facts { attr, xattrs, scope, map: grant.map[..].into(), names }));
+            self.facts = Some(Box::new(Facts { attr, xattrs, scope, map: map[..].into(), names }));
         }
         if let Some(names) = self.facts.as_mut().and_then(|facts| facts.names.as_mut()) {
             names.learn(grant);
@@ -130,6 +134,7 @@ pub(crate) struct Cache {
     kept: Vec<Kept>,
     bytes: usize,
     swept_through: InodeId,
+    walks: Walks,
     sabotage: Sabotage,
 }
 
@@ -231,6 +236,9 @@ impl Cache {
             }
             true
         });
+        if grant.is_prefetched {
+            self.walks.take(grant);
+        }
         self.ranges.extend(grant.range.filter(|_| is_taken).map(|range| (inode, range)));
         match Rights::from_bits_truncate(grant.rights).contains(Rights::DEFER) {
             true if is_taken => _ = self.deferrable.entry(inode).or_default(),
@@ -317,13 +325,13 @@ impl Cache {
             let next = self.leases.range(InodeId(self.swept_through.0 + 1)..).next();
             let inode = next.map_or(InodeId(0), |(inode, _)| *inode);
             self.swept_through = inode;
-            if !self.rights(inode).is_empty()
-                && !is_open(inode)
-                && !self.ahead.contains_key(&inode)
-                && self.loans.of_inode(inode, now).is_none()
-            {
-                self.keep(inode, Rights::empty(), 0);
-            }
+            self.release_unless_used(inode, is_open(inode), now);
+        }
+    }
+
+    fn release_unless_used(&mut self, inode: InodeId, is_open: bool, now: Moment) {
+        if !self.rights(inode).is_empty() && !is_open && !self.is_ahead(inode) && !self.loans.is_lent(inode, now) {
+            self.keep(inode, Rights::empty(), 0);
         }
     }
 

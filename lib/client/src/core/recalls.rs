@@ -249,6 +249,9 @@ impl Core {
     fn begin_recall(&mut self, recall: Recall) {
         let (inode, number) = (InodeId(recall.inode), self.recalls.number());
         self.recalls.heard = recall.stamp;
+        if matches!(recall.kind(), RecallKind::Name | RecallKind::Deferred) {
+            self.recalls.is_urgent |= self.yield_prefetched(inode);
+        }
         let loan = match recall.kind() {
             RecallKind::Name => self.cache.loans.of_name(inode, &recall.name, self.now),
             _ => self.cache.loans.of_inode(inode, self.now),

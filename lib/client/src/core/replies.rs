@@ -23,13 +23,8 @@ impl Core {
         if self.settings.is_standby {
             return self.request_as(SessionId(0), Body::Question(op, None), asker);
         }
-        // The reply brings a page of the directory after this cookie.
-        let list_after = match &op {
-            read_request::Op::Lookup(op) => self.cache.page_for_lookup(InodeId(op.parent), &op.name),
-            read_request::Op::ReadDirectory(op) => self.recalls.has_leases().then_some(op.after_cookie),
-            _ => None,
-        };
-        self.request(Body::Question(op, list_after), asker, Changed::new())
+        let extras = self.extras_for(&op, &asker);
+        self.request(Body::Question(op, extras), asker, Changed::new())
     }
 
     pub(super) fn mutate(&mut self, op: mutation::Op, asker: Asker) -> RequestId {

@@ -9,6 +9,7 @@ mod replicas;
 mod verdict;
 
 use super::effects::{AttemptId, Send, Wire};
+use super::namespace::Extras;
 use super::{Effects, Members, Moment, Note, RequestId, Response, Sabotage};
 use crate::{CallFailed, Error};
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
@@ -37,8 +38,7 @@ const FOREIGN_SEQUENCE: u64 = 1 << 59;
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
     Mutation(mutation::Op),
-    /// With [`ReadRequest::list_after`].
-    Question(read_request::Op, Option<u64>),
+    Question(read_request::Op, Option<Extras>),
 }
 
 #[derive(Debug)]
@@ -290,13 +290,14 @@ impl<A> Requests<A> {
                 caches: self.caches,
                 unreached_replicas,
             })),
-            Body::Question(op, list_after) => Wire::Read(Box::new(ReadRequest {
+            Body::Question(op, extras) => Wire::Read(Box::new(ReadRequest {
                 volume,
                 incarnation,
                 session,
                 op: Some(op.clone()),
                 caches: self.caches,
-                list_after: *list_after,
+                list_after: extras.as_ref().and_then(|it| it.list_after),
+                prefetch: extras.as_ref().and_then(|it| it.prefetch.clone()),
                 knows_inline: true,
                 knows_sealed: true,
                 unreached_replicas,

@@ -63,6 +63,7 @@ impl FileSystem {
     /// `look` runs under the mount's lock. It must be short, and must not call this file system.
     pub fn with_directory<T>(&self, inode: InodeId, look: impl FnOnce(CachedDirectory<'_>) -> Option<T>) -> Option<T> {
         self.mounted.shell.with(|core, now| {
+            core.cache.note_names_used(inode, usize::MAX, now);
             let (attr, names) = core.cache.whole_directory(inode, now)?;
             let last_cookie = names.behind(0).next_back().map_or(0, |(cookie, _)| *cookie);
             let attributes = attributes_of(attr).ok()?;

@@ -5,7 +5,7 @@ use holdfast_common::limits::ACQUIRED_MAX;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{Acquire, Place, RecallKind};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Batch, DirectoryEntry, Grant, Grants, Kind};
+use holdfast_proto::meta::{Batch, DirectoryEntry, Grant, Grants, Kind, Prefetch};
 use holdfast_table::Sabotage;
 
 /// Places with a name. A rename has two.
@@ -15,7 +15,7 @@ const FOLLOWING_MAX: usize = 128;
 
 impl Lessor<'_> {
     /// Gives the right DEFER wherever no other session has a lease. Waits for nothing (R18).
-    pub(crate) fn acquire(&mut self, session: SessionId, op: &Acquire) -> Option<Grants> {
+    pub(crate) fn acquire(&mut self, session: SessionId, op: &Acquire, prefetch: Option<&Prefetch>) -> Option<Grants> {
         let mut grants = self.begin_grants(session).filter(|_| self.defers(session))?;
         for (index, place) in op.places.iter().enumerate().take(ACQUIRED_MAX) {
             let mut grant = self.grant_deferring(session, InodeId(place.inode));
@@ -27,6 +27,10 @@ impl Lessor<'_> {
             }
             grants.grants.extend(grant.names.iter().map(|entry| self.grant_deferring(session, InodeId(entry.inode))));
             grants.grants.push(grant);
+        }
+        let is_last_page = grants.grants.last().is_some_and(|grant| grant.names.len() <= FOLLOWING_MAX);
+        if let Some(prefetch) = prefetch.filter(|_| is_last_page) {
+            self.prefetch(session, prefetch, &mut grants.grants, Rights::DEFER, Self::grant_deferring);
         }
         grants.grants.retain(|grant| grant.rights != 0);
         Some(grants)

@@ -14,7 +14,7 @@ pub(super) const FIRST_LISTED_MAX: usize = LISTED_MAX / 4;
 /// Names that the grant of a request lists at most.
 pub(crate) fn listed_max(request: &ReadRequest) -> usize {
     let is_first = matches!(&request.op, Some(Op::ReadDirectory(op)) if op.after_cookie < FIRST_COOKIE);
-    if is_first { FIRST_LISTED_MAX } else { LISTED_MAX }
+    if is_first && request.prefetch.is_none() { FIRST_LISTED_MAX } else { LISTED_MAX }
 }
 
 impl<L: LeaseAccess> Lessor<'_, L> {
@@ -36,19 +36,29 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         }
         let lists = matches!(request.op, Some(Op::ReadDirectory(_)))
             || !self.all.directories.is_changing(session, inode, self.now_ms);
-        if let Some(after) = request.list_after.filter(|_| lists && grant.attr.is_some())
-            && let Ok(page) = self.table.read_directory(shown.inode, after, listed_max(request), false)
-        {
-            let last = page.entries.last().filter(|_| !page.end);
-            (grant.listed_after, grant.listed_through) = (after, last.map_or(u64::MAX, |entry| entry.cookie));
-            grant.names = page.entries.into_iter().map(|entry| shown.entry(entry)).collect();
+        if let Some(after) = request.list_after.filter(|_| lists && grant.attr.is_some()) {
+            self.add_page(session, &mut grant, after, listed_max(request));
         }
+        let prefetch = request.prefetch.as_deref().filter(|_| grant.listed_through == u64::MAX);
         grant.names.extend(name.map(|name| shown.entry(self.table.entry(shown.inode, name))));
         let named = grant.names.iter().filter(|entry| entry.inode != 0);
         grants.grants.extend(named.map(|entry| self.grant(session, InodeId(entry.inode), Rights::empty())));
         grants.grants.push(grant);
+        if let Some(prefetch) = prefetch {
+            let lease = |it: &mut Self, session, inode| it.grant(session, inode, Rights::empty());
+            self.prefetch(session, prefetch, &mut grants.grants, Rights::CACHE, lease);
+        }
         grants.grants.retain(|grant| grant.rights != 0);
         Some(grants)
+    }
+
+    /// Lists the names behind a cookie in the grant of their directory.
+    pub(super) fn add_page(&self, session: SessionId, grant: &mut Grant, after: u64, names_max: usize) {
+        let shown = self.table.shown(session, InodeId(grant.inode));
+        let Ok(page) = self.table.read_directory(shown.inode, after, names_max, false) else { return };
+        let last = page.entries.last().filter(|_| !page.end);
+        (grant.listed_after, grant.listed_through) = (after, last.map_or(u64::MAX, |entry| entry.cookie));
+        grant.names = page.entries.into_iter().map(|entry| shown.entry(entry)).collect();
     }
 
     /// Draws the stamp of the grants that follow. Nothing for a session that takes no leases.

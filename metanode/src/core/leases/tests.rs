@@ -1,6 +1,7 @@
 //! Orders and times that the simulation seldom meets, and the bounds.
 
 mod concurrent;
+mod prefetch;
 mod replicas;
 mod scarcity;
 mod sharing;

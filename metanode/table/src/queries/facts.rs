@@ -10,7 +10,7 @@ use holdfast_proto::meta::{DirectoryEntry, Grant, Kind, Xattr};
 /// A file within both bounds comes with its map, so that reading it asks no metanode.
 const MAPPED_BYTES_MAX: u64 = 4 << 20;
 const MAPPED_EXTENTS_MAX: usize = 4;
-/// Records of wide and compressed chunks are long, and the grants of a listing must fit a frame's header.
+/// Records of wide and compressed chunks are long, and the grants of a listing must fit a frame's header. It bounds a link's target too.
 const ENCODED_MAP_BYTES_MAX: usize = 768;
 
 impl Table {
@@ -23,6 +23,10 @@ impl Table {
             (grant.parent, grant.next_cookie) = (parent.0, next_cookie);
             grant.scope = self.quota_scope(id).map(Box::new);
             grant.acls = has_xattrs.then(|| self.short_acls(id)).flatten().unwrap_or_default();
+        } else if let Body::Symlink(target) = &inode.body {
+            if target.len() <= ENCODED_MAP_BYTES_MAX {
+                grant.target = Bytes::copy_from_slice(target);
+            }
         } else if (1..=MAPPED_BYTES_MAX).contains(&inode.size_bytes)
             && let Ok((_, map)) = self.read_map(id, FileOffset(0), inode.size_bytes, MAPPED_EXTENTS_MAX)
             && map.covered_bytes == inode.size_bytes

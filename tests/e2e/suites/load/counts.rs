@@ -4,6 +4,7 @@ use holdfast_tests::{Claim, Room, claims, suite_folder};
 
 const CLAIMS: &[Claim] = &claims![
     420 => a_mount_that_works_alone_batches_its_changes,
+    420 => loaders_fetch_what_they_read_and_walks_fetch_directories_ahead,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -12,6 +13,10 @@ pub(crate) fn claims() -> Vec<Claim> {
 
 fn a_mount_that_works_alone_batches_its_changes(_: &mut Room) {
     run("changes");
+}
+
+fn loaders_fetch_what_they_read_and_walks_fetch_directories_ahead(_: &mut Room) {
+    run("reads");
 }
 
 fn run(name: &str) {

@@ -3,7 +3,7 @@
 use holdfast_common::{InodeId, OrderedMap, Owner};
 
 use bytes::Bytes;
-use holdfast_client::{NewNode, RenameMode};
+use holdfast_client::{NewNode, NodeKind, RenameMode};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{Kind, Link, NameGuard, Step, Transact, Unlink};
@@ -80,7 +80,7 @@ async fn step(desk: &mut Desk) {
         7 => rename(desk, parent, name).await,
         8 => link(desk, parent, name).await,
         9..=10 => look(desk, parent, name).await,
-        _ => list(desk, parent).await,
+        _ => walk(desk, parent).await,
     }
 }
 
@@ -163,12 +163,20 @@ async fn look(desk: &mut Desk, parent: InodeId, name: Name) {
     desk.truth().looked_up(low, parent.0, name, seen);
 }
 
-async fn list(desk: &mut Desk, parent: InodeId) {
+/// Returns the subdirectories.
+async fn list(desk: &mut Desk, parent: InodeId) -> Vec<InodeId> {
     let low = desk.truth().observed;
-    if let Ok(entries) = desk.fs.read_directory(parent, 0, LISTING_MAX, false).await.map(|page| page.entries) {
-        let seen: OrderedMap<Vec<u8>, u64> =
-            entries.into_iter().map(|entry| (entry.name.to_vec(), entry.inode.0)).collect();
-        desk.truth().listed(low, parent.0, &seen);
+    let Ok(page) = desk.fs.read_directory(parent, 0, LISTING_MAX, false).await else { return Vec::new() };
+    let seen: OrderedMap<Vec<u8>, u64> =
+        page.entries.iter().map(|entry| (entry.name.to_vec(), entry.inode.0)).collect();
+    desk.truth().listed(low, parent.0, &seen);
+    page.entries.iter().filter(|entry| entry.kind == NodeKind::Directory).map(|entry| entry.inode).collect()
+}
+
+/// Lists a directory and its subdirectories. The first of them brings the others into the cache.
+async fn walk(desk: &mut Desk, parent: InodeId) {
+    for directory in list(desk, parent).await {
+        list(desk, directory).await;
     }
 }
 
@@ -183,7 +191,7 @@ pub(crate) async fn clear(desk: &Desk) {
         let entries = desk.fs.read_directory(directory, 0, LISTING_MAX, true).await.expect("a listing").entries;
         let mut deeper = Vec::new();
         for entry in entries {
-            let is_directory = entry.kind == holdfast_client::NodeKind::Directory;
+            let is_directory = entry.kind == NodeKind::Directory;
             if is_directory && !emptied {
                 deeper.push((entry.inode, false));
             } else {

@@ -1,4 +1,5 @@
 //! Asynchronous directory operations: each client changes a small tree, syncs now and then, and looks at the trees of all.
+//! It removes trees that others have finished.
 
 mod files;
 
@@ -48,6 +49,11 @@ async fn work(desk: &mut Desk) {
             );
         }
         desk.truth().trees.live.remove(&number);
+        let earlier = desk.truth().trees.finished.replace(number);
+        if let Some(earlier) = earlier {
+            // A change of its owner that has timed out may still arrive, and leave a directory that is not empty.
+            let _ = remove_tree(desk, earlier).await;
+        }
         desk.pause(CHANGE_PAUSE_MS).await;
     }
     while desk.fs.sync_all().await.is_err() {
@@ -85,6 +91,35 @@ async fn change_tree(desk: &mut Desk, number: u32) -> Result<(), Error> {
             sync(desk, &places, &owners).await?;
         }
     }
+    Ok(())
+}
+
+/// As `rm -r`, whose walk prefetches directories and the right to defer their changes. After a sync, the tree is gone.
+async fn remove_tree(desk: &Desk, number: u32) -> Result<(), Error> {
+    let (fs, name, losses) = (&desk.fs, Bytes::from(number.to_string()), desk.lost_sessions());
+    let top = fs.lookup(InodeId::ROOT, &name).await?.inode;
+    // Each name with its directory, and with its inode if that has to be listed first.
+    let mut stack = vec![(InodeId::ROOT, name.clone(), NodeKind::Directory, Some(top))];
+    while let Some((parent, name, kind, unlisted)) = stack.pop() {
+        match (kind, unlisted) {
+            (NodeKind::Directory, Some(directory)) => {
+                stack.push((parent, name, kind, None));
+                let entries = fs.read_directory(directory, 0, 100, false).await?.entries;
+                stack.extend(entries.into_iter().rev().map(|it| (directory, it.name, it.kind, Some(it.inode))));
+            }
+            (NodeKind::Directory, None) => fs.remove_directory(parent, &name).await?,
+            (NodeKind::Symlink, Some(link)) => {
+                assert_eq!(fs.read_link(link).await?, "target");
+                fs.unlink(parent, &name).await?;
+            }
+            _ => fs.unlink(parent, &name).await?,
+        }
+    }
+    fs.sync_directory(InodeId::ROOT).await?;
+    let is_intact = losses == desk.lost_sessions();
+    let truth = desk.truth();
+    let is_gone = truth.log.table().lookup(InodeId::ROOT, &name).is_err();
+    assert!(is_gone || !is_intact || !truth.is_coherent(), "a removed tree is still there after a sync");
     Ok(())
 }
 

@@ -50,6 +50,8 @@ pub(crate) fn owners_in(table: &Table, places: &[Place]) -> Owners {
 pub(crate) struct Trees {
     /// By a number of their own, until they are finished or their session ends.
     pub(crate) live: OrderedMap<u32, Tree>,
+    /// The tree that was finished last. The next client that finishes one removes it.
+    pub(crate) finished: Option<u32>,
     /// For each owner that a chown has set, the one that it replaced.
     pub(crate) replaced: OrderedMap<u32, u32>,
     pub(crate) lost_count: u64,

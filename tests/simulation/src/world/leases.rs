@@ -1,6 +1,6 @@
 //! Faults that aim at leases and locks: requests that come late or once more, and leaders that hand over, or die between a change and its recall.
 
-use holdfast_common::NodeId;
+use holdfast_common::{NodeId, Rights};
 use holdfast_proto::control::HandOver;
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::read_request::Op;
@@ -95,9 +95,13 @@ fn is_unsettled(answer: &Answer) -> bool {
     response.grants.iter().flat_map(|grants| &grants.grants).any(|grant| grant.is_unsettled)
 }
 
-/// Counts the recalls that a client hears.
+/// Counts the recalls and the prefetched directories that a client hears.
 pub(super) fn count_leases(coverage: &mut Coverage, answer: &Answer) {
     let Ok(Response::Read(response)) = answer else { return };
+    for grant in response.grants.iter().flat_map(|grants| &grants.grants).filter(|grant| grant.is_prefetched) {
+        coverage.prefetched_directories += 1;
+        coverage.prefetched_deferrals += u64::from(Rights::from_bits_truncate(grant.rights).contains(Rights::DEFER));
+    }
     for recall in response.watched.iter().flat_map(|watched| &watched.recalls) {
         *match recall.kind() {
             RecallKind::Cache => &mut coverage.recalled_caches,

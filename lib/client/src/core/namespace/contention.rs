@@ -121,6 +121,10 @@ impl Contention {
         }
     }
 
+    pub(super) fn is_restricted(&self, now: Moment) -> bool {
+        now < self.selective_until
+    }
+
     /// Extends selective lending, if it is in force.
     pub(crate) fn renew(&mut self, now: Moment) {
         if now < self.selective_until {

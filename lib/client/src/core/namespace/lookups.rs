@@ -4,6 +4,7 @@ use super::{Cache, Names};
 use crate::core::{Answer, Asker, Core, Moment, Name, OpId, ReadResult, Response, Sabotage, State};
 use crate::kernel::Paging;
 use crate::{Error, FileHandle};
+use bytes::Bytes;
 use holdfast_common::limits::{LISTED_MAX, NAME_BYTES_MAX};
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::Wire;
@@ -60,6 +61,10 @@ impl Cache {
             }
             Op::ListXattr(op) => {
                 response.names = facts(op.inode)?.xattrs.as_ref()?.iter().map(|it| it.name.clone()).collect();
+            }
+            Op::ReadLink(op) => {
+                let link = facts(op.inode).filter(|it| it.attr.kind() == Kind::Symlink && !it.map.is_empty())?;
+                response.value = Bytes::copy_from_slice(&link.map);
             }
             Op::Open(op) if op.writes && is_frozen => return None,
             Op::Open(op) if !op.writes || self.may_hold_back(InodeId(op.inode)) => {
@@ -191,6 +196,13 @@ impl Core {
             _ => None,
         };
         let cached = self.cache.answer(&question, self.rules.is_frozen(), self.now);
+        match (&question, &cached) {
+            (read_request::Op::Lookup(it), Some(Ok(_))) => self.cache.note_names_used(InodeId(it.parent), 1, self.now),
+            (read_request::Op::ReadDirectory(it), Some(_)) => {
+                self.cache.note_names_used(InodeId(it.inode), usize::MAX, self.now);
+            }
+            _ => {}
+        }
         let id = cached.is_none().then(|| self.ask(question, Asker::Op(op)));
         self.operations.set(op, State::Asked(id, name));
         if let Some(answer) = cached {

@@ -129,6 +129,11 @@ impl Names {
         }
     }
 
+    /// Whether its listing has begun.
+    pub(super) fn has_page(&self) -> bool {
+        self.listed_through > 0
+    }
+
     pub(crate) fn is_complete(&self) -> bool {
         self.listed_through == u64::MAX
     }

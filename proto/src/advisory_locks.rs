@@ -2,12 +2,17 @@
 //!
 //! A volume's leader has the table of all sessions. Each mount [follows](LockTable::follow) its own locks in another one, from which
 //! it tells the next leader. Both stay equal because only a session's own requests change its locks: a waiter is woken, and asks again.
+//! A mount that has the right to lock a file locally executes requests in its own table, and [hands over](LockTable::hand_over) the result.
 
-use crate::lease::{Lock, LockAction, LockAnswer, LockRequest, LockVerdict};
+use crate::lease::{Lock, LockAction, LockAnswer, LockRequest, LockVerdict, ReturnedLocks};
 use holdfast_common::OrderedMap;
 
 /// Most locks on one file. Every request looks at all of them.
 const FILE_LOCKS_MAX: usize = 16 << 10;
+/// Most files that a session may lock locally, and most locks on each. One watch can return all of them.
+pub const LOCAL_FILES_MAX: usize = 256;
+/// See [`LOCAL_FILES_MAX`].
+pub const LOCAL_LOCKS_MAX: usize = 32;
 /// A waiter asks again after this at the latest: a new leader knows no waits.
 pub const ASK_AGAIN_MS: u64 = 1_000;
 /// A waiter that is silent for this long has lost its place.
@@ -80,7 +85,7 @@ impl LockTable {
             _ => {}
         }
         self.wake(|inode| inode == lock.inode);
-        LockAnswer { term: request.term, verdict: verdict.into(), conflict }
+        LockAnswer { term: request.term, verdict: verdict.into(), conflict, grants_right: false }
     }
 
     /// Changes the locks as a request with this verdict does, whoever is in the way.
@@ -115,6 +120,35 @@ impl LockTable {
         self.held.retain(|_, held| !held.is_empty());
         self.waits.retain(|wait| wait.lock.session != session);
         self.wake(|_| true);
+    }
+
+    /// The state of a file, for the return of the right that the request `number` was granted.
+    #[must_use]
+    pub fn hand_over(&self, inode: u64, number: u64, now_ms: u64) -> ReturnedLocks {
+        let is_closed =
+            |lock: &&Lock| self.closed.get(&handle(lock)).is_some_and(|at| now_ms < at + RELEASE_DELAY_MS_MAX);
+        let closed_handles = self.on(inode).iter().filter(is_closed).map(|lock| lock.handle).collect();
+        ReturnedLocks { inode, number, locks: self.on(inode).to_vec(), closed_handles }
+    }
+
+    /// Replaces the locks of a file with those that a session has handed over.
+    pub fn take_over(&mut self, session: u64, returned: &ReturnedLocks, now_ms: u64) {
+        self.clear(returned.inode);
+        for lock in returned.locks.iter().take(LOCAL_LOCKS_MAX) {
+            self.follow(LockAction::Try, Lock { session, inode: returned.inode, ..*lock }, LockVerdict::Done);
+        }
+        self.closed.extend(returned.closed_handles.iter().take(LOCAL_LOCKS_MAX).map(|it| ((session, *it), now_ms)));
+    }
+
+    /// Ends all locks of a file for which nobody waits.
+    pub fn clear(&mut self, inode: u64) {
+        self.held.remove(&inode);
+    }
+
+    /// Whether all locks of a file are this session's, and nobody waits for one.
+    #[must_use]
+    pub fn is_used_only_by(&self, session: u64, inode: u64) -> bool {
+        self.on(inode).iter().all(|lock| lock.session == session) && self.waits.iter().all(|it| it.lock.inode != inode)
     }
 
     /// Waits whose turn has come since the last call.

@@ -326,6 +326,9 @@ impl Core {
         self.now = self.now.max(now);
         let Some(input) = self.handover.admit(input) else { return Effects::default() };
         let needs_tick = self.handle(input);
+        if self.handover.is_suspending() {
+            self.locks.give_up_rights();
+        }
         self.watch();
         self.send_lock_request();
         if needs_tick || self.is_stranded() || self.due.is_none_or(|due| due <= self.now) {
@@ -447,6 +450,11 @@ impl Core {
     /// The session, and the time for which the table is certain to keep it (R20).
     pub(crate) fn lease(&self, now: Moment) -> Option<(SessionId, Duration)> {
         self.requests.session().zip(self.session.lease_left(now))
+    }
+
+    /// Longest wait of a call for the cluster.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.settings.timeout
     }
 
     /// The id of the session; 0 while there is none.

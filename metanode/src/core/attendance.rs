@@ -170,7 +170,7 @@ impl Attendance {
         self.meet(session, now_ms);
         let kept = self.sabotage == Sabotage::EndingSessionsRenewed;
         let is_ending = self.sessions.get(&session).is_some_and(|attendee| attendee.ending) && !kept;
-        if is_ending || self.shunned.contains(&session) {
+        if is_ending || self.shunned.contains(&session) || self.leases.has_revoked_right(session) {
             self.sessions.get_mut(&session)?.is_refused = true;
             return None;
         }

@@ -14,6 +14,7 @@ mod directories;
 mod grants;
 mod lanes;
 mod limit;
+mod local_locks;
 mod prefetch;
 mod programs;
 mod ranges;
@@ -117,7 +118,11 @@ struct Pending {
 impl Pending {
     /// Whether its session must answer in time. One that needs datanodes, to flush or to end a read, may take long if nobody waits.
     fn is_due(&self) -> bool {
-        self.is_awaited || matches!(self.recall.kind(), RecallKind::Name | RecallKind::Unused | RecallKind::Wake)
+        self.is_awaited
+            || matches!(
+                self.recall.kind(),
+                RecallKind::Name | RecallKind::Unused | RecallKind::Wake | RecallKind::Locks
+            )
     }
 }
 
@@ -160,6 +165,7 @@ pub(crate) struct Leases {
     /// A replica waits to show another tree. No directory is leased until then.
     switching_until_ms: u64,
     locks: LockTable,
+    local_locks: local_locks::LocalLocks,
     /// Files of which a session may have made a lock shared in a former term, unheard. Nobody else locks them before it asks again.
     downgrading: OrderedMap<SessionId, InodeId>,
     /// The last barrier for which all watches were woken.
@@ -315,6 +321,7 @@ impl Lessor<'_> {
         self.all.fading.retain(|_, fading| now_ms < fading.until_ms);
         self.all.former.retain(|_, until_ms| now_ms < *until_ms);
         self.all.contests.tidy(now_ms);
+        self.all.local_locks.tidy(now_ms);
         self.tidy_scarcity();
         self.tidy_suspensions();
         self.all.directories.tidy(now_ms);
@@ -381,6 +388,7 @@ impl Lessor<'_> {
             holder.recalls.into_iter().for_each(|(stamp, inode)| _ = all.recalls.remove(&(inode, stamp)));
             all.ranges.retain(|(_, holder), _| *holder != session);
             all.locks.leave(session.0);
+            all.local_locks.leave(session);
             all.stirred |= 1 << lane_of(session);
         }
         all.stir_blocked();
@@ -438,6 +446,11 @@ impl<L: LeaseAccess> Lessor<'_, L> {
 
     fn is_directory_for(&self, session: SessionId, inode: InodeId) -> bool {
         self.table.kind_of(self.table.shown(session, inode).inode) == Some(Kind::Directory)
+    }
+
+    /// Whether a session's request must wait for its keep-alive. Watches return revoked rights, for which the keep-alive waits.
+    pub(crate) fn must_resume(&self, session: SessionId, watches: bool) -> bool {
+        self.is_suspended(session) && !(watches && self.all.has_revoked_right(session))
     }
 
     /// Whether a request for an inode must wait for a session that has not attached.

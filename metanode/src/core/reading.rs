@@ -272,7 +272,10 @@ impl<V: View> Reader<'_, V> {
                 Op::Watch(op) => response.watched = Some(leases.watch(session, op, waited).ok_or(NOT_YET)?),
                 Op::Settle(op) => wait_for(leases.is_settled(session, InodeId(op.inode), waited.came_ms))?,
                 Op::Lock(op) => response.lock = Some(leases.lock(session, op).ok_or(NOT_YET)?),
-                Op::ListLocks(op) => response.locks = leases.locks_after(op.after_inode),
+                Op::ListLocks(op) => {
+                    wait_for(leases.gather_locks())?;
+                    response.locks = leases.locks_after(op.after_inode);
+                }
                 Op::Acquire(op) => response.grants = leases.acquire(session, op, request.prefetch.as_deref()),
                 op => look(leases, self.asked, (op, limits), response)?,
             }
@@ -374,7 +377,7 @@ fn admit<'r>(
     if (request.caches || watches) && !leases.table.has_session(session) {
         return Err(Code::SessionExpired.into());
     }
-    wait_for(leases.serves(term) && !leases.is_suspended(session))?;
+    wait_for(leases.serves(term) && !leases.must_resume(session, watches))?;
     wait_for(watches || !request.caches || leases.is_attached(session))?;
     let op = request.op.as_ref().ok_or(Code::Invalid)?;
     leases.table.access(limits).check_read(op)?;

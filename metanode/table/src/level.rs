@@ -87,6 +87,8 @@ pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
 /// Inline commits have several extents. A batch may have links, truncations, copies and extended attributes, and end with a rename.
 /// A quota's first limit on inodes raises a barrier.
 pub(crate) const ORDERED_LEVEL: u32 = 22;
+/// The right to lock a file locally. A metanode that relays a watch must know the field that returns it.
+const LOCAL_LOCKS_LEVEL: u32 = 22;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {
@@ -207,6 +209,11 @@ impl Table {
         }
         self.volume.raise_level(op.level);
         Ok(MutateResponse::default())
+    }
+
+    /// Whether the feature level allows sessions to lock files locally.
+    pub fn grants_lock_rights(&self) -> bool {
+        self.feature_level() >= LOCAL_LOCKS_LEVEL
     }
 
     /// Whether the feature level allows inline chunks.

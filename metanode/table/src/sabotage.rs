@@ -113,6 +113,10 @@ holdfast_common::injected_bugs! {
         LocksNotReclaimed,
         /// A request about locks is executed again when a late copy of it comes.
         LocksExecutedAgain,
+        /// The locks that a session took locally are dropped when it returns the right.
+        LocalLocksDropped,
+        /// A session resumes although it held a lock under a right that was revoked.
+        RevokedLocksConfirmed,
         /// Messages of an older start of a node are taken in (R28).
         OldStartsHeard,
         /// A node that the volume manager refused for good goes on (R28).

@@ -216,6 +216,8 @@ coverage! {
     resizes,
     /// Waits for a lock that were told to ask again.
     woken_waiters,
+    /// Recalls of the right to lock a file locally.
+    recalled_lock_rights,
     /// Locks taken.
     locks,
     /// Records appended to a file of all clients.

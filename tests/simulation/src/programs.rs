@@ -9,6 +9,7 @@ mod dedupe;
 mod drains;
 mod edges;
 mod filling;
+mod locking;
 mod members;
 mod names;
 mod policies;

@@ -16,6 +16,8 @@ pub enum Feature {
     Regions,
     /// Instead, both only change the owners of many inodes, and look at them, so neither needs the other's session; needs `sharing`.
     OnlyCaches,
+    /// Instead, each mostly locks a file of its own, and so does that locally; needs `sharing`.
+    OnlyLocks,
     /// Both clients remove one tree through old or new kernels. It replaces the other programs, and needs `no-faults`.
     Removals,
     /// Mounts defer changes of names, and each looks at the other's. It replaces the other programs.
@@ -171,7 +173,7 @@ impl Feature {
             Self::Encrypted | Self::SlowLinks | Self::SlowDisks | Self::Accounts | Self::Trash => 15,
             Self::Edges | Self::PagedLogs | Self::AsyncDirs | Self::Upgrades | Self::WorkerCrashes => 12,
             Self::Churn | Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
-            Self::ShortSegments => 8,
+            Self::ShortSegments | Self::OnlyLocks => 8,
             Self::Bulk
             | Self::OnlyCaches
             | Self::Removals

@@ -32,6 +32,11 @@ impl Handover {
         self.unfenced.iter().copied().collect()
     }
 
+    /// Whether the core waits to be suspended. It saves only locks that the leader knows, which any release can continue with.
+    pub(super) fn is_suspending(&self) -> bool {
+        matches!(self.waiting, Some((_, HandoverStep::Suspend)))
+    }
+
     /// Holds an input back while the core is suspended, or else returns it.
     pub(super) fn admit(&mut self, input: Input) -> Option<Input> {
         let Some(held) = self.suspended.as_mut().filter(|_| !matches!(input, Input::Activate)) else {

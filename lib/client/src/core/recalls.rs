@@ -109,8 +109,10 @@ impl Core {
     pub(super) fn watch(&mut self) {
         self.recalls.is_urgent |= self.advance_barrier();
         let Recalls { is_on, term, heard, request, paused_until, .. } = self.recalls;
-        let has_news =
-            self.recalls.is_urgent || !self.recalls.done.is_empty() || self.cache.releases_count() >= RELEASES_URGENT;
+        let has_news = self.recalls.is_urgent
+            || !self.recalls.done.is_empty()
+            || self.cache.releases_count() >= RELEASES_URGENT
+            || self.locks.has_returns();
         let is_due = is_on && self.now >= paused_until && request.is_none_or(|(_, is_held)| is_held && has_news);
         if !is_due || !self.session.is_open() {
             return;
@@ -124,11 +126,13 @@ impl Core {
             watch.rates = self.rate_limiter.report(self.now);
             watch.is_leaving = self.rules.is_leaving();
             watch.kept = self.cache.take_releases(PAGE_MAX);
+            watch.returned_locks = self.locks.send_returns(self.now);
             (watch.done, self.recalls.is_urgent) = (std::mem::take(&mut self.recalls.done), false);
             // A session whose lease is about to run out would gain nothing from a quick reply.
             let is_fresh = self.now + VALIDITY / 2 < self.cache.valid_until()
                 || self.session.lease_left(self.now) < Some(VALIDITY);
-            watch.may_wait = is_fresh && watch.kept.is_empty() && watch.done.is_empty();
+            watch.may_wait =
+                is_fresh && watch.kept.is_empty() && watch.done.is_empty() && watch.returned_locks.is_empty();
         }
         let is_held = watch.may_wait;
         self.recalls.request =
@@ -150,6 +154,7 @@ impl Core {
             return self.enter_term(watched.term);
         }
         self.recalls.attach.pop_front();
+        self.locks.watched(self.now);
         self.out.census = self.recalls.hear_census(watched.census);
         watched.recalled_payers.iter().for_each(|payer| self.admission.quotas.recall(payer, self.now));
         watched.recalls.into_iter().for_each(|recall| self.begin_recall(recall));
@@ -299,6 +304,10 @@ impl Core {
                 }
                 None
             }
+            RecallKind::Locks => {
+                self.locks.recall_right(inode.0);
+                None
+            }
             RecallKind::Wake => {
                 self.out.woken_locks.push(recall.wait);
                 None
@@ -347,7 +356,7 @@ impl Core {
                 }
                 RecallKind::Range => self.cache.keep(inode, !Rights::HOLD_RANGE, 0),
                 RecallKind::Pages => _ = self.cache.replace_lost_pages(inode, true),
-                RecallKind::Name | RecallKind::Unused | RecallKind::Wake => {}
+                RecallKind::Name | RecallKind::Unused | RecallKind::Wake | RecallKind::Locks => {}
             }
             self.recalls.done.push(recall.stamp);
         }
@@ -357,6 +366,9 @@ impl Core {
         let (inode, sabotage) = (InodeId(it.recall.inode), self.settings.sabotage);
         if it.recall.kind() == RecallKind::Deferred {
             return !self.cache.is_ahead(inode);
+        }
+        if it.recall.kind() == RecallKind::Locks {
+            return !self.locks.has_right(inode.0);
         }
         let mut settling = self.recalls.settling.range((inode, 0)..=(inode, u64::MAX));
         let is_blocked = settling.any(|(_, waiting)| !waiting.is_empty()) && sabotage != Sabotage::BlockedDropsAwaited;

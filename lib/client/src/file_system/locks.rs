@@ -76,16 +76,19 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Asks again while a lock in the way may be about to go with its handle.
+    /// Asks again while a lock in the way may be about to go with its handle, or a silent mount has the right to lock the file locally.
     async fn ask_patiently(&self, action: LockAction, lock: Lock) -> Result<LockAnswer, Error> {
         let runtime = &self.mounted.shell.runtime;
-        let (until, mut pauses) =
-            (runtime.now() + RELEASE_DELAY_MAX, Pauses::new(Duration::from_millis(1), RELEASE_DELAY_MAX / 8));
+        let (began, mut pauses) = (runtime.now(), Pauses::new(Duration::from_millis(1), RELEASE_DELAY_MAX / 8));
         loop {
+            let waited = runtime.now() - began;
             let answer =
-                self.ask_lock(LockRequest { is_patient: runtime.now() < until, ..request(action, lock) }).await?;
+                self.ask_lock(LockRequest { is_patient: waited < RELEASE_DELAY_MAX, ..request(action, lock) }).await?;
             if answer.verdict() != LockVerdict::Later {
                 return Ok(answer);
+            }
+            if waited >= self.mounted.shell.with(|core, _| core.timeout()).max(RELEASE_DELAY_MAX) {
+                return Err(Error::TimedOut("another mount did not report its locks".to_owned()));
             }
             runtime.sleep(pauses.next_pause()).await;
         }

@@ -32,6 +32,10 @@ impl Leases {
     pub(crate) fn is_refuted(&self, session: SessionId) -> bool {
         self.bypass.refuted.contains(&session)
     }
+
+    pub(super) fn refute(&mut self, session: SessionId) {
+        self.bypass.refuted.insert(session);
+    }
 }
 
 impl<L: LeaseAccess> Lessor<'_, L> {
@@ -65,23 +69,25 @@ impl Lessor<'_> {
         let locked = page.locks.iter().map(|lock| lock.inode).chain(Some(page.downgrading).filter(|inode| *inode != 0));
         let mut held = written.map(|file| file.inode).chain(locked);
         if is_marked && held.any(|inode| is_inherited || self.all.bypass.used.may_contain(InodeId(inode))) {
-            self.all.bypass.refuted.insert(session);
+            self.all.refute(session);
         }
         !self.all.is_refuted(session)
     }
 
-    /// The entry that marks the sessions for which requests wait, and unmarks those that have attached.
+    /// The entry that marks the sessions for which requests wait, and unmarks those that have attached and resumed.
     pub(crate) fn due_marks(&mut self) -> Option<MarkSessions> {
         let (term, table) = (self.all.term.0, self.table);
         self.all.bypass.refuted.retain(|session| table.has_session(*session));
         if self.all.absent.is_empty() {
             self.all.bypass.used = NotedInodes::default();
         }
-        let is_wanted = self.all.bypass.is_wanted && !self.all.is_any_returning(self.now_ms);
-        let is_due = |it: &&SessionId| is_wanted && self.all.is_suspended(**it) && table.marked_term(**it) != term;
-        let marked = Vec::from_iter(self.all.absent.iter().filter(is_due).map(|session| session.0));
+        self.need_lock_rights();
+        let (lockers, may_mark) = (&self.all.local_locks.needed, !self.all.is_any_returning(self.now_ms));
+        let wanted = self.all.absent.iter().filter(|_| self.all.bypass.is_wanted).chain(lockers);
+        let is_due = |it: &&SessionId| may_mark && self.all.is_suspended(**it) && table.marked_term(**it) != term;
+        let marked = Vec::from_iter(wanted.filter(is_due).map(|session| session.0));
         let attached = self.all.holders.keys().filter(|it| table.marked_term(**it) != 0 && self.is_attached(**it));
-        let unmarked = Vec::from_iter(attached.map(|session| session.0));
+        let unmarked = Vec::from_iter(attached.filter(|it| !lockers.contains(it)).map(|session| session.0));
         (!marked.is_empty() || !unmarked.is_empty()).then_some(MarkSessions { term, marked, unmarked })
     }
 }

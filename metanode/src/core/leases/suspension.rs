@@ -46,14 +46,15 @@ impl Leases {
         self.stir_blocked();
     }
 
-    /// Returns whether it was suspended.
+    /// Returns whether a suspension has ended.
     pub(crate) fn resume(&mut self, session: SessionId, now_ms: u64) -> bool {
-        let was_suspended = self.suspensions.since_ms.remove(&session).is_some();
-        if was_suspended {
+        let resumes = !self.has_revoked_right(session) && self.suspensions.since_ms.remove(&session).is_some();
+        if resumes {
+            self.local_locks.needed.remove(&session);
             self.suspensions.resumed_ms.insert(session, now_ms);
             self.stirred = u128::MAX;
         }
-        was_suspended
+        resumes
     }
 
     /// Whether a silent session must make way. Just after another one has resumed, it gets a moment to do so too.
@@ -72,12 +73,13 @@ impl Leases {
         if self.is_suspended(session) { 0 } else { now_ms.saturating_sub(from_ms) }
     }
 
-    /// Whether others may act as if a session did not have its lease on an inode. Not if it has a lock: a later leader lets the
+    /// Whether others may act as if a session did not have its lease on an inode. Not if it may have a lock: a later leader lets the
     /// only user of a file lock it without waiting for absent sessions.
     pub(super) fn is_void(&self, session: SessionId, inode: InodeId) -> bool {
         let only_reads = || {
             READING.contains(self.rights(session, inode))
                 && self.locks.on(inode.0).iter().all(|lock| lock.session != session.0)
+                && self.local_locks.holder(inode) != Some(session)
         };
         self.is_suspended(session) && (only_reads() || self.breaks(Sabotage::SuspendedWritersIgnored))
     }

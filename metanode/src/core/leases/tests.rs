@@ -1,6 +1,7 @@
 //! Orders and times that the simulation seldom meets, and the bounds.
 
 mod concurrent;
+mod local_locks;
 mod prefetch;
 mod replicas;
 mod scarcity;

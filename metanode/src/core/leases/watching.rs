@@ -1,5 +1,6 @@
 //! A session's own requests about its leases and locks.
 
+use super::local_locks::Recalling;
 use super::ranges::Ranges;
 use super::{LAPSE_MS, Lease, Lessor, Waited, lane_of, recall_of};
 use holdfast_common::limits::CACHE_VALIDITY_MS;
@@ -31,9 +32,11 @@ impl Lessor<'_> {
         if watch.term != watched.term || !self.is_attached(session) {
             return Some(watched);
         }
+        watch.returned_locks.iter().for_each(|returned| self.take_back_locks(session, returned));
         watch.done.iter().for_each(|stamp| _ = self.acknowledge(session, *stamp));
         watch.kept.iter().for_each(|kept| self.keep(session, kept));
         watched.census = watch.references.as_ref().and_then(|references| self.survey(session, references));
+        let is_suspended = self.all.is_suspended(session);
         let holder = self.all.holders.get_mut(&session)?;
         if watch.number < holder.last_watch.0 {
             // Given up by its client, whose connection has only so many places.
@@ -60,7 +63,7 @@ impl Lessor<'_> {
         if is_kept {
             return None;
         }
-        if watched.recalls.len() < RECALLS_MAX {
+        if watched.recalls.len() < RECALLS_MAX && !is_suspended {
             holder.believes_until_ms =
                 self.now_ms + if self.all.sabotage == Sabotage::RecallsLapseEarly { LAPSE_MS / 4 } else { LAPSE_MS };
             // A tenth is left to clocks that differ.
@@ -91,25 +94,32 @@ impl Lessor<'_> {
             self.need_suspended(ahead.collect());
             return None;
         }
-        if asks && (self.awaits_absent(session, inode) || self.awaits_lockers(session, request)) {
+        if asks && self.awaits_absent(session, inode) {
             return None;
         }
-        self.all.downgrading.remove(&session);
-        let last = &mut self.all.holders.get_mut(&session)?.last_lock;
-        if request.number > last.0 || self.all.sabotage == Sabotage::LocksExecutedAgain {
-            *last = (request.number, self.all.locks.execute(session.0, request, self.now_ms));
+        let (last_number, mut answer) = self.all.holders.get(&session)?.last_lock;
+        if request.number > last_number || self.all.breaks(Sabotage::LocksExecutedAgain) {
+            answer = match asks.then(|| self.recall_lock_right(session, inode)).flatten() {
+                Some(Recalling::Awaited) => return None,
+                Some(Recalling::Stalled) => {
+                    LockAnswer { term: request.term, verdict: LockVerdict::Later.into(), ..LockAnswer::default() }
+                }
+                None if asks && self.awaits_lockers(session, request) => return None,
+                None => {
+                    let executed = self.all.locks.execute(session.0, request, self.now_ms);
+                    LockAnswer { grants_right: self.offer_lock_right(session, request, executed.verdict()), ..executed }
+                }
+            };
+            self.all.holders.get_mut(&session)?.last_lock = (request.number, answer);
         }
-        let conflict = last.1.conflict.filter(|lock| self.table.access_of(session).reaches(InodeId(lock.inode)));
-        let answer = LockAnswer { conflict, ..last.1 };
+        self.all.downgrading.remove(&session);
+        answer.conflict.take_if(|lock| !self.table.access_of(session).reaches(InodeId(lock.inode)));
         self.wake_waiters();
         Some(answer)
     }
 
     /// Needs the locks in a request's way. True if it would be refused for one that is about to end, with its suspended session.
     fn awaits_lockers(&mut self, session: SessionId, request: &LockRequest) -> bool {
-        if self.all.holders.get(&session).is_none_or(|holder| request.number <= holder.last_lock.0) {
-            return false;
-        }
         let wanted = Lock { session: session.0, ..request.lock.unwrap_or_default() };
         let mut lockers = Vec::from_iter(self.all.locks.conflicts(wanted).map(|held| SessionId(held.session)));
         lockers.retain(|locker| *locker != session);
@@ -178,6 +188,10 @@ impl Lessor<'_> {
             RecallKind::Cache => Rights::RECALLABLE,
             RecallKind::Range => Rights::HOLD_RANGE,
             RecallKind::Deferred => Rights::DEFER,
+            RecallKind::Locks => {
+                self.all.end_lock_right(session, inode);
+                return None;
+            }
             RecallKind::Name | RecallKind::Pages | RecallKind::Unused | RecallKind::Wake => return None,
         };
         let lease = self.all.leases.get(session, inode)?;

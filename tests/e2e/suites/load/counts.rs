@@ -5,6 +5,7 @@ use holdfast_tests::{Claim, Room, claims, suite_folder};
 const CLAIMS: &[Claim] = &claims![
     420 => a_mount_that_works_alone_batches_its_changes,
     420 => loaders_fetch_what_they_read_and_walks_fetch_directories_ahead,
+    420 => a_mount_that_works_alone_locks_without_requests,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -17,6 +18,10 @@ fn a_mount_that_works_alone_batches_its_changes(_: &mut Room) {
 
 fn loaders_fetch_what_they_read_and_walks_fetch_directories_ahead(_: &mut Room) {
     run("reads");
+}
+
+fn a_mount_that_works_alone_locks_without_requests(_: &mut Room) {
+    run("locks");
 }
 
 fn run(name: &str) {

@@ -47,6 +47,7 @@ impl Mount {
         fallocate(handle: FileHandle, offset: u64, length: u64, mode: FallocateMode, kills: bool) -> ();
         copy_range(from: (FileHandle, u64), to: (FileHandle, u64), length: u64, kills: bool) -> u64;
         try_lock(lock: Lock) -> ();
+        unlock(range: Lock) -> ();
         transact(transaction: Transact) -> ();
         manage(change: Change) -> u64;
         remove_names(removal: Removal) -> Vec<i32>;

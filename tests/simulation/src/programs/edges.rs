@@ -8,7 +8,7 @@ use holdfast_client::{Error, FileHandle, Lock, NewNode, RenameMode, SetAttribute
 use holdfast_common::limits::{FILE_BYTES_MAX, NAME_BYTES_MAX, SYMLINK_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use holdfast_common::{AclKind, InodeId, Owner};
 
-use super::sharing::whole_lock;
+use super::locking::whole_lock;
 use super::{Desk, for_all};
 use crate::kernel::{Place, session_of};
 use crate::spelling::{in_one_range, longest_name};

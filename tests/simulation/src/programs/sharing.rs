@@ -4,8 +4,9 @@ use holdfast_common::{InodeId, OrderedSet, Owner};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_client::{Error, FileHandle, Lock, NewNode, OpenMode, WriteAt};
+use holdfast_client::{Error, FileHandle, NewNode, OpenMode, WriteAt};
 
+use super::locking::{hold, lock_finally, use_locks, whole_lock};
 use super::{Desk, RETRY_PAUSE, for_all};
 use crate::kernel::{Cell, Model, OpenFile, PAGES, Place, session_of};
 use crate::machines::CLIENTS;
@@ -29,6 +30,11 @@ pub(crate) async fn share(mut desk: Desk) {
     let top = make(&desk, InodeId::ROOT, "shared", NewNode::Directory).await;
     if desk.truth().demands.features.has(Feature::OnlyCaches) {
         return use_caches(desk, kernel, top).await;
+    }
+    if desk.truth().demands.features.has(Feature::OnlyLocks) {
+        let files =
+            [make(&desk, top, "locked0", NewNode::File).await, make(&desk, top, "locked1", NewNode::File).await];
+        return use_locks(desk, files).await;
     }
     let name = &(make(&desk, top, "names", NewNode::Directory).await, b"name".to_vec());
     let stage = make(&desk, top, &format!("stage{}", desk.client), NewNode::Directory).await;
@@ -280,42 +286,12 @@ async fn lock_and_append(mut desk: Desk, log: InodeId) {
         let _ = append(&desk, handle).await;
         let session = session_of(&desk.fs);
         if desk.fs.lock(whole_lock(log, handle), desk.runtime.sleep(RETRY_PAUSE)).await.is_ok() {
-            hold(&mut desk, session).await;
+            hold(&mut desk, log, session, CHANGE_PAUSE_MS / 2).await;
         }
         let _ = desk.fs.release(handle).await;
     }
     if desk.truth().sharing.is_pressed {
-        while lock_once_more(&desk, log).await.is_err() {
-            desk.runtime.sleep(RETRY_PAUSE).await;
-        }
-    }
-}
-
-/// Never ends if the leader has a lock that nobody holds.
-async fn lock_once_more(desk: &Desk, log: InodeId) -> Result<(), Error> {
-    let handle = desk.fs.open(log, for_all()).await?;
-    let locked = desk.fs.lock(whole_lock(log, handle), std::future::pending()).await;
-    desk.fs.release(handle).await.and(locked)
-}
-
-pub(super) fn whole_lock(inode: InodeId, handle: FileHandle) -> Lock {
-    Lock { inode: inode.0, owner: handle.0, handle: handle.0, is_exclusive: true, ..Lock::default() }
-}
-
-async fn hold(desk: &mut Desk, session: u64) {
-    if desk.truth().names.has_session(session) {
-        let mut truth = desk.truth();
-        let other = std::mem::replace(&mut truth.sharing.locker, session);
-        assert!(
-            !truth.names.has_session(other) || !truth.is_coherent() || truth.passes_over(other),
-            "sessions {other} and {session} hold the same lock"
-        );
-        truth.sharing.locks_count += 1;
-    }
-    desk.pause(CHANGE_PAUSE_MS / 2).await;
-    let locker = &mut desk.truth().sharing.locker;
-    if *locker == session {
-        *locker = 0;
+        lock_finally(&desk, log).await;
     }
 }
 

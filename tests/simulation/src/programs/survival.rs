@@ -4,7 +4,8 @@ use bytes::Bytes;
 use holdfast_client::{Error, FileHandle, NewNode, OpenMode};
 use holdfast_common::InodeId;
 
-use super::sharing::{make, whole_lock};
+use super::locking::whole_lock;
+use super::sharing::make;
 use super::{Desk, RETRY_PAUSE, for_all};
 use crate::kernel::session_of;
 

@@ -40,8 +40,8 @@ pub(crate) struct Sharing {
     pub(crate) suspended_at: OrderedMap<u64, u64>,
     /// Marked sessions whose locks or unflushed changes others have passed over. They must never be confirmed.
     passed_over: OrderedSet<u64>,
-    /// Session that holds the lock.
-    pub(crate) locker: u64,
+    /// The session that holds each file's lock.
+    pub(crate) lockers: OrderedMap<InodeId, u64>,
     /// Records that were appended and synced.
     pub(crate) appended: OrderedSet<u32>,
     pub(crate) cached_count: u64,

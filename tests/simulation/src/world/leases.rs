@@ -80,7 +80,9 @@ impl World {
 fn astray_percent(request: &Request, echoes: bool) -> Option<u64> {
     let is_rare = match request {
         Request::Read(read) => match &read.op {
-            Some(Op::Watch(watch)) => watch.attach.is_some() || !watch.kept.is_empty(),
+            Some(Op::Watch(watch)) => {
+                watch.attach.is_some() || !watch.kept.is_empty() || !watch.returned_locks.is_empty()
+            }
             op => matches!(op, Some(Op::Lock(_))),
         },
         Request::Mutate(_) => false,
@@ -110,6 +112,7 @@ pub(super) fn count_leases(coverage: &mut Coverage, answer: &Answer) {
             RecallKind::Range => &mut coverage.recalled_ranges,
             RecallKind::Deferred => &mut coverage.recalled_journals,
             RecallKind::Wake => &mut coverage.woken_waiters,
+            RecallKind::Locks => &mut coverage.recalled_lock_rights,
             RecallKind::Unused => continue,
         } += 1;
     }

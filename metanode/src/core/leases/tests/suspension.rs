@@ -7,10 +7,10 @@ use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Manage, Mode, Policy, SessionPolicy};
 
 /// A silent mount, and one that is renewed.
-struct Pair {
-    rig: Rig,
-    silent: u64,
-    other: u64,
+pub(super) struct Pair {
+    pub(super) rig: Rig,
+    pub(super) silent: u64,
+    pub(super) other: u64,
 }
 
 fn opening(key: &'static str, kind: SessionKind, tenure: Option<Tenure>) -> mutation::Op {
@@ -22,7 +22,7 @@ fn manage(change: Change) -> mutation::Op {
 }
 
 impl Pair {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self::of(SessionKind::Mount, None)
     }
 
@@ -34,7 +34,7 @@ impl Pair {
         Self { rig, silent, other }
     }
 
-    fn pass(&mut self, seconds: u64) {
+    pub(super) fn pass(&mut self, seconds: u64) {
         for _ in 0..2 * seconds {
             self.rig.now_ms += 500;
             self.rig.attendance.renew(SessionId(self.other), self.rig.now_ms);
@@ -42,16 +42,16 @@ impl Pair {
         }
     }
 
-    fn seconds_until(&mut self, has_ended: impl Fn(&mut Rig) -> bool) -> u64 {
+    pub(super) fn seconds_until(&mut self, has_ended: impl Fn(&mut Rig) -> bool) -> u64 {
         seconds_until(&mut self.rig, [self.other, self.silent], false, has_ended)
     }
 
-    fn elect(&mut self, term: u64) {
+    pub(super) fn elect(&mut self, term: u64) {
         self.rig.term = Term(term);
         attach(&mut self.rig, self.other, Vec::new());
     }
 
-    fn is_kept(&self) -> bool {
+    pub(super) fn is_kept(&self) -> bool {
         self.rig.table.has_session(SessionId(self.silent))
     }
 
@@ -61,12 +61,12 @@ impl Pair {
         reading::attempt(&mut self.rig.view(), &request, Default::default(), Ok(()), Waited::default()).unwrap().code()
     }
 
-    fn resumes(&mut self) -> bool {
+    pub(super) fn resumes(&mut self) -> bool {
         self.keep_alive(self.silent, true) == Code::Ok
     }
 
     /// A file that the silent mount has created, and may buffer if it is `open`.
-    fn file(&mut self, open: bool) -> u64 {
+    pub(super) fn file(&mut self, open: bool) -> u64 {
         self.rig.mutate(self.silent, create(b"f", open)).attr.unwrap().inode
     }
 

@@ -7,6 +7,7 @@
 //! that the application wrote before it at lower offsets.
 
 mod generations;
+mod waiters;
 
 pub(crate) use generations::{Dropped, Freeze, Frozen, Waiter, Written};
 
@@ -17,7 +18,7 @@ use super::rhythm::Rhythm;
 use crate::core::ranges::dirty::DirtyMap;
 use crate::core::reading::map_cache::{CachedMap, MapFetch};
 use crate::core::reading::plan::{Found, Plan};
-use crate::core::{Moment, Name, OpId, Sabotage};
+use crate::core::{Moment, Name, Sabotage};
 use crate::{Error, WriteAt};
 use bytes::Bytes;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX, FILE_BYTES_MAX, PAGE_BYTES};
@@ -248,10 +249,7 @@ impl Inode {
         if self.dirty.is_empty() {
             (self.dirty_since, self.is_dirty_due) = (None, false);
         }
-        // Dirty data that a sync waits for may have become several generations.
-        for (through, _) in self.waiters.iter_mut().filter(|it| is_op_beyond(it, first)) {
-            *through = self.next_generation;
-        }
+        self.follow_freeze(first);
         first..self.next_generation
     }
 
@@ -292,48 +290,6 @@ impl Inode {
     /// Whether every generation below has ended.
     pub(crate) fn has_ended(&self, through: u64) -> bool {
         self.flushing.front().is_none_or(|f| f.generation >= through)
-    }
-
-    /// Has somebody told when every generation below has ended.
-    pub(crate) fn wait(&mut self, through: u64, waiter: Waiter) {
-        match (self.waiters.last_mut(), waiter) {
-            (Some((last, Waiter::Releases(count))), Waiter::Releases(more)) if *last == through => *count += more,
-            _ => self.waiters.push((through, waiter)),
-        }
-    }
-
-    /// Whether somebody waits for its data, and not for the first time: so logs and databases are written.
-    pub(crate) fn is_synced_again(&self) -> bool {
-        self.rhythm.has_waited_before() && self.is_awaited()
-    }
-
-    /// Whether an fsync waits for its only generation, which is therefore not the tail of a long write.
-    pub(crate) fn is_synced_first(&self) -> bool {
-        self.rhythm.was_fsynced && self.frozen_through() == 1 && self.is_awaited()
-    }
-
-    pub(crate) fn is_awaited(&self) -> bool {
-        self.waiters.iter().any(|(_, waiter)| matches!(waiter, Waiter::Op(_)))
-    }
-
-    /// The operations whose wait ends with this generation.
-    pub(crate) fn ops_awaiting(&self, generation: u64) -> impl Iterator<Item = OpId> {
-        self.waiters.iter().filter_map(move |(through, waiter)| match waiter {
-            Waiter::Op(op) if *through == generation + 1 => Some(*op),
-            _ => None,
-        })
-    }
-
-    /// Whether an operation waits for data that is not frozen yet.
-    pub(crate) fn awaits_dirty(&self) -> bool {
-        self.waiters.iter().any(|it| is_op_beyond(it, self.next_generation))
-    }
-
-    /// Takes out the waiters whose wait is over.
-    pub(crate) fn take_waiters(&mut self) -> Vec<Waiter> {
-        let unfrozen = if self.dirty.is_empty() { u64::MAX } else { self.next_generation };
-        let oldest = self.flushing.front().map_or(unfrozen, |f| f.generation);
-        self.waiters.extract_if(.., |(through, _)| *through <= oldest).map(|(_, waiter)| waiter).collect()
     }
 
     pub(crate) fn unflushed_bytes(&self) -> usize {
@@ -491,10 +447,6 @@ impl Inode {
     pub(crate) fn only_extent(&self) -> Option<std::ops::Range<u64>> {
         self.map.extents().only_extent()
     }
-}
-
-fn is_op_beyond((through, waiter): &(u64, Waiter), generation: u64) -> bool {
-    *through > generation && matches!(waiter, Waiter::Op(_))
 }
 
 #[cfg(test)]

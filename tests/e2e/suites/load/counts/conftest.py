@@ -20,7 +20,9 @@ class Mount:
 
     def shell(self, script):
         environment = self.cluster.environment | {"HOME": str(self.cluster.root), "GIT_CONFIG_NOSYSTEM": "1"}
-        ended = subprocess.run(["bash", "-ec", script], cwd=self.path, env=environment, capture_output=True, text=True)
+        ended = subprocess.run(
+            ["bash", "-ec", script], cwd=self.path, env=environment, capture_output=True, text=True, check=False
+        )
         assert ended.returncode == 0, ended.stderr
         return ended.stdout
 

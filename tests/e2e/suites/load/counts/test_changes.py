@@ -142,6 +142,6 @@ def test_creates_are_batched_under_root_squash(cluster, mount, tmp_path):
         with it.at_most(BATCHED):
             write_all(it.path)
         for refused in [["chown", "0", "0"], ["chgrp", "0", "0"], ["mknod", "null", "c", "1", "3"], ["touch", "../x"]]:
-            assert subprocess.run(refused, cwd=it.path, capture_output=True).returncode == 1
+            assert subprocess.run(refused, cwd=it.path, capture_output=True, check=False).returncode == 1
         it.shell("sync .")
     assert_written(mount)

@@ -133,6 +133,8 @@ impl Table {
 /// State of the entry that is being applied; empty between entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Scratch {
+    /// The time of a batch's entry. Data that its changes free is kept from then on, although they are dated earlier (R5).
+    pub(crate) batch_ns: Option<i64>,
     /// The entry moves data without changing any file.
     pub(crate) is_relocating: bool,
     /// Of a transaction whose sender knows Object Lock.

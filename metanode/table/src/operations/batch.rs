@@ -77,6 +77,7 @@ impl Table {
         // A refused change has no effect, except for a short copy. The rollback makes every write copy its pages.
         let has_copy = op.changes.iter().any(|change| matches!(change.op(), Some(Op::CopyRange(_))));
         let before = (op.changes.len() > 1 || has_copy).then(|| self.clone());
+        self.scratch.batch_ns = Some(now_ns);
         for change in &op.changes {
             let time_ns = match self.volume.timeline() {
                 Some(_) if change.time_ns.saturating_sub(now_ns) > CORRECTION_NS_MIN => now_ns.max(self.last_time_ns()),

@@ -74,7 +74,7 @@ impl Table {
         let stop = self.charge_saved(inode, |maps| maps.base_span(inode, from, to));
         let mut budget = if stop.is_some() { 0 } else { self.pieces_budget() };
         self.edit_map(inode, &mut emptied, |map| map.clear(from, to, &mut budget))?;
-        self.chunks.free_emptied(&emptied, now_ns)?;
+        self.chunks.free_emptied(&emptied, self.scratch.batch_ns.unwrap_or(now_ns))?;
         Ok(())
     }
 

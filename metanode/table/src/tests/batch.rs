@@ -1,7 +1,9 @@
 //! Batches of deferred changes.
 
 use super::*;
-use holdfast_proto::meta::{Batch, CloseSession, Deferred, FileCommit, Inline, Rename, ReserveInodes};
+use holdfast_proto::meta::{
+    Batch, CloseSession, Commit, Deferred, FileCommit, Inline, Rename, ReserveChunks, ReserveInodes, SetAttr,
+};
 
 fn batch(changes: Vec<(Op, u64)>, time_ns: i64) -> Op {
     let inodes = changes.iter().map(|(_, inode)| *inode).chain([ROOT]).collect();
@@ -79,4 +81,16 @@ fn the_rename_of_a_batch_depends_on_its_commit_and_its_refusal_undoes_nothing() 
         assert_eq!((fixture.ok(op).has_renamed, fixture.attr(first).size_bytes), (has_renamed, size_bytes));
         assert_eq!(fixture.table.lookup(ROOT.into(), b"old").unwrap().inode, if has_renamed { first } else { old });
     }
+}
+
+#[test]
+fn a_deferred_truncation_frees_chunks_at_the_time_of_its_entry() {
+    let (mut fixture, _) = with_reservation();
+    let inode = fixture.create(ROOT, b"a", Kind::File);
+    let id = fixture.ok(Op::ReserveChunks(ReserveChunks { count: 1 })).first_chunk;
+    fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 9)], files: vec![file_commit(inode, 0, 9, id)] }));
+    let before_ns = fixture.table.last_time_ns();
+    fixture.ok(batch(vec![(Op::SetAttr(SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() }), 0)], 1));
+    let freed = fixture.table.freed_chunks(Default::default(), 9);
+    assert_eq!(Vec::from_iter(freed.iter().map(|it| (it.record.chunk, it.freed_ns > before_ns))), [(id, true)]);
 }

@@ -211,7 +211,8 @@ impl<'a> Predictor<'a> {
         let is_empty = *op == SetAttr { inode: op.inode, ..SetAttr::default() };
         let Rules { has_quotas, has_only_directory_quotas, .. } = self.terms.rules;
         let may_charge = op.uid.or(op.gid).is_some() && has_quotas && !has_only_directory_quotas;
-        require(!is_empty && !may_charge && op.ctime_ns.is_none() && !(self.terms.squashes_root && op.uid == Some(0)))?;
+        require(!is_empty && !may_charge && op.ctime_ns.is_none())?;
+        require(!self.terms.squashes_root || op.uid != Some(0))?;
         let facts = self.read_owned(op.inode, op.if_owner)?;
         self.out.xattrs = op.mode.and_then(|mode| xattrs::after_chmod(facts, mode));
         let attr = self.change(facts.attr);

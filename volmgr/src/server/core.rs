@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use holdfast_common::{ClusterId, NodeId, random_bytes};
-use holdfast_consensus::{Advice, Group, Role};
+use holdfast_consensus::{Advice, Group, GroupStatus, Role};
 use holdfast_node::{EVENT_TARGET, FileScrub, LogDisk, again};
 use holdfast_proto::cluster::ClusterReply;
 use holdfast_proto::cluster::cluster_command::Op;
@@ -84,11 +84,17 @@ impl Core {
 
     /// Makes sure that the log knows the cluster and a secret, unless others have it, too.
     pub(super) async fn initialise(&self) -> Result<(), Denial> {
-        let is_alone = self.group.status().members.voters.iter().all(|voter| voter.node() == self.me);
-        if self.me == VOLMGR_NODE && is_alone {
+        let has_others = |status: &GroupStatus| status.members.voters.iter().any(|voter| voter.node() != self.me);
+        if self.me == VOLMGR_NODE && !has_others(&self.group.status()) {
             let secret = random_bytes().map_err(|error| Denial::internal(error.to_string()))?;
             let cluster = self.manager.lock().cluster();
-            self.propose(initialising(cluster, secret), None).await?;
+            // The status has the members of the last checkpoint until the entries after it are replayed.
+            let mut status = self.group.watch();
+            let proposed = tokio::select! {
+                proposed = self.propose(initialising(cluster, secret), None) => proposed.map(drop),
+                true = async { status.wait_for(has_others).await.is_ok() } => Ok(()),
+            };
+            proposed.or_else(|denial| if denial.kind == DenialKind::Elsewhere { Ok(()) } else { Err(denial) })?;
         }
         self.initialised.send_replace(true);
         Ok(())

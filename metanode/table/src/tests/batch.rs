@@ -90,7 +90,7 @@ fn a_deferred_truncation_frees_chunks_at_the_time_of_its_entry() {
     let id = fixture.ok(Op::ReserveChunks(ReserveChunks { count: 1 })).first_chunk;
     fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 9)], files: vec![file_commit(inode, 0, 9, id)] }));
     let before_ns = fixture.table.last_time_ns();
-    fixture.ok(batch(vec![(Op::SetAttr(SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() }), 0)], 1));
+    fixture.ok(batch(vec![(Op::SetAttr(SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() }), inode)], 1));
     let freed = fixture.table.freed_chunks(Default::default(), 9);
     assert_eq!(Vec::from_iter(freed.iter().map(|it| (it.record.chunk, it.freed_ns > before_ns))), [(id, true)]);
 }

@@ -1,5 +1,6 @@
 //! Inline commits that share an entry with the deferred changes before them, and with a rename after them (decision 18).
 
+use super::inline::extents_of;
 use super::jobs::Work;
 use crate::core::asyncdirs::journal::Data;
 use crate::core::{Asker, Core, JobId, OpId, Sabotage, State, Then};
@@ -31,7 +32,7 @@ impl Core {
         let work = |data: Data| {
             let inode = self.files.get(data.inode)?;
             let frozen = inode.frozen(data.generation)?;
-            Some((Work::of(inode, frozen), self.writeback.inlining.extents(&frozen.ranges)?))
+            Some((Work::of(inode, frozen), extents_of(&frozen.ranges)))
         };
         let data = self.asyncdirs.journal.sent_data().into_iter();
         let (works, extents): (Vec<_>, _) = data.map(|it| work(it).expect("it was frozen for this batch")).unzip();

@@ -48,10 +48,9 @@ impl Inlining {
     }
 
     /// `None` if there are too many.
-    pub(super) fn extents(&self, ranges: &FrozenRanges) -> Option<Vec<Extent>> {
+    fn extents(&self, ranges: &FrozenRanges) -> Option<Vec<Extent>> {
         let count_max = if self.takes_ordered { INLINE_EXTENTS_MAX } else { 1 };
-        let extent = |run: &Run| extent_at(run[0].0, run.iter().map(|(_, bytes)| bytes.len()).sum());
-        (1..=count_max).contains(&runs(ranges).count()).then(|| runs(ranges).map(extent).collect())
+        (1..=count_max).contains(&runs(ranges).count()).then(|| extents_of(ranges))
     }
 
     /// Extents and data for the commit of a generation that goes inline. No other commit or change of its file may be in flight.
@@ -136,6 +135,10 @@ type Run = [(FileOffset, Bytes)];
 
 fn runs(ranges: &FrozenRanges) -> impl DoubleEndedIterator<Item = &Run> {
     ranges.ranges.chunk_by(|(offset, bytes), (next, _)| *offset + bytes.len() as u64 == *next)
+}
+
+pub(super) fn extents_of(ranges: &FrozenRanges) -> Vec<Extent> {
+    runs(ranges).map(|run| extent_at(run[0].0, run.iter().map(|(_, bytes)| bytes.len()).sum())).collect()
 }
 
 fn joined(run: &Run) -> (FileOffset, Bytes) {

@@ -68,6 +68,12 @@ impl Locks {
         self.own.on(inode).len() + ADDED_LOCKS_MAX <= LOCAL_LOCKS_MAX
     }
 
+    fn holds_part_of(&self, wanted: Lock) -> bool {
+        let mut own =
+            self.own.on(wanted.inode).iter().filter(|it| (it.owner, it.is_flock) == (wanted.owner, wanted.is_flock));
+        own.any(|held| held.first <= wanted.last && wanted.first <= held.last)
+    }
+
     /// The handles that hold locks on a file.
     pub(super) fn handles_on(&self, inode: u64) -> impl Iterator<Item = u64> {
         self.own.on(inode).iter().map(|lock| lock.handle)
@@ -169,6 +175,13 @@ impl Core {
         }
         let Some((op, request)) = self.locks.queue.pop_front() else { return };
         if let Ok(answer) = &answer {
+            // Its caller was told of a timeout, and will never release it. A conversion cannot be undone safely.
+            let is_orphan = takes(&request) && answer.verdict() == LockVerdict::Done && !self.operations.contains(op);
+            if is_orphan && !self.locks.holds_part_of(request.lock.unwrap_or_default()) {
+                let unlock =
+                    LockRequest { action: LockAction::Unlock.into(), lock: request.lock, ..LockRequest::default() };
+                self.locks.queue.push_front((op, unlock));
+            }
             self.follow_answer(&request, answer);
         }
         self.finish(op, answer.map(Answer::Lock));

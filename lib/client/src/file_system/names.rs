@@ -164,6 +164,7 @@ impl FileSystem {
         directory: bool,
         remover: Option<Remover>,
     ) -> Result<(), Error> {
+        self.check_not_lost(parent, name).await?;
         let op = Unlink { parent: parent.0, name: name_of(name), directory, remover };
         self.mutate(mutation::Op::Unlink(op)).await.map(|_| ())
     }
@@ -178,6 +179,7 @@ impl FileSystem {
         new_name: &[u8],
         mode: RenameMode,
     ) -> Result<(), Error> {
+        self.check_not_lost(new_parent, new_name).await?;
         let (from, to) = ((parent, name), (new_parent, new_name));
         let replacing = self.insecure_file(from, to).await?;
         if mode == RenameMode::Exchange
@@ -201,6 +203,20 @@ impl FileSystem {
             Some(inode) => self.change(Call::Replace(inode, Box::new(op))).await.map(drop),
             None => self.mutate(mutation::Op::Rename(op)).await.map(drop),
         }
+    }
+
+    /// Fails once for a file that is about to lose this name, if a deferred link or copy of it may have been lost.
+    async fn check_not_lost(&self, parent: InodeId, name: &[u8]) -> Result<(), Error> {
+        let shell = &self.mounted.shell;
+        if shell.with(|core, _| core.asyncdirs.lost.has_unheard())
+            && let Ok(found) = Box::pin(self.lookup(parent, name)).await
+            && shell.with(|core, _| core.asyncdirs.lost.hear(found.inode))
+        {
+            // The directory need not fail the next attempt too.
+            shell.with(|core, _| core.asyncdirs.lost.hear(parent));
+            return Err(Error::SessionLost);
+        }
+        Ok(())
     }
 
     /// The file of one name, if its data must be committed first because there is something under the other.

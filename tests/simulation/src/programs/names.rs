@@ -3,7 +3,7 @@
 use holdfast_common::{InodeId, OrderedMap, Owner};
 
 use bytes::Bytes;
-use holdfast_client::{NewNode, NodeKind, RenameMode};
+use holdfast_client::{Error, NewNode, NodeKind, RenameMode};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{Kind, Link, NameGuard, Step, Transact, Unlink};
@@ -206,7 +206,13 @@ pub(crate) async fn clear(desk: &Desk) {
 }
 
 async fn remove_for_good(desk: &Desk, parent: InodeId, name: &Bytes, directory: bool) {
-    let outcome =
-        if directory { desk.fs.remove_directory(parent, name).await } else { desk.fs.unlink(parent, name).await };
+    let remove = async || {
+        if directory { desk.fs.remove_directory(parent, name).await } else { desk.fs.unlink(parent, name).await }
+    };
+    let outcome = match remove().await {
+        // The inode had a lost change to report.
+        Err(Error::SessionLost) if desk.features().defers() => remove().await,
+        outcome => outcome,
+    };
     outcome.unwrap_or_else(|error| panic!("{name:?} in {parent} cannot be removed when all is well: {error}"));
 }

@@ -44,14 +44,23 @@ impl LostChanges {
 
     /// Whether a change must fail, so that its program does not build on lost ones unawares.
     pub(crate) fn refuses(&mut self, op: OpId, inodes: impl Iterator<Item = InodeId>) -> bool {
-        let unheard =
-            inodes.filter(|inode| self.inodes.get_mut(inode).is_some_and(|heard| !std::mem::replace(heard, true)));
-        unheard.inspect(|inode| self.touched.push(Key::Inode(*inode))).count() > 0 || Some(op) <= self.last_op
+        inodes.filter(|inode| self.hear(*inode)).count() > 0 || Some(op) <= self.last_op
+    }
+
+    /// Whether an inode has lost a change, and no call has failed for that yet. The caller must fail then.
+    pub(crate) fn hear(&mut self, inode: InodeId) -> bool {
+        let is_news = self.inodes.get_mut(&inode).is_some_and(|heard| !std::mem::replace(heard, true));
+        self.touched.extend(is_news.then_some(Key::Inode(inode)));
+        is_news
+    }
+
+    pub(crate) fn has_unheard(&self) -> bool {
+        self.inodes.values().any(|is_heard| !is_heard)
     }
 
     /// Whether [`Self::refuses`] might fail this operation.
     pub(crate) fn may_refuse(&self, op: OpId) -> bool {
-        Some(op) <= self.last_op || self.inodes.values().any(|is_heard| !is_heard)
+        Some(op) <= self.last_op || self.has_unheard()
     }
 
     pub(crate) fn inodes(&self) -> impl Iterator<Item = InodeId> {

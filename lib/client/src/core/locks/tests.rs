@@ -141,3 +141,19 @@ fn an_upgrade_waits_until_the_leader_has_the_local_locks() {
     renew(&mut it.bench, Vec::new());
     assert_eq!(it.bench.done(op), Some(Ok(())));
 }
+
+#[test]
+fn a_lock_that_is_granted_after_its_caller_has_gone_is_released_unless_it_was_held_before() {
+    for was_held in [false, true] {
+        let (bench, handle) = attached(Sabotage::None);
+        let mut locker = Locker { bench, handle };
+        if was_held {
+            locker.begin(LockAction::Try, 0, 0);
+            locker.serve();
+        }
+        let op = locker.begin(LockAction::Try, 0, 0);
+        locker.bench.abandon(op);
+        while locker.serve().is_some() {}
+        assert_eq!(locker.bench.core.locks.all().len(), usize::from(was_held));
+    }
+}

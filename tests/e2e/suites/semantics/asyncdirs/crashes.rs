@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 pub(super) const CLAIMS: &[Claim] = &claims![
     180 => a_killed_mount_leaves_a_prefix_with_everything_before_an_fsync,
     300 => a_frozen_mount_that_loses_its_session_reports_it_by_one_fsync,
+    180 => the_source_of_a_lost_link_or_copy_cannot_be_removed_unawares,
 ];
 
 /// Steps before the fsync.
@@ -121,5 +122,32 @@ fn loses_steps_while_frozen(room: &mut Room, attempt: u32) -> bool {
     assert_eq!(surviving_steps(&top, PERFORMED), survived, "the mount still shows what it lost");
     perform(&top, survived..PERFORMED);
     assert_eq!(surviving_steps(&seen, PERFORMED), PERFORMED);
+    is_lost
+}
+
+fn the_source_of_a_lost_link_or_copy_cannot_be_removed_unawares(room: &mut Room) {
+    for links in [true, false] {
+        // On a slow machine the batch may leave before the worker is killed.
+        assert!((0..8).any(|attempt| loses_second_name(room, links, attempt)), "no attempt left a change unsent");
+    }
+}
+
+fn loses_second_name(room: &mut Room, links: bool, attempt: u32) -> bool {
+    let [old, new] = ["old", "new"].map(|it| PathBuf::from(format!("{links}-{attempt}/{it}/file")));
+    let (_, top, earlier) = room.directory_twice();
+    [&old, &new].iter().for_each(|path| fs::create_dir_all(top.join(path.parent().unwrap())).unwrap());
+    fs::write(top.join(&old), "precious").unwrap();
+    earlier.unmount();
+    let (_, top, mount) = room.directory_twice();
+    // The first change reserves inode numbers.
+    fs::create_dir(top.join(new.with_file_name("first"))).unwrap();
+    let ([old, new], worker) = ([old, new].map(|it| top.join(it)), mount.worker());
+    if links { fs::hard_link(&old, &new) } else { fs::copy(&old, &new).map(drop) }.unwrap();
+    assert!(processes::signal(worker, Signal::SIGKILL));
+    // A call that the dead worker had taken would fail in any case.
+    fs::read(&old).or_else(|_| fs::read(&old)).unwrap();
+    let removed = fs::remove_file(&old).map_err(|error| error.raw_os_error());
+    let is_lost = fs::read(&new).is_err();
+    assert!(!is_lost || removed == Err(Some(libc::EIO)), "the last name was removed: {removed:?}");
     is_lost
 }

@@ -50,6 +50,13 @@ impl Need {
 pub fn needs_of(op: &Op, table: &Table) -> Vec<(InodeId, Need)> {
     let mut needs = Vec::new();
     op.effects().into_iter().for_each(|effect| add_needs(effect, table.view(), &table.trash, &mut needs));
+    if let Op::Batch(batch) = op {
+        needs.extend(batch.changes.iter().filter_map(|change| match change.op()? {
+            Op::SetAttr(op) => op.size_bytes.map(|_| (op.inode, Need::Content)),
+            Op::CopyRange(op) => Some((op.inode, Need::Content)),
+            _ => None,
+        }));
+    }
     needs.into_iter().filter(|(inode, _)| *inode != 0).map(|(inode, need)| (InodeId(inode), need)).collect()
 }
 

@@ -107,7 +107,8 @@ impl Files {
     ) -> Result<(), Error> {
         let (inode, uid) = self.draft.take().expect("it was written for this change");
         // A link does not report data that was lost or refused for lack of space.
-        let may_lack_space = [Feature::FullDisks, Feature::OneFullDisk, Feature::SmallDisks, Feature::Quota];
+        let may_lack_space =
+            [Feature::FullDisks, Feature::OneFullDisk, Feature::SmallDisks, Feature::Quota, Feature::FilledMetanodes];
         if !links || !may_lack_space.into_iter().any(|it| desk.features().has(it)) {
             desk.truth().trees.live.entry(self.number).and_modify(|tree| _ = tree.published.insert(uid));
         }

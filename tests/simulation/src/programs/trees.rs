@@ -56,7 +56,7 @@ async fn work(desk: &mut Desk) {
         }
         desk.pause(CHANGE_PAUSE_MS).await;
     }
-    while desk.fs.sync_all().await.is_err() {
+    while files::settle(desk).await != Ok(true) {
         desk.runtime.sleep(RETRY_PAUSE).await;
     }
 }

@@ -1,6 +1,6 @@
 //! The files of a tree that have data: written or copied and synced, published as git and editors do it, or overwritten.
 
-use holdfast_client::{Error, FileHandle, RenameMode, SetAttributes, XattrMode};
+use holdfast_client::{Error, FileHandle, OpenMode, RenameMode, SetAttributes, XattrMode};
 use holdfast_common::{InodeId, Owner};
 
 use crate::programs::{Desk, for_all};
@@ -46,6 +46,17 @@ async fn empty(desk: &Desk, inode: InodeId) -> Result<(), Error> {
 fn assert_committed(desk: &Desk, inode: InodeId) {
     let size_bytes = desk.truth().log.table().get_attr(inode).map(|attr| attr.size_bytes);
     assert_eq!(size_bytes, Ok(DATA.len() as u64), "a synced file has another size");
+}
+
+/// Syncs the mount, and each file that has lost unsynced data. Returns whether no loss was left to report.
+pub(super) async fn settle(desk: &Desk) -> Result<bool, Error> {
+    let lost = desk.fs.once(|fs| async move { fs.sync_and_report(false).await.map(|_| fs.untold_losses()) }).await?;
+    for inode in &lost {
+        let handle = desk.fs.open(*inode, OpenMode { read: true, ..OpenMode::default() }).await?;
+        let _reported = desk.sync(handle).await;
+        desk.fs.release(handle).await?;
+    }
+    desk.fs.sync_all().await.map(|()| lost.is_empty())
 }
 
 impl Files {

@@ -1,11 +1,13 @@
 """Changes by a mount that works alone. Another mount then checks the results."""
 
 import errno
+import functools
 import os
 import stat
 import subprocess
 
 import pytest
+from support import until
 
 UP_OPTIONS = ["--secure"]
 COUNT = 200
@@ -22,6 +24,13 @@ def write_all(directory):
 def assert_written(mount, below=".", volume="demo"):
     with mount(volume=volume) as other:
         assert all((other.path / below / name).read_bytes() == DATA for name in NAMES)
+
+
+def defers(mount, directory):
+    before = mount.measure()["metadata mutate"]
+    (directory / "probe").mkdir()
+    (directory / "probe").rmdir()
+    return mount.measure()["metadata mutate"] == before
 
 
 def test_creates_are_batched(mount):
@@ -119,6 +128,8 @@ def test_creates_beside_and_below_quotas_are_batched_and_the_limits_hold(cluster
         cluster.ask("quota", "set", it.path / "bytes", "--size", "4M")
         cluster.ask("quota", "set", it.path / "inodes", "--inodes", "5")
         for name in ["free", "bytes"]:
+            # The commands have recalled the mount's leases, which it then does not ask for at once.
+            until(functools.partial(defers, it, it.path / name))
             with it.at_most(BATCHED):
                 write_all(it.path / name)
         for fill in [lambda: write_all(it.path / "inodes"), lambda: (it.path / "bytes/large").write_bytes(DATA * 1000)]:

@@ -138,7 +138,8 @@ fn loses_second_name(room: &mut Room, links: bool, attempt: u32) -> bool {
     [&old, &new].iter().for_each(|path| fs::create_dir_all(top.join(path.parent().unwrap())).unwrap());
     fs::write(top.join(&old), "precious").unwrap();
     earlier.unmount();
-    let (_, top, mount) = room.directory_twice();
+    let (other, top, mount) = room.directory_twice();
+    let seen = other.join(&new);
     // The first change reserves inode numbers.
     fs::create_dir(top.join(new.with_file_name("first"))).unwrap();
     let ([old, new], worker) = ([old, new].map(|it| top.join(it)), mount.worker());
@@ -147,7 +148,7 @@ fn loses_second_name(room: &mut Room, links: bool, attempt: u32) -> bool {
     // A call that the dead worker had taken would fail in any case.
     fs::read(&old).or_else(|_| fs::read(&old)).unwrap();
     let removed = fs::remove_file(&old).map_err(|error| error.raw_os_error());
-    let is_lost = fs::read(&new).is_err();
+    let is_lost = !seen.exists();
     assert!(!is_lost || removed == Err(Some(libc::EIO)), "the last name was removed: {removed:?}");
     is_lost
 }

@@ -15,7 +15,7 @@ use super::{GroupCore, store, wire};
 use crate::log::record::{Record, SnapshotMark};
 use crate::sabotage::Sabotage;
 
-/// What waits for one write of the log.
+/// Output that is withheld until one write of the log is durable.
 #[derive(Default)]
 struct Awaiting {
     /// Number of the last ready that the write covers.

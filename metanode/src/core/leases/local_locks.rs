@@ -43,7 +43,7 @@ pub(super) struct LocalLocks {
     listing_until_ms: u64,
 }
 
-/// What becomes of a request for a file that another session may lock locally.
+/// The outcome of a request for a file that another session may lock locally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recalling {
     /// The right is about to return. The request is kept.

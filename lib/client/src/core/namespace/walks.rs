@@ -166,7 +166,7 @@ impl Cache {
 }
 
 impl Core {
-    /// What a request's reply is to bring beside the answer: a page behind this cookie, and further directories.
+    /// The extras to request with a question: a page of its directory, and further directories of a walk.
     pub(in crate::core) fn extras_for(&mut self, question: &read_request::Op, asker: &Asker) -> Option<Extras> {
         let (directory, step, list_after) = match (question, asker) {
             _ if !self.recalls.has_leases() => return None,

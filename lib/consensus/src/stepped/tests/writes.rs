@@ -1,4 +1,4 @@
-//! What a node does while its log syncs.
+//! A node's behavior while its log syncs.
 
 use super::*;
 use crate::config::ELECTION_TICKS;

@@ -31,6 +31,8 @@ pub(super) struct Course {
     yields: bool,
     /// Voter that is to lead for balance, and the ticks that it has left to keep up.
     successor: Option<(ReplicaId, usize)>,
+    /// The leader may be unable to send its last entries, so a successor need not have them.
+    is_cut_off: bool,
 }
 
 /// How another replica follows this leader.
@@ -54,6 +56,7 @@ impl<P, R> GroupCore<P, R> {
         if self.leads() && self.is_course_settled() {
             let other = self.members.voter_on(to).filter(|voter| *voter != self.id);
             self.course.successor = other.map(|voter| (voter, 2 * STEADY_TICKS));
+            self.course.is_cut_off = false;
             self.wake(now, out);
         }
     }
@@ -66,8 +69,9 @@ impl<P, R> GroupCore<P, R> {
             let others = self.members.voters.iter().filter(|voter| **voter != self.id);
             let best = others.max_by_key(|voter| (matched(voter), voter.node() == to));
             self.hand_over_to(now, best.map_or(to, |voter| voter.node()), out);
+            self.course.is_cut_off = true;
             let pace = || Pace { silent_ticks: 0, steady_ticks: STEADY_TICKS - SILENT_TICKS };
-            self.course.others.extend(self.course.successor.map(|(voter, _)| (voter, pace())));
+            self.course.others.extend(self.members.voters.iter().map(|voter| (*voter, pace())));
         }
     }
 
@@ -151,7 +155,8 @@ impl<P, R> GroupCore<P, R> {
     fn hand_over(&mut self, now: u64) {
         self.reads.bar_lease();
         let waits = self.reads.leased(now) && self.options.sabotage != Sabotage::HandedOverUnderLease;
-        if waits || self.raw.raft.lead_transferee.is_some() {
+        let is_transferring = self.raw.raft.lead_transferee.is_some();
+        if waits || (is_transferring && !self.course.is_cut_off) {
             return;
         }
         let progress = self.raw.raft.prs();
@@ -160,10 +165,13 @@ impl<P, R> GroupCore<P, R> {
         let fitness = |voter: &&ReplicaId| {
             let matched = progress.get(voter.0).map_or(0, |progress| progress.matched);
             let is_successor = self.course.successor.is_some_and(|(successor, _)| successor == **voter);
-            (self.course.plan.voters.contains(voter), is_successor, matched)
+            (if is_transferring { matched } else { 0 }, self.course.plan.voters.contains(voter), is_successor, matched)
         };
-        if let Some(next) = others.max_by_key(fitness).copied() {
-            self.raw.transfer_leader(next.0);
+        match others.max_by_key(fitness).copied() {
+            // raft-rs waits until the successor has the whole log. The follower with most of it can win without this replica's vote.
+            Some(next) if is_transferring => self.raw.raft.send_timeout_now(next.0),
+            Some(next) => self.raw.transfer_leader(next.0),
+            None => {}
         }
     }
 
@@ -171,6 +179,7 @@ impl<P, R> GroupCore<P, R> {
     pub(super) fn forget_course(&mut self) {
         self.course.others.clear();
         self.course.yields = false;
+        self.course.is_cut_off = false;
         self.course.successor = None;
     }
 

@@ -5,6 +5,7 @@
 
 use holdfast_common::{ReplicaId, Term};
 use raft::StateRole;
+use raft::eraftpb::{Message, MessageType};
 
 use super::GroupCore;
 use crate::config::ELECTION_TICKS;
@@ -37,6 +38,16 @@ impl<P, R> GroupCore<P, R> {
         } else {
             self.patience_ticks
         }
+    }
+
+    /// Whether the leader has handed over to a replica with a shorter log than this follower's, which then campaigns without delay.
+    pub(super) fn outranks_successor(&self, message: &Message) -> bool {
+        let raft = &self.raw.raft;
+        message.get_msg_type() == MessageType::MsgRequestVote
+            && message.context == raft::CAMPAIGN_TRANSFER
+            && message.term > raft.term
+            && raft.state != StateRole::Leader
+            && !raft.raft_log.is_up_to_date(message.index, message.log_term)
     }
 
     /// Voters beside the leader, in the order of their turns.

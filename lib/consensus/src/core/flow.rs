@@ -53,8 +53,12 @@ impl<P, R> GroupCore<P, R> {
             }
             _ => false,
         };
+        let outranks_successor = self.outranks_successor(&message);
         // Errors are about peers that are no members; such messages are dropped.
         let _ = self.raw.step(message);
+        if outranks_successor {
+            self.raw.raft.election_elapsed = self.patience_ticks;
+        }
         if let Some(progress) = self.raw.raft.mut_prs().get_mut(from).filter(|_| ends_probe) {
             progress.become_replicate();
             self.raw.raft.send_append(from);

@@ -11,7 +11,7 @@ use holdfast_metanode::raft_group;
 use holdfast_proto::data::ShardSummary;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, CreateNode, MutateRequest};
-use holdfast_proto::meta::{GetAttr, KeepAlive, Lookup, OpenSession, ReserveChunks, SetAttr, read_request};
+use holdfast_proto::meta::{GetAttr, KeepAlive, Lookup, OpenSession, ReserveChunks, SetAttr, SetXattr, read_request};
 use messages::{commit_of, create, unlink};
 use world::{VOLUME, World};
 
@@ -76,6 +76,22 @@ fn a_create_repeated_at_the_next_leader_happens_once_and_its_open_file_is_kept()
     world.read(session, keep_alive(&[inode], None));
     (0..40).for_each(|_| world.step());
     assert_eq!(attr(&mut world), Code::Stale);
+}
+
+#[test]
+fn a_leader_that_loses_large_packets_hands_over_although_no_follower_has_its_last_entry() {
+    let mut world = World::new(Sabotage::None);
+    let session = open_session(&mut world);
+    let former = world.leader().unwrap();
+    world.narrow = Some(former);
+    let large = SetXattr { inode: 1, name: "user.a".into(), value: vec![7; 4000].into(), ..SetXattr::default() };
+    world.sequence += 1;
+    let request = world.mutation(session, world.sequence, Op::SetXattr(large.clone()));
+    world.ask(former, |ticket| Event::Mutate { ticket, request });
+    world.step();
+    world.nodes[&former].check_own_paths(VOLUME);
+    world.until("another node leads", |world| world.leader().is_some_and(|leader| leader != former));
+    assert_eq!(world.repeat(session, Op::SetXattr(large)).code(), Code::Ok);
 }
 
 /// Interleaving: a file without a name is made, a round of upkeep sees the orphan, the create is answered.

@@ -28,6 +28,8 @@ pub(crate) struct World {
     pub(crate) now_ns: u64,
     /// Nodes that neither hear nor are heard.
     pub(crate) cut: OrderedSet<u64>,
+    /// A node whose large packets are lost.
+    pub(crate) narrow: Option<u64>,
     mail: VecDeque<(u64, u64, Event)>,
     pub(crate) mutated: OrderedMap<u64, MutateResponse>,
     pub(crate) reads: OrderedMap<u64, ReadResponse>,
@@ -54,6 +56,7 @@ impl World {
             generations: OrderedMap::new(),
             now_ns: 0,
             cut: OrderedSet::new(),
+            narrow: None,
             mail: VecDeque::new(),
             mutated: OrderedMap::new(),
             reads: OrderedMap::new(),
@@ -157,7 +160,8 @@ impl World {
             Output::Mutated { ticket, response } => drop(self.mutated.insert(ticket, response)),
             Output::Read { ticket, response } => drop(self.reads.insert(ticket, *response)),
             Output::Raft { to, messages } => {
-                for message in messages {
+                let is_narrow = self.narrow == Some(from);
+                for message in messages.into_iter().filter(|it| !is_narrow || it.bytes.len() < 1500) {
                     self.mail.push_back((from, to.0, Event::Raft { from: sender, generation, message }));
                 }
             }
@@ -188,7 +192,7 @@ impl World {
             }
             Question::Disk(node, question) => self.answer_of_disk(node, question).map(Answer::Disk),
             Question::Heal(HealQuestion::Repack(..)) => None,
-            Question::Path(..) => Some(Answer::Path),
+            Question::Path(..) => (self.narrow != Some(from)).then_some(Answer::Path),
             Question::Heal(question) => panic!("no disk is lost: {question:?}"),
             Question::Heartbeat(report) => {
                 self.reports.insert(from, report);

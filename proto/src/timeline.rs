@@ -12,6 +12,8 @@ const SECOND_NS: i64 = 1_000_000_000;
 pub const SKEW_NS_MAX: i64 = 5 * SECOND_NS;
 /// A table's time follows a clock backward only by more than this. After a smaller step, it waits for the clock.
 pub const CORRECTION_NS_MIN: i64 = 60 * SECOND_NS;
+/// A mount that defers changes dates them by its own clock, up to this far ahead of the leader's.
+pub const DEFERRED_AHEAD_NS_MAX: i64 = SECOND_NS / 2;
 /// A larger difference between the wall clock and the running time begins a new period.
 const JUMP_NS_MIN: u64 = SECOND_NS.unsigned_abs();
 /// About 5 KiB.

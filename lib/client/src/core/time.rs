@@ -1,6 +1,6 @@
 //! Time. The core reads no clock: each step brings the monotonic time, and callers and the leader bring the wall clock.
 
-use holdfast_proto::timeline::CORRECTION_NS_MIN;
+use holdfast_proto::timeline::{CORRECTION_NS_MIN, DEFERRED_AHEAD_NS_MAX};
 use std::ops::Add;
 use std::time::Duration;
 
@@ -22,9 +22,6 @@ impl Add<Duration> for Moment {
         Self(self.0.saturating_add(u64::try_from(later.as_nanos()).unwrap_or(u64::MAX)))
     }
 }
-
-/// Furthest that this host's clock is followed ahead of the leader's.
-const AHEAD_NS_MAX: i64 = 500_000_000;
 
 /// The wall clocks that date writes and deferred changes.
 #[derive(Debug, Default)]
@@ -59,7 +56,11 @@ impl WallClock {
 
     /// This host's time, which also dates its writes, as far as it agrees with the leader's.
     pub(crate) fn change_time_ns(&self, now: Moment) -> i64 {
-        let leader_ns = self.leader_ns(now);
-        self.wall_ns.clamp(leader_ns, leader_ns.saturating_add(AHEAD_NS_MAX))
+        self.wall_ns.clamp(self.leader_ns(now), self.latest_ns(now))
+    }
+
+    /// The latest time that a batch may bring.
+    pub(crate) fn latest_ns(&self, now: Moment) -> i64 {
+        self.leader_ns(now).saturating_add(DEFERRED_AHEAD_NS_MAX)
     }
 }

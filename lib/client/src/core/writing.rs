@@ -47,6 +47,7 @@ impl Core {
         let (is_in_range, is_through) = (buffering == Buffering::Range, buffering == Buffering::Through);
         let is_held = is_in_range || buffering == Buffering::Exclusive;
         let mtime_ns = self.clock.write_time_ns(mtime_ns, self.now);
+        let mtime_ns = if self.asyncdirs.is_on() { mtime_ns.min(self.clock.latest_ns(now)) } else { mtime_ns };
         // It becomes the time of change too, which must rise.
         let mtime_ns = if is_held { mtime_ns.max(inode.attributes().ctime_ns.saturating_add(1)) } else { mtime_ns };
         let appends = is_through && self.recalls.has_leases() && matches!(at, WriteAt::End { .. });

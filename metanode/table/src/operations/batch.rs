@@ -8,7 +8,7 @@ use holdfast_common::limits::{BATCH_CHANGES_MAX, RESERVED_INODES_MAX};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Batch, Code, CopyRange, Deferred, MutateResponse, ReserveInodes};
-use holdfast_proto::timeline::CORRECTION_NS_MIN;
+use holdfast_proto::timeline::{CORRECTION_NS_MIN, DEFERRED_AHEAD_NS_MAX};
 
 /// Furthest that a change may be ahead of a table without a timeline. Mounts follow the leader's clock, but the leader may have changed.
 const CLOCK_SKEW_NS_MAX: i64 = 3_600_000_000_000;
@@ -59,7 +59,11 @@ impl Table {
         let Some(commit) = batch.commit().filter(|_| response.code() == Code::Ok && self.takes_first_syncs()) else {
             return Ok(response);
         };
-        response.commits = self.execute(&commit, session, next_ns(self))?.commits;
+        // The mount has shown the times of the writes, like those of the changes.
+        let written_ns = batch.files.iter().map(|file| file.mtime_ns).max();
+        let written_ns = written_ns.filter(|_| !batch.changes.is_empty() && self.takes_ordered_batches());
+        let shown_ns = written_ns.map_or(now_ns, |it| it.min(now_ns.saturating_add(DEFERRED_AHEAD_NS_MAX)));
+        response.commits = self.execute(&commit, session, next_ns(self).max(shown_ns))?.commits;
         let committed_count = response.commits.iter().filter(|it| it.code() == Code::Ok).count();
         if let Some(rename) = rename.filter(|_| committed_count == batch.files.len()) {
             let renamed = self.execute(&Op::Rename(rename.clone()), session, next_ns(self))?;

@@ -65,6 +65,19 @@ fn a_commit_in_a_batch_depends_on_the_changes_but_they_do_not_depend_on_it() {
 }
 
 #[test]
+fn a_write_in_a_batch_keeps_its_time_if_that_is_at_most_half_a_second_ahead() {
+    for (mtime_ns, kept) in [(200_000_000, 200_000_000..200_000_001), (9_000_000_000, 500_000_000..501_000_000)] {
+        let (mut fixture, first) = with_reservation();
+        let Op::Batch(changes) = batch(vec![(create(ROOT, b"a", Kind::File), first)], 2000) else { unreachable!() };
+        let inline = Some(Inline::of("data".into()));
+        let files = vec![FileCommit { inline, mtime_ns, was_held_back: true, ..file_commit(first, 0, 4, 0) }];
+        fixture.ok(Op::Batch(Batch { files, ..changes }));
+        let attr = fixture.attr(first);
+        assert!(kept.contains(&attr.mtime_ns) && attr.ctime_ns == attr.mtime_ns, "{attr:?}");
+    }
+}
+
+#[test]
 fn the_rename_of_a_batch_depends_on_its_commit_and_its_refusal_undoes_nothing() {
     for (data, target, size_bytes, has_renamed) in
         [("data", "old", 4, true), ("too long", "old", 0, false), ("data", "directory", 4, false)]

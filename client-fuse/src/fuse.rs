@@ -16,6 +16,7 @@ mod data;
 mod directory;
 mod entries;
 mod handover;
+mod lock_wait;
 mod nodes;
 mod ownership;
 mod page_cache;
@@ -153,22 +154,6 @@ impl Adapter {
     /// The same for a call other than a direct write.
     fn resize_to(&self, inode: InodeId, size_bytes: u64) -> (Resize<'_>, Growth<'_>) {
         (self.resize(inode), self.caches.pages.begin_growth(self.caches.node(inode), size_bytes))
-    }
-
-    /// A handover withdraws the wait from the leader. The process that serves afterwards waits again.
-    async fn wait_for_lock(&self, call: &Call, lock: holdfast_client::Lock) -> Result<()> {
-        loop {
-            let withdrawn = async {
-                tokio::select! {
-                    () = call.interrupted() => {}
-                    () = self.activity.asked_to_park() => {}
-                }
-            };
-            match self.file_system.lock(lock, withdrawn).await.map_err(errno) {
-                Err(Errno::EINTR) if !call.is_interrupted() => self.activity.park().await,
-                outcome => return outcome,
-            }
-        }
     }
 }
 

@@ -188,6 +188,12 @@ impl LockTable {
         self.on(wanted.inode).iter().filter(move |held| conflict(held, &wanted))
     }
 
+    /// Whether the holder of this lock has any part of its range.
+    #[must_use]
+    pub fn holds_part_of(&self, wanted: &Lock) -> bool {
+        self.on(wanted.inode).iter().any(|held| holder(held) == holder(wanted) && overlap(held, wanted))
+    }
+
     fn is_free(&self, wanted: &Lock) -> bool {
         self.conflicts(*wanted).next().is_none()
     }

@@ -33,9 +33,15 @@ pub(crate) fn begin_until(
     deadline: Duration,
 ) {
     let operation = call.operation();
-    // A wait for a lock has no deadline, ends by any signal, and says nothing about the mount's speed.
+    // A wait for a lock has no deadline, and says nothing about the mount's speed.
     if operation == "setlk" {
-        return holdfast_client::begin(runtime, operation, work);
+        return holdfast_client::begin(runtime, operation, async move {
+            tokio::select! {
+                biased;
+                () = work => {}
+                () = let_die(&call) => {}
+            }
+        });
     }
     let measuring = (Stopwatch::start(Layer::Fuse, operation), timeline::Request::begin(call.thread()));
     holdfast_client::begin(runtime, operation, async move {

@@ -119,14 +119,21 @@ impl Call {
         .await;
     }
 
-    /// Whether the caller dies as soon as it is answered. Every fatal signal without a core dump shows as a pending SIGKILL in /proc.
+    /// Whether the caller dies as soon as it is answered. Every fatal signal without a core dump shows as a pending SIGKILL in /proc,
+    /// until the thread begins to exit and closes its files.
     #[must_use]
     pub fn is_dying(&self) -> bool {
-        let status = std::fs::read(format!("/proc/{}/status", self.thread())).unwrap_or_default();
-        let status = String::from_utf8_lossy(&status);
+        const PF_EXITING: u32 = 4;
+        let read = |name| std::fs::read(format!("/proc/{}/{name}", self.thread())).unwrap_or_default();
+        let (status, stat) = (read("status"), read("stat"));
+        let (status, stat) = (String::from_utf8_lossy(&status), String::from_utf8_lossy(&stat));
+        // The flags are the seventh field after the command's name, which may contain anything.
+        let flags = stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(6)?.parse::<u32>().ok());
         let mut pending =
             status.lines().filter_map(|line| line.strip_prefix("SigPnd:").or(line.strip_prefix("ShdPnd:")));
-        pending.any(|set| u128::from_str_radix(set.trim(), 16).is_ok_and(|set| set >> (libc::SIGKILL - 1) & 1 == 1))
+        let has_kill =
+            |set: &str| u128::from_str_radix(set.trim(), 16).is_ok_and(|it| it >> (libc::SIGKILL - 1) & 1 == 1);
+        flags.is_some_and(|flags| flags & PF_EXITING != 0) || pending.any(has_kill)
     }
 
     /// Answers with an error now, unless it was answered. Its operation goes on; a handle or entry in the result is given back.

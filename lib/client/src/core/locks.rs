@@ -18,8 +18,11 @@ const ADDED_LOCKS_MAX: usize = 2;
 pub(crate) struct Locks {
     /// As of the last reply or local request. With a table that gives no leases, locks are local and exist only here.
     own: LockTable,
-    /// A request is executed even if its caller is gone. Without a reply it is repeated in the next term, whose attach lists `own`.
+    /// A request is executed even if its caller is gone, unless it takes a lock and is not the first. Without a reply it is repeated
+    /// in the next term, whose attach lists `own`.
     queue: VecDeque<(OpId, LockRequest)>,
+    /// The first in the queue takes a lock, and its caller is gone.
+    is_first_abandoned: bool,
     /// Of the first in the queue.
     request: Option<RequestId>,
     /// The request in flight has asked for the right, and no recall has overtaken its answer.
@@ -68,12 +71,6 @@ impl Locks {
         self.own.on(inode).len() + ADDED_LOCKS_MAX <= LOCAL_LOCKS_MAX
     }
 
-    fn holds_part_of(&self, wanted: Lock) -> bool {
-        let mut own =
-            self.own.on(wanted.inode).iter().filter(|it| (it.owner, it.is_flock) == (wanted.owner, wanted.is_flock));
-        own.any(|held| held.first <= wanted.last && wanted.first <= held.last)
-    }
-
     /// The handles that hold locks on a file.
     pub(super) fn handles_on(&self, inode: u64) -> impl Iterator<Item = u64> {
         self.own.on(inode).iter().map(|lock| lock.handle)
@@ -90,8 +87,27 @@ impl Locks {
 
     /// Whether this mount holds or has requested a matching lock on a file. Most closes then need no request.
     pub(crate) fn has(&self, inode: u64, is_meant: impl Fn(&Lock) -> bool) -> bool {
-        let wanted = self.queue.iter().filter_map(|(_, request)| request.lock.as_ref());
+        let queued = self.queue.iter().skip(self.is_first_abandoned.into());
+        let wanted = queued.filter_map(|(_, request)| request.lock.as_ref());
         self.own.on(inode).iter().chain(wanted).any(|lock| lock.inode == inode && is_meant(lock))
+    }
+
+    /// The caller of a request is gone, and will never release a lock that it gets.
+    pub(super) fn abandon(&mut self, op: OpId) {
+        match self.queue.iter().position(|(queued, request)| *queued == op && takes(request)) {
+            Some(0) => self.is_first_abandoned = true,
+            Some(at) => _ = self.queue.remove(at),
+            None => {}
+        }
+    }
+
+    /// What reverts a request that takes a lock. A conversion cannot be reverted safely.
+    fn undo(&self, request: &LockRequest, verdict: LockVerdict) -> Option<LockAction> {
+        match verdict {
+            LockVerdict::Done if !self.own.holds_part_of(&request.lock?) => Some(LockAction::Unlock),
+            LockVerdict::Later if request.action() == LockAction::Wait => Some(LockAction::Cancel),
+            _ => None,
+        }
     }
 
     /// Marks the ledger's records that a request may change: it can end locks that its owner took through other handles.
@@ -174,13 +190,10 @@ impl Core {
             return;
         }
         let Some((op, request)) = self.locks.queue.pop_front() else { return };
+        let is_abandoned = std::mem::take(&mut self.locks.is_first_abandoned);
         if let Ok(answer) = &answer {
-            // Its caller was told of a timeout, and will never release it. A conversion cannot be undone safely.
-            let is_orphan = takes(&request) && answer.verdict() == LockVerdict::Done && !self.operations.contains(op);
-            if is_orphan && !self.locks.holds_part_of(request.lock.unwrap_or_default()) {
-                let unlock =
-                    LockRequest { action: LockAction::Unlock.into(), lock: request.lock, ..LockRequest::default() };
-                self.locks.queue.push_front((op, unlock));
+            if is_abandoned && let Some(action) = self.locks.undo(&request, answer.verdict()) {
+                self.locks.queue.push_front((op, LockRequest { action: action.into(), ..request }));
             }
             self.follow_answer(&request, answer);
         }
@@ -214,7 +227,8 @@ impl Core {
         }
         self.locks.own = LockTable::default();
         self.locks.rights.forget();
-        for (op, request) in std::mem::take(&mut self.locks.queue) {
+        let abandoned_count = std::mem::take(&mut self.locks.is_first_abandoned).into();
+        for (op, request) in std::mem::take(&mut self.locks.queue).into_iter().skip(abandoned_count) {
             self.begin_lock(op, request).unwrap_or_else(|error| self.finish(op, Err(error)));
         }
     }

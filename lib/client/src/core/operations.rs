@@ -88,10 +88,10 @@ impl Core {
             State::Writing(_) => self.admission.dequeue(op),
             // The kernel assumes that the change failed, and keeps its pages.
             State::Settling(inode, _) => self.cache.drop_pages(inode, &mut self.out),
+            State::Locking => self.locks.abandon(op),
             State::Starting
             | State::Opening(..)
             | State::Flushing { .. }
-            | State::Locking
             | State::Changing(_, None)
             | State::Planning { .. }
             | State::Seeking(_) => {}

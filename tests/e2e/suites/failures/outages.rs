@@ -62,6 +62,7 @@ fn a_silent_mount_gives_way_only_where_it_is_needed(_: &mut Room) {
     on(&mut hosts, 1, "mkdir /mnt/second; holdfast mount 10.0.0.1/photos /mnt/second -o credential=second.pem");
     on(&mut hosts, 1, "cd /mnt/second; mkdir kept taken; echo old | tee kept/read > taken/read");
     on(&mut hosts, CLIENT, "remount hard; hold_files /mnt/photos/kept; start_victim /mnt/photos/victim");
+    on(&mut hosts, CLIENT, "start_interrupted_locker /mnt/photos/interrupt");
     on(&mut hosts, CLIENT, "mkdir /mnt/strict; holdfast mount 10.0.0.1/photos /mnt/strict -o strictlocks");
     on(&mut hosts, CLIENT, "hold_files /mnt/strict/taken");
     hosts.type_in(1, "holdfast credential create revoked --volume photos --out revoked.pem");
@@ -77,10 +78,12 @@ fn a_silent_mount_gives_way_only_where_it_is_needed(_: &mut Room) {
     on(&mut hosts, 1, "holdfast credential revoke revoked");
     wait_for_suspensions(&mut hosts, "2");
     on(&mut hosts, CLIENT, "kill_victim");
+    assert_eq!(on(&mut hosts, CLIENT, "resume_holder interrupt"), "interrupted\n");
     on(&mut hosts, 1, "cd /mnt/second; echo new > kept/read; flock -n taken/lock true");
     hosts.set_cuts(&[]);
     assert_eq!(on(&mut hosts, CLIENT, "resume_holder /mnt/photos/kept"), "new removed synced wrote\n");
     assert_eq!(on(&mut hosts, 1, "flock -nE 9 /mnt/second/kept/lock true || echo $?"), "9\n");
+    on(&mut hosts, 1, "await flock -n /mnt/second/interrupt true");
     on(&mut hosts, CLIENT, "ls /mnt/strict/taken; cat /mnt/strict/taken/read");
     for _ in 0..2 {
         hosts.host(CLIENT).refuses("touch /mnt/strict/other", "Read-only file system");

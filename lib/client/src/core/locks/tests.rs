@@ -157,3 +157,16 @@ fn a_lock_that_is_granted_after_its_caller_has_gone_is_released_unless_it_was_he
         assert_eq!(locker.bench.core.locks.all().len(), usize::from(was_held));
     }
 }
+
+#[test]
+fn abandoned_requests_delay_no_close_and_leave_no_lock() {
+    let (bench, handle) = attached(Sabotage::None);
+    let mut locker = Locker { bench, handle };
+    for at in 0..3 {
+        let op = locker.begin(LockAction::Wait, 0, at);
+        locker.bench.abandon(op);
+    }
+    assert!(!locker.bench.core.locks.has(FILE.0, |_| true));
+    let served = Vec::from_iter(std::iter::from_fn(|| locker.serve()).map(|request| request.action()));
+    assert_eq!((served, locker.bench.core.locks.all()), (vec![LockAction::Wait, LockAction::Unlock], vec![]));
+}

@@ -109,6 +109,12 @@ hold_files() {
     await test -e "/run/${1##*/}.ready"
 }
 
+start_interrupted_locker() {
+    touch "$1"
+    python3 "$SCRIPTS/programs.py" interrupt "$1" > /run/interrupt.out 2>&1 &
+    await test -e /run/interrupt.ready
+}
+
 resume_holder() {
     touch "/run/${1##*/}.go"
     await test -s "/run/${1##*/}.out"

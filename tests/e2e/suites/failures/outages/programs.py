@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+import signal
 import sqlite3
 import sys
 import time
@@ -20,7 +21,7 @@ def sqlite(path):
 def hold(directory):
     """Holds a lock, a removed file, a cached file and a file that it writes, and uses them when it is told to."""
     os.chdir(directory)
-    signal = Path("/run", Path(directory).name)
+    marker = Path("/run", Path(directory).name)
     Path("removed").write_text("removed")
     lock, log = (os.open(name, os.O_CREAT | os.O_WRONLY) for name in ("lock", "log"))
     removed = os.open("removed", os.O_RDONLY)
@@ -28,8 +29,8 @@ def hold(directory):
     os.unlink("removed")
     assert Path("read").read_text() == "old\n"
     os.write(log, b"synced")
-    signal.with_suffix(".ready").touch()
-    while not signal.with_suffix(".go").exists():
+    marker.with_suffix(".ready").touch()
+    while not marker.with_suffix(".go").exists():
         time.sleep(0.05)
     os.fsync(log)
     os.write(lock, b"wrote")
@@ -38,4 +39,23 @@ def hold(directory):
     time.sleep(600)
 
 
-{"sqlite": sqlite, "hold": hold}[sys.argv[1]](sys.argv[2])
+def interrupt(path):
+    """Locks a file when it is told to, in a child that is killed and in a wait that a timer ends."""
+    reader = os.open(path, os.O_RDONLY)
+    Path("/run/interrupt.ready").touch()
+    while not Path("/run/interrupt.go").exists():
+        time.sleep(0.05)
+    if (child := os.fork()) == 0:
+        signal.alarm(1)
+        fcntl.lockf(reader, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == -signal.SIGALRM
+    signal.signal(signal.SIGALRM, signal.default_int_handler)
+    signal.alarm(1)
+    try:
+        fcntl.flock(reader, fcntl.LOCK_EX)
+    except KeyboardInterrupt:
+        print("interrupted", flush=True)
+    time.sleep(600)
+
+
+{"sqlite": sqlite, "hold": hold, "interrupt": interrupt}[sys.argv[1]](sys.argv[2])

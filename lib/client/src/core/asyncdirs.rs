@@ -34,8 +34,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct AsyncDirs {
     /// The mount wants it, and the table takes batches.
     is_on: bool,
-    /// The table takes deferred links, truncations, copies and extended attributes.
-    takes_all_kinds: bool,
     /// Reserved inode numbers. Nothing is deferred without one.
     inodes: Range<u64>,
     commit_points: CommitPoints,
@@ -63,7 +61,6 @@ impl AsyncDirs {
     pub(super) fn follow(&mut self, response: &ReadResponse, settings: &Settings) {
         let is_possible = if settings.squashes_root { response.takes_ordered_batches } else { response.takes_batches };
         self.is_on |= is_possible && settings.async_directories;
-        self.takes_all_kinds = response.takes_ordered_batches;
     }
 
     pub(super) fn was_overwritten(&self, inode: InodeId) -> bool {
@@ -133,6 +130,7 @@ impl Core {
 
     /// Makes a caller's change: from memory if possible, after one attempt to acquire the rights, or else by a request.
     pub(super) fn submit(&mut self, op: OpId, change: Op, asker: Asker) {
+        self.forget_payers(&change);
         if !self.asyncdirs.is_on {
             return self.send_now(op, change, asker);
         }

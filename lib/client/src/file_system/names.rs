@@ -219,7 +219,7 @@ impl FileSystem {
         Ok(())
     }
 
-    /// The file of one name, if its data must be committed first because there is something under the other.
+    /// The file of one name, if its data must be committed before it gets the other.
     async fn insecure_file(&self, from: (InodeId, &[u8]), to: (InodeId, &[u8])) -> Result<Option<InodeId>, Error> {
         if !self.mounted.shell.with(|core, _| core.holds_back()) {
             return Ok(None);
@@ -230,7 +230,11 @@ impl FileSystem {
             found => found.map(|found| Some(found.inode)),
         };
         let moved = find(from).await?.filter(|inode| self.mounted.shell.with(|core, _| core.files.is_insecure(*inode)));
-        Ok(if moved.is_some() && find(to).await?.is_some() { moved } else { None })
+        let Some(moved) = moved else { return Ok(None) };
+        // git deletes the loose references once it has renamed `packed-refs.new`, and cannot read an empty reference.
+        let is_commit = from.1.ends_with(b".lock") || from.1.ends_with(b".new");
+        let needs_data = is_commit || self.mounted.shell.with(|core, _| core.may_cross_quotas(from.0, to.0));
+        Ok((needs_data || find(to).await?.is_some()).then_some(moved))
     }
 
     /// Up to `max_entries` entries behind the cookie (0: from the start).

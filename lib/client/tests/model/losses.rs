@@ -134,3 +134,19 @@ fn later_workers_know_which_writes_to_refuse() {
         write(&third, untold, 0, "x").await.unwrap_err();
     });
 }
+
+#[test]
+fn a_file_that_git_commits_by_a_rename_to_a_new_name_survives_a_crash() {
+    for name in ["packed-refs.new", "main.lock"] {
+        in_virtual_time(async {
+            let cluster = Cluster::new(3, 0);
+            let (fs, mut ledger) = kept(&cluster).await;
+            let (inode, handle) = create(&fs, name).await;
+            write(&fs, handle, 0, "refs").await.unwrap();
+            fs.release(handle).await.unwrap();
+            fs.rename(InodeId::ROOT, name.as_bytes(), InodeId::ROOT, b"first", RenameMode::Replace).await.unwrap();
+            let fs = crash(&cluster, &fs, &mut ledger).await;
+            assert_eq!(read(&fs, fs.open(inode, READ).await.unwrap()).await, b"refs");
+        });
+    }
+}

@@ -21,7 +21,7 @@ impl Core {
         let mut joined = match change {
             Op::Create(_) | Op::Unlink(_) | Op::Rename(_) | Op::SetAcl(_) => None,
             Op::SetAttr(SetAttr { size_bytes: None, .. }) => None,
-            _ if !dirs.takes_all_kinds => return Err(Obstacle::Unsuitable),
+            _ if !self.writeback.inlining.takes_ordered => return Err(Obstacle::Unsuitable),
             Op::Link(op) => joins(op.inode).then_some(op.inode),
             Op::SetAttr(op) if self.is_empty_and_unsent(op.inode) => Some(op.inode),
             Op::SetAttr(op) => require(self.begins_overwrite(op)).map(|()| None)?,

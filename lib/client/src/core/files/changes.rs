@@ -92,7 +92,8 @@ impl Core {
     fn may_overtake(&self, inode: InodeId, change: &mutation::Op) -> bool {
         let mutation::Op::SetAttr(set) = change else { return false };
         let is_new = self.cache.last_attributes(inode).is_some_and(|attr| attr.size_bytes == 0);
-        is_new && set.size_bytes.is_none() && set.mode.unwrap_or(0) & SUID_SGID == 0 && self.outlasts_close(inode)
+        let is_harmless = set.size_bytes.is_none() && set.mode.unwrap_or(0) & SUID_SGID == 0;
+        is_new && is_harmless && !self.may_change_quotas(set) && self.outlasts_close(inode)
     }
 
     /// Changes the inode when no other change or commit of it is under way (R8, R9).

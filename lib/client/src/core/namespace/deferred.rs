@@ -4,6 +4,7 @@
 
 use super::{Cache, Facts, Names};
 use crate::core::Moment;
+use bytes::Bytes;
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::meta::{Attr, DirectoryEntry, Kind, QuotaScope, ReadResponse, Xattr};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -80,8 +81,13 @@ impl Cache {
     }
 
     /// The quotas above an inode, as of the barrier that this names.
-    pub(crate) fn scope_of(&self, inode: InodeId) -> Option<&QuotaScope> {
+    fn scope_of(&self, inode: InodeId) -> Option<&QuotaScope> {
         self.leases.get(&inode)?.facts.as_ref()?.scope.as_deref()
+    }
+
+    /// The payer of new files in a directory, if its lease names one under this barrier.
+    pub(crate) fn payer_below(&self, directory: InodeId, barrier: u64) -> Option<&Bytes> {
+        self.scope_of(directory).filter(|scope| scope.barrier >= barrier)?.payer.as_ref()
     }
 
     pub(crate) fn set_name_ahead(&mut self, directory: InodeId, entry: &DirectoryEntry) {

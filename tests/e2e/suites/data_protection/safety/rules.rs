@@ -16,6 +16,7 @@ use super::Volume;
 
 pub(super) const CLAIMS: &[Claim] = &claims![
     120 => two_mounts_that_fill_a_quota_lose_no_accepted_write,
+    90 => unflushed_files_that_are_moved_or_given_away_do_not_exceed_a_quota,
     90 => quotas_count_existing_files_nest_and_show_in_df,
     120 => a_change_of_mode_under_running_writers_loses_no_accepted_write,
     60 => each_mode_refuses_what_it_forbids,
@@ -75,6 +76,27 @@ fn two_mounts_that_fill_a_quota_lose_no_accepted_write(room: &mut Room) {
     volume.ok("head -c 2M /dev/zero > b/outside; rm -r a/d/*");
     volume.wait_for("quota list filled", ".[0] | .used_bytes == 0 and .used_inodes == 0");
     volume.ok("head -c 8M /dev/zero > b/d/again");
+    volume.unmount();
+}
+
+fn unflushed_files_that_are_moved_or_given_away_do_not_exceed_a_quota(room: &mut Room) {
+    let mut volume = Volume::new(room, "moved");
+    let fill = "head -c 20K /dev/zero";
+    let steps = [
+        format!("{fill} > new; mv new $place/$n"),
+        format!("{{ mv new $place/$n; {fill}; }} > new"),
+        format!("{fill} > $place.$n; chown $user $place.$n"),
+    ];
+    for (number, step) in steps.iter().enumerate() {
+        for (mount, user) in [("a", 100 + number), ("b", 200 + number)] {
+            let owner = if step.contains("chown") { format!("moved --user {user}") } else { format!("moved/{user}") };
+            volume.ok(&format!("mkdir {mount}/{user}; holdfast quota set {owner} --size 100K"));
+            let steps = format!("cd {mount}; place={user}; user={user}; for n in $(seq 6); do {step} || exit; done");
+            volume.fails(&steps, EXCEEDED);
+            volume.ok(&format!("holdfast sync {mount}/"));
+        }
+    }
+    assert_eq!(volume.query("quota list moved", "map(.used_bytes) | max"), (100 << 10).to_string());
     volume.unmount();
 }
 

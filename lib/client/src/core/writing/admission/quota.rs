@@ -8,7 +8,7 @@ use crate::core::{Asker, Core, MutateResult, OpId, PendingWrite, ReadResult, mis
 use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{FileOffset, InodeId};
-use holdfast_proto::meta::{Code, ReadResponse, ReserveQuota, StatFs, mutation, read_request};
+use holdfast_proto::meta::{Attr, Code, ReadResponse, ReserveQuota, SetAttr, StatFs, mutation, read_request};
 use std::time::Duration;
 
 /// A file may have been moved, or have a new owner.
@@ -39,10 +39,38 @@ impl Core {
     pub(in crate::core) fn inherit_payer(&mut self, id: InodeId) {
         let rules = self.rules.current();
         if let Some(file) = self.files.inode(id).filter(|it| rules.has_only_directory_quotas && it.is_new())
-            && let Some(scope) = file.name.as_ref().and_then(|name| self.cache.scope_of(name.parent))
-            && let Some(payer) = scope.payer.clone().filter(|_| scope.barrier >= rules.barrier)
+            && let Some(payer) = file.name.as_ref().and_then(|name| self.cache.payer_below(name.parent, rules.barrier))
         {
-            file.payer.told = Some((payer, rules.barrier, self.now + PAYER_VALIDITY));
+            file.payer.told = Some((payer.clone(), rules.barrier, self.now + PAYER_VALIDITY));
+        }
+    }
+
+    /// Whether a file that moves between two directories may come under other quotas. The table must then see its data, or
+    /// repeated moves would exceed a limit without bound.
+    pub(crate) fn may_cross_quotas(&self, from: InodeId, to: InodeId) -> bool {
+        let rules = self.rules.current();
+        let payer = |directory| self.cache.payer_below(directory, rules.barrier);
+        rules.has_quotas && from != to && (payer(from).is_none() || payer(from) != payer(to))
+    }
+
+    /// The same for a change of the owner or the group.
+    pub(in crate::core) fn may_change_quotas(&self, set: &SetAttr) -> bool {
+        let rules = self.rules.current();
+        let keeps = |attr: Attr| set.uid.is_none_or(|it| it == attr.uid) && set.gid.is_none_or(|it| it == attr.gid);
+        rules.has_quotas
+            && !rules.has_only_directory_quotas
+            && !self.cache.last_attributes(InodeId(set.inode)).is_some_and(keeps)
+    }
+
+    /// Writes after a change that moves a file to other quotas ask for its payer again.
+    pub(in crate::core) fn forget_payers(&mut self, change: &mutation::Op) {
+        let is_moved = match change {
+            mutation::Op::Rename(op) => self.may_cross_quotas(InodeId(op.parent), InodeId(op.new_parent)),
+            mutation::Op::SetAttr(op) => op.uid.or(op.gid).is_some() && self.may_change_quotas(op),
+            _ => false,
+        };
+        if is_moved {
+            self.files.inodes().for_each(|file| file.payer.told = None);
         }
     }
 

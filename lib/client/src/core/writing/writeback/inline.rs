@@ -23,8 +23,8 @@ pub(crate) struct Inlining {
     pub(in crate::core::writing) is_on: bool,
     /// A file's first sync may go inline too, and in the batch that creates the file.
     pub(super) takes_first_syncs: bool,
-    /// A write may have several extents, and be followed by a rename.
-    pub(super) takes_ordered: bool,
+    /// A write may have several extents, and be followed by a rename. Its batch may have links, truncations, copies and extended attributes.
+    pub(in crate::core) takes_ordered: bool,
     paused_until: Moment,
     crowded_until: Moment,
     pub(super) bases: Bases,

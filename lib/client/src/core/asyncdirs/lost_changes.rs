@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::core::formats::records::Flags;
 use crate::core::{Key, OpId};
-use holdfast_common::{InodeId, OrderedMap};
+use holdfast_common::{InodeId, OrderedSet};
 
 /// Inodes that are remembered for lost changes: as many as two full journals can have.
 const LOST_MAX: usize = 1 << 14;
@@ -12,8 +12,9 @@ const LOST_MAX: usize = 1 << 14;
 #[derive(Debug, Default)]
 pub(crate) struct LostChanges {
     is_unreported: bool,
-    /// Each with whether a change of it, or the fsync of any of them, has failed for the loss.
-    inodes: OrderedMap<InodeId, bool>,
+    inodes: OrderedSet<InodeId>,
+    /// Those of them for which neither a change, nor the fsync of any of them, has failed.
+    unheard: OrderedSet<InodeId>,
     /// The newest operation that was under way at the last loss. It and all before it may depend on what was lost.
     last_op: Option<OpId>,
     /// Keys of the ledger whose records this step may have changed.
@@ -22,11 +23,9 @@ pub(crate) struct LostChanges {
 
 impl LostChanges {
     pub(crate) fn report(&mut self, op: OpId, inode: Option<InodeId>) -> Result<(), Error> {
-        let is_hit = inode.is_some_and(|inode| self.inodes.remove(&inode).is_some());
+        let is_hit = inode.is_some_and(|inode| self.inodes.remove(&inode));
         if is_hit {
-            let unheard =
-                self.inodes.iter_mut().filter_map(|(id, is_heard)| (!std::mem::replace(is_heard, true)).then_some(*id));
-            self.touched.extend(unheard.chain(inode).map(Key::Inode));
+            self.touched.extend(std::mem::take(&mut self.unheard).into_iter().chain(inode).map(Key::Inode));
         }
         self.touched.extend(self.is_unreported.then_some(Key::Mount));
         if std::mem::take(&mut self.is_unreported) || is_hit || Some(op) <= self.last_op {
@@ -49,13 +48,13 @@ impl LostChanges {
 
     /// Whether an inode has lost a change, and no call has failed for that yet. The caller must fail then.
     pub(crate) fn hear(&mut self, inode: InodeId) -> bool {
-        let is_news = self.inodes.get_mut(&inode).is_some_and(|heard| !std::mem::replace(heard, true));
+        let is_news = self.unheard.remove(&inode);
         self.touched.extend(is_news.then_some(Key::Inode(inode)));
         is_news
     }
 
     pub(crate) fn has_unheard(&self) -> bool {
-        self.inodes.values().any(|is_heard| !is_heard)
+        !self.unheard.is_empty()
     }
 
     /// Whether [`Self::refuses`] might fail this operation.
@@ -64,7 +63,7 @@ impl LostChanges {
     }
 
     pub(crate) fn inodes(&self) -> impl Iterator<Item = InodeId> {
-        self.inodes.keys().copied()
+        self.inodes.iter().copied()
     }
 
     pub(crate) fn mount_flags(&self) -> Flags {
@@ -72,9 +71,8 @@ impl LostChanges {
     }
 
     pub(crate) fn inode_flags(&self, id: InodeId) -> Flags {
-        self.inodes
-            .get(&id)
-            .map_or(Flags::empty(), |is_heard| Flags::CHANGES_LOST | Flags::CHANGE_LOSS_HEARD.when(*is_heard))
+        (Flags::CHANGES_LOST | Flags::CHANGE_LOSS_HEARD.when(!self.unheard.contains(&id)))
+            .when(self.inodes.contains(&id))
     }
 
     pub(crate) fn restore_mount(&mut self, flags: Flags) {
@@ -87,9 +85,11 @@ impl LostChanges {
     pub(crate) fn restore_inode(&mut self, id: InodeId, flags: Flags) {
         if flags.contains(Flags::DEFERRED) {
             self.restore_mount(Flags::CHANGES_LOST | Flags::REPORTED);
-            self.inodes.insert(id, false);
-        } else if flags.contains(Flags::CHANGES_LOST) {
-            self.inodes.insert(id, flags.contains(Flags::CHANGE_LOSS_HEARD));
+        }
+        if flags.intersects(Flags::DEFERRED | Flags::CHANGES_LOST) {
+            self.inodes.insert(id);
+            self.unheard
+                .extend((flags.contains(Flags::DEFERRED) || !flags.contains(Flags::CHANGE_LOSS_HEARD)).then_some(id));
         }
     }
 
@@ -97,9 +97,13 @@ impl LostChanges {
     pub(super) fn add(&mut self, inodes: &[InodeId], last_op: OpId) {
         (self.is_unreported, self.last_op) = (true, Some(last_op));
         self.touched.extend(inodes.iter().copied().map(Key::Inode).chain([Key::Mount]));
-        self.inodes.extend(inodes.iter().map(|inode| (*inode, false)));
-        while self.inodes.len() > LOST_MAX {
-            self.touched.extend(self.inodes.pop_first().map(|(inode, _)| Key::Inode(inode)));
+        self.inodes.extend(inodes.iter().copied());
+        self.unheard.extend(inodes.iter().copied());
+        while self.inodes.len() > LOST_MAX
+            && let Some(inode) = self.inodes.pop_first()
+        {
+            self.unheard.remove(&inode);
+            self.touched.push(Key::Inode(inode));
         }
     }
 }

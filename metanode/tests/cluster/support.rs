@@ -329,6 +329,7 @@ impl MetaClient {
             caches: false,
             list_after: None,
             prefetch: None,
+            lists_only_names: false,
             knows_inline: true,
             knows_sealed: true,
             volume: VOLUME,

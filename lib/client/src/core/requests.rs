@@ -298,6 +298,7 @@ impl<A> Requests<A> {
                 caches: self.caches,
                 list_after: extras.as_ref().and_then(|it| it.list_after),
                 prefetch: extras.as_ref().and_then(|it| it.prefetch.clone()),
+                lists_only_names: extras.as_ref().is_some_and(|it| it.lists_only_names),
                 knows_inline: true,
                 knows_sealed: true,
                 unreached_replicas,

@@ -36,12 +36,14 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         }
         let lists = matches!(request.op, Some(Op::ReadDirectory(_)))
             || !self.all.directories.is_changing(session, inode, self.now_ms);
+        let lists_only_names = request.lists_only_names && name.is_some();
         if let Some(after) = request.list_after.filter(|_| lists && grant.attr.is_some()) {
-            self.add_page(session, &mut grant, after, listed_max(request));
+            self.add_page(session, &mut grant, after, if lists_only_names { usize::MAX } else { listed_max(request) });
         }
-        let prefetch = request.prefetch.as_deref().filter(|_| grant.listed_through == u64::MAX);
+        let unleased_count = if lists_only_names { grant.names.len() } else { 0 };
+        let prefetch = request.prefetch.as_deref().filter(|_| grant.listed_through == u64::MAX && !lists_only_names);
         grant.names.extend(name.map(|name| shown.entry(self.table.entry(shown.inode, name))));
-        let named = grant.names.iter().filter(|entry| entry.inode != 0);
+        let named = grant.names[unleased_count..].iter().filter(|entry| entry.inode != 0);
         grants.grants.extend(named.map(|entry| self.grant(session, InodeId(entry.inode), Rights::empty())));
         grants.grants.push(grant);
         if let Some(prefetch) = prefetch {

@@ -20,8 +20,8 @@ use holdfast_common::limits::{LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_common::test_size::short_or_long;
 use holdfast_proto::lease::{Attach, Kept, Lock, LockAction, LockRequest, LockVerdict, Watch};
 use holdfast_proto::meta::{
-    Code, GetAttr, Grants, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadDirectory, ReadRequest, SetAttr,
-    mutation, read_request,
+    Code, GetAttr, Grants, Lookup, MutateRequest, Open, OpenSession, RaiseFeatureLevel, ReadDirectory, ReadRequest,
+    SetAttr, mutation, read_request,
 };
 use holdfast_table::FEATURE_LEVEL;
 
@@ -358,4 +358,17 @@ fn fill_the_table<const SESSIONS: usize>() {
     assert_eq!(rig.attendance.leases.leases.count(), limit.0);
     rig.view().leases(|leases| leases.tidy());
     assert!(obey(&mut rig, sessions[0]).contains(&RecallKind::Unused));
+}
+
+#[test]
+fn a_page_of_only_names_is_longer_and_leases_only_the_name_that_was_looked_up() {
+    let (mut rig, [session]) = with_sessions();
+    (0..=LISTED_MAX).for_each(|name| drop(rig.mutate(session, create(name.to_string().leak().as_bytes(), false))));
+    let op = Some(read_request::Op::Lookup(Lookup { parent: 1, name: "7".into() }));
+    let request = ReadRequest { incarnation: 1, session, op, caches: true, ..ReadRequest::default() };
+    let request = ReadRequest { list_after: Some(0), lists_only_names: true, ..request };
+    let answer = reading::attempt(&mut rig.view(), &request, Default::default(), Ok(()), Waited::default()).unwrap();
+    let [file, directory] = &answer.grants.unwrap().grants[..] else { panic!("other inodes are leased") };
+    assert_eq!(file.inode, answer.attr.unwrap().inode);
+    assert_eq!((directory.listed_through, directory.names.len()), (u64::MAX, LISTED_MAX + 2));
 }

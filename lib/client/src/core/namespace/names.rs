@@ -188,7 +188,12 @@ impl Names {
         (self.evicted_count == 0).then_some(if self.by_cookie.len() <= LISTED_MAX { 0 } else { entry.cookie })
     }
 
-    /// The same for an unknown name. The first one brings none: most directories are only walked through.
+    /// Whether the lookup of this name is likely to precede its creation. Further ones need all names, but not their inodes.
+    pub(super) fn is_being_filled(&self, name: &[u8]) -> bool {
+        self.is_written && !self.is_followed && !self.entries.contains_key(name)
+    }
+
+    /// [`Self::page_for_lookup`] of an unknown name. The first one brings none: most directories are only walked through.
     fn wanted_after(&self) -> Option<u64> {
         let is_wanted = self.is_followed
             || (self.is_written && !self.has_overflowed)

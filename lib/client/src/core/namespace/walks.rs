@@ -186,7 +186,9 @@ impl Core {
         let prefetch = if step != Step::Lookup || is_unknown { self.prefetch_for(directory, step) } else { None };
         // In a walk, the first lookup in a directory is not the last.
         let list_after = list_after.or((step == Step::Lookup && prefetch.is_some()).then_some(0));
-        Some(Extras { list_after, prefetch })
+        let lists_only_names = matches!(question, read_request::Op::Lookup(op)
+            if prefetch.is_none() && self.cache.names(directory).is_some_and(|names| names.is_being_filled(&op.name)));
+        Some(Extras { list_after, lists_only_names, prefetch })
     }
 
     fn prefetch_for(&mut self, directory: InodeId, step: Step) -> Option<Box<Prefetch>> {
@@ -224,6 +226,7 @@ impl Core {
 #[derive(Clone, Debug)]
 pub(crate) struct Extras {
     pub(crate) list_after: Option<u64>,
+    pub(crate) lists_only_names: bool,
     pub(crate) prefetch: Option<Box<Prefetch>>,
 }
 

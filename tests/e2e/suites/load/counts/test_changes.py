@@ -116,7 +116,7 @@ def test_creates_below_a_default_acl_are_batched_and_inherit_as_synchronous_ones
 def test_creates_in_a_large_unlisted_directory_are_batched(mount):
     with mount("asyncdirs") as it:
         it.shell("seq -f old%g 5000 | xargs touch")
-    with mount("asyncdirs") as it, it.at_most(BATCHED):
+    with mount("asyncdirs") as it, it.at_most(15):
         write_all(it.path)
     assert_written(mount)
 

@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let secrets = [
         ".holdfast.security.AccessKey",
         ".holdfast.security.AuthorityKey",
+        ".holdfast.security.Definition",
         ".holdfast.security.EnrollRequest",
         ".holdfast.storage.Secret",
     ];
@@ -38,6 +39,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.control.HeartbeatResponse.witness")
         .boxed(".holdfast.control.RegisterRequest.witness")
         .boxed(".holdfast.cluster.ClusterCommand.op.reconcile")
+        .boxed(".holdfast.security.Command.change.define")
         .boxed(".holdfast.meta.ChunkRecord.encoding")
         .boxed(".holdfast.data.RepackRequest.rewrite")
         .boxed(".holdfast.data.RepackResponse.header")

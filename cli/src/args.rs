@@ -37,6 +37,8 @@ use crate::deployment::setup::SetupArgs;
 use crate::gateways::blob::BlobArgs;
 #[cfg(feature = "kubernetes")]
 use crate::gateways::csi::CsiArgs;
+#[cfg(feature = "s3")]
+use crate::gateways::iam::IamCommand;
 #[cfg(feature = "nbd")]
 use crate::gateways::image::ImageCommand;
 #[cfg(feature = "nbd")]
@@ -195,6 +197,9 @@ pub(crate) enum Command {
     /// Serve volumes as S3 buckets; manage access keys
     #[cfg(feature = "s3")]
     S3(Administer<S3Command>),
+    /// Manage the policies, groups, roles and OIDC issuers of S3
+    #[cfg(feature = "s3")]
+    Iam(Administer<IamCommand>),
     /// Store, read or delete blobs
     Blob(BlobArgs),
     /// Manage disk images

@@ -155,6 +155,8 @@ fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
         Command::Console(args) => block_on(monitoring::console::run(args)),
         #[cfg(feature = "s3")]
         Command::S3(args) => block_on(gateways::s3::run(args)),
+        #[cfg(feature = "s3")]
+        Command::Iam(args) => block_on(gateways::iam::run(args)),
         Command::Blob(args) => block_on(gateways::blob::run(args)),
         #[cfg(feature = "nbd")]
         Command::Image(args) => block_on(gateways::image::run(args)),

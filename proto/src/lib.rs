@@ -27,6 +27,7 @@ pub mod bucket;
 mod claims;
 pub mod classes;
 mod deduplication;
+pub mod definitions;
 mod disks;
 pub mod duties;
 pub mod effects;

@@ -69,6 +69,8 @@ pub enum SecurityRequest {
     CreateKey(security::AccessKey),
     RevokeKey(security::RevokeKeyRequest),
     ListKeys(security::ListKeysRequest),
+    Define(Box<security::Definition>),
+    Undefine(security::UndefineRequest),
     GetVolumeKey(security::VolumeKeyRequest),
     ReloadMasterKeys(security::ReloadMasterKeysRequest),
     Rewrap(security::RewrapRequest),

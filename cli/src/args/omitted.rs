@@ -4,10 +4,11 @@ use anyhow::Error;
 use clap::{Arg, ArgMatches, Command};
 use holdfast_host::features::{BACKUP, CONSOLE, Feature, KUBERNETES, NBD, REPLICATION, S3};
 
-const OPTIONAL: [(&str, Feature); 8] = [
+const OPTIONAL: [(&str, Feature); 9] = [
     ("backup", BACKUP),
     ("console", CONSOLE),
     ("csi", KUBERNETES),
+    ("iam", S3),
     ("image", NBD),
     ("nbd", NBD),
     ("pod", KUBERNETES),

@@ -23,7 +23,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
             "watch",
         ],
     ),
-    ("Gateway", &["s3", "blob", "nbd", "image", "csi"]),
+    ("Gateway", &["s3", "iam", "blob", "nbd", "image", "csi"]),
     ("Deployment", &["plan", "install", "setup", "format", "serve", "pod"]),
     ("Security", &["security", "credential", "key", "audit"]),
     ("Monitoring", &["status", "ping", "console", "stats", "profile", "bench", "info", "blockgroup", "debug"]),

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::s3_import;
 use super::s3_probe::{self, ProbeArgs};
-use crate::common::admin::{AdminArgs, Administer, print, print_all, print_only_copy, volmgr_address};
+use crate::common::admin::{AdminArgs, Administer, cell, print, print_all, print_only_copy, volmgr_address};
 use crate::common::keys::{environment_of, json_of, json_with_secret};
 use crate::common::output::listing;
 
@@ -60,14 +60,14 @@ pub(crate) enum KeyCommand {
     Create {
         /// Name of the key, by which bucket policies and events refer to it
         name: String,
-        /// Volumes that it may create and use: a name, a prefix followed by '*', or '*'
-        #[arg(long, value_name = "PATTERN")]
-        buckets: String,
-        /// Allow no changes
-        #[arg(long)]
+        /// Volumes that it may create and use: a name, a prefix followed by '*', or '*' [default: only what policies allow]
+        #[arg(long, value_name = "PATTERN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        buckets: Option<String>,
+        /// Allow no changes in these volumes
+        #[arg(long, requires = "buckets")]
         read_only: bool,
         /// Allow it to override Object Lock retention in governance mode
-        #[arg(long, conflicts_with = "read_only")]
+        #[arg(long, conflicts_with = "read_only", requires = "buckets")]
         bypass_governance: bool,
         /// Take access_key_id and secret_access_key from this TOML file; repeating the command succeeds
         #[arg(long, value_name = "FILE")]
@@ -104,7 +104,7 @@ async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
         KeyCommand::Create { name, buckets, read_only, bypass_governance, key_file, from_env } => {
             let rights = AccessKey {
                 name: name.clone(),
-                buckets,
+                buckets: buckets.unwrap_or_default(),
                 read_only,
                 bypasses_governance: bypass_governance,
                 ..AccessKey::default()
@@ -123,7 +123,13 @@ async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
             let mut keys = admin.keys(false).await?.keys;
             keys.sort_by(|a, b| a.name.cmp(&b.name));
             let row = |it: &AccessKey| {
-                vec![it.name.clone(), it.id.clone(), it.buckets.clone(), access_of(it).into(), show_time(it.created_s)]
+                vec![
+                    it.name.clone(),
+                    it.id.clone(),
+                    cell(Some(&it.buckets).filter(|it| !it.is_empty())),
+                    access_of(it).into(),
+                    show_time(it.created_s),
+                ]
             };
             print_all(
                 args.json,
@@ -162,6 +168,7 @@ async fn create_chosen(admin: &Admin, setup: &S3Setup, rights: AccessKey, json: 
 
 fn access_of(key: &AccessKey) -> &'static str {
     match (key.read_only, key.bypasses_governance) {
+        _ if key.buckets.is_empty() => "policies",
         (true, _) => "read-only",
         (false, false) => "read-write",
         (false, true) => "read-write,bypass-governance",

@@ -1,14 +1,12 @@
-//! Who may do what. A key has its rights on the buckets that it matches; a policy can deny them, and allow more to anyone.
+//! The permissions that a request needs. `iam` decides each, from the facts that are gathered here.
 
-mod facts;
+pub(crate) mod facts;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use holdfast_proto::object::{Lock, Tag};
-use holdfast_proto::pattern_covers;
-use holdfast_proto::security::AccessKey;
 use hyper::{HeaderMap, Uri};
 use s3s::{S3ErrorCode, s3_error};
 
@@ -16,9 +14,10 @@ use crate::auth::Identity;
 use crate::error::{Result, require};
 use crate::gateway::Gateway;
 use crate::guard::parameter;
+use crate::iam::{Attempt, Ground, Principal};
 use crate::operation::continues_upload;
 use crate::settings::policy::Policy;
-use crate::settings::policy::actions::{VERSIONED, has_key, is_exempt};
+use crate::settings::policy::actions::{VERSIONED, has_key};
 use crate::settings::policy::conditions::{
     CREATION_FACTS, DEFERRED, EXISTING_TAGS, Facts, LOCK_FACTS, REQUEST_TAGS, VERSION_ID,
 };
@@ -27,7 +26,7 @@ use crate::store::{Bucket, Entry};
 /// The sender of a request.
 #[derive(Clone)]
 pub(crate) struct Caller {
-    pub(crate) key: Option<Arc<AccessKey>>,
+    pub(crate) principal: Arc<Principal>,
     facts: Facts<'static>,
     /// The ID of the upload that the request continues.
     upload: Option<String>,
@@ -40,15 +39,16 @@ pub(crate) fn for_version(action: &'static str, has_version: bool) -> &'static s
 
 impl Caller {
     pub(crate) fn new(
-        Identity { key, proof }: Identity,
+        Identity { principal, proof }: Identity,
         (address, has_tls): (IpAddr, bool),
         operation: &str,
         uri: &Uri,
         headers: &HeaderMap,
     ) -> Self {
-        let (user, time) = (key.as_ref().map(|key| key.name.as_str()), SystemTime::now());
-        let facts = facts::Request { user, proof, address, has_tls, time, operation, uri, headers }.facts();
-        Self { key, facts, upload: parameter(uri, "uploadId").filter(|_| continues_upload(operation)) }
+        let time = SystemTime::now();
+        let facts =
+            facts::Request { principal: &principal, proof, address, has_tls, time, operation, uri, headers }.facts();
+        Self { principal, facts, upload: parameter(uri, "uploadId").filter(|_| continues_upload(operation)) }
     }
 
     /// Supplies the facts that were deferred.
@@ -99,15 +99,15 @@ impl Caller {
         facts.map(|(key, value)| Tag { key: (*key).to_owned(), value: value.clone() }).collect()
     }
 
-    /// Adds the facts of the stored object or upload. `None` if there is none, or if the policy does not read them.
+    /// Adds the facts of the stored object or upload. `None` if there is none, or if no policy reads them.
     async fn with_stored_facts(&self, action: &str, bucket: &Bucket, key: &str) -> Result<Option<Self>> {
         let settings = bucket.known_settings();
-        if settings.policy.reads(&[EXISTING_TAGS]) && has_key(action, EXISTING_TAGS) {
+        let reads = |facts| self.principal.reads(&settings.policy, facts);
+        if reads(&[EXISTING_TAGS]) && has_key(action, EXISTING_TAGS) {
             let found = Box::pin(bucket.find(key, self.facts.get(VERSION_ID).map(String::as_str))).await?;
             return Ok(found.map(|entry| self.with_tags_of(&entry)));
         }
-        let Some(id) = self.upload.as_ref().filter(|_| action == "PutObject" && settings.policy.reads(CREATION_FACTS))
-        else {
+        let Some(id) = self.upload.as_ref().filter(|_| action == "PutObject" && reads(CREATION_FACTS)) else {
             return Ok(None);
         };
         let stored = match Box::pin(bucket.upload(key, id)).await {
@@ -126,21 +126,22 @@ impl Caller {
         caller
     }
 
-    /// Empty if it is anonymous.
-    pub(crate) fn name(&self) -> &str {
-        self.key.as_ref().map_or("", |key| &key.name)
+    fn attempt<'a>(&'a self, action: &'a str, resource: &'a str) -> Attempt<'a> {
+        Attempt { action, resource, facts: &self.facts }
     }
 
-    pub(crate) fn owns(&self, bucket: &str, action: &str) -> bool {
-        let reads = action.starts_with("Get") || action.starts_with("List");
-        self.key.as_ref().is_some_and(|key| pattern_covers(&key.buckets, bucket) && (reads || !key.read_only))
+    /// Whether `ListBuckets` shows all buckets. Otherwise it shows those that the caller may list.
+    pub(crate) fn lists_all_buckets(&self) -> Result<bool> {
+        let (allows, ground) = self.principal.judge(&Policy::default(), self.attempt("ListAllMyBuckets", ""));
+        let is_denied = !allows && !matches!(ground, Ground::Nothing | Ground::OutsideSessionPolicy);
+        require!(!is_denied && !self.principal.is_anonymous(), AccessDenied);
+        Ok(allows && ground != Ground::Key)
     }
 
     pub(crate) fn permit(&self, policy: &Policy, action: &str, bucket: &str, key: Option<&str>) -> Result<()> {
-        let (owns, resource) =
-            (self.owns(bucket, action), key.map_or_else(|| bucket.to_owned(), |key| format!("{bucket}/{key}")));
-        let decided = policy.decide(self.name(), action, &resource, &self.facts).filter(|_| !is_exempt(action));
-        require!(decided.unwrap_or(owns), AccessDenied, "Access denied for s3:{}.", action);
+        let resource = key.map_or_else(|| bucket.to_owned(), |key| format!("{bucket}/{key}"));
+        let (allows, _) = self.principal.judge(policy, self.attempt(action, &resource));
+        require!(allows, AccessDenied, "Access denied for s3:{}.", action);
         Ok(())
     }
 
@@ -159,7 +160,8 @@ impl Caller {
 
     /// For the version that is actually used, which may have replaced the one that was admitted.
     pub(crate) fn permit_entry(&self, action: &'static str, bucket: &Bucket, entry: &Entry) -> Result<()> {
-        let tagged = bucket.known_settings().policy.reads(&[EXISTING_TAGS]).then(|| self.with_tags_of(entry));
+        let tagged =
+            self.principal.reads(&bucket.known_settings().policy, &[EXISTING_TAGS]).then(|| self.with_tags_of(entry));
         let action = for_version(action, self.facts.contains_key(VERSION_ID));
         tagged.as_ref().unwrap_or(self).permit_object(action, bucket, &entry.key)
     }
@@ -167,7 +169,8 @@ impl Caller {
     /// For an action that needs no permission of its own, but can be denied.
     pub(crate) fn check_not_denied(&self, action: &str, bucket: &Bucket, key: &str) -> Result<()> {
         let resource = format!("{}/{key}", bucket.name);
-        let is_denied = bucket.known_settings().policy.denies_by_name(self.name(), action, &resource, &self.facts);
+        let is_denied =
+            self.principal.is_denied_by_name(&bucket.known_settings().policy, self.attempt(action, &resource));
         require!(!is_denied, AccessDenied, "Access denied for s3:{}.", action);
         Ok(())
     }

@@ -82,7 +82,7 @@ impl Context<'_> {
     }
 
     fn actor(&self, condition: Condition) -> Actor<'_> {
-        Actor { principal: self.caller().name(), condition }
+        Actor { principal: &self.caller().principal.id, condition }
     }
 
     fn into_reply_headers(self) -> HeaderMap {
@@ -101,7 +101,8 @@ impl Context<'_> {
 
 macro_rules! operations {
     ($($method:ident($input:ident) -> $output:ident = $module:ident::$handler:ident($($field:ident)?), $action:literal;)*) => {
-        pub(crate) const ACTIONS: &[&str] = &[$($action),*];
+        /// The policy actions of the supported operations.
+        pub const ACTIONS: &[&str] = &[$($action),*];
 
         fn action_of(operation: &str) -> Option<&'static str> {
             let all = [$((stringify!($input), $action)),*];
@@ -222,15 +223,15 @@ impl S3Access for Api {
         }
         let caller = Caller::new(identity, (address, gateway.config.tls.is_some()), operation, uri, request.headers());
         let bucket = match (operation, request.s3_path().get_bucket_name()) {
-            (_, None) => caller.key.as_ref().map(|_| None).ok_or_else(|| s3_error!(AccessDenied))?,
+            (_, None) => caller.lists_all_buckets().map(|_| None)?,
             ("CreateBucket", Some(name)) => caller.permit(&Default::default(), action, name, None).map(|()| None)?,
             // Each key is checked by itself. Strangers must not make the gateway buffer a document.
             ("DeleteObjects", Some(name)) => {
                 let found = gateway.bucket(name).await?;
                 let settings = found.as_ref().map(|it| it.known_settings()).unwrap_or_default();
-                let is_invited =
-                    [action, for_version(action, true)].iter().any(|it| settings.policy.may_allow(caller.name(), it));
-                require!(caller.owns(name, action) || is_invited, AccessDenied);
+                let principal = &caller.principal;
+                let may_delete = |it| principal.may_use(name, it) || settings.policy.may_allow(&principal.name, it);
+                require!(may_delete(action) || may_delete(for_version(action, true)), AccessDenied);
                 Some(found.ok_or_else(|| s3_error!(NoSuchBucket))?)
             }
             (_, Some(name)) => Some(caller.admit(gateway, action, name, request.s3_path().get_object_key()).await?),

@@ -8,13 +8,13 @@ pub(crate) mod v4;
 
 use std::sync::Arc;
 
-use holdfast_proto::security::AccessKey;
 use hyper::http::request::Parts;
 use ring::hmac;
 use s3s::{S3Result, s3_error};
 
 use crate::error::require;
 use crate::guard::{self, header};
+use crate::iam::Principal;
 use query::Query;
 
 /// How far a client's clock may be off, as in AWS.
@@ -22,6 +22,14 @@ const SKEW_S_MAX: i64 = 15 * 60;
 const IN_HEADER: &str = "REST-HEADER";
 pub(crate) const IN_QUERY: &str = "REST-QUERY-STRING";
 const IN_FORM: &str = "POST";
+pub(crate) const SESSION_TOKEN: &str = "x-amz-security-token";
+
+/// What a signature is for.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Service {
+    S3,
+    Sts,
+}
 
 /// How a request was signed, in the terms of a policy's conditions.
 #[derive(Clone, Copy)]
@@ -35,13 +43,15 @@ pub(crate) struct Proof {
 /// The verified sender of a request. The default is anonymous.
 #[derive(Clone, Default)]
 pub(crate) struct Identity {
-    pub(crate) key: Option<Arc<AccessKey>>,
+    pub(crate) principal: Arc<Principal>,
     pub(crate) proof: Option<Proof>,
 }
 
 /// A signature that has yet to be verified.
 pub struct Claim {
     pub(crate) key_id: String,
+    /// Empty for a permanent key.
+    pub(crate) token: String,
     pub(crate) proof: Proof,
     /// `None` for Version 2.
     scope: Option<v4::Scope>,
@@ -77,7 +87,9 @@ impl Claim {
         };
         require!(!query.has("Signature"), InvalidArgument, "A URL can have only one signature.");
         request.uri = query.after(request.uri.path())?;
-        Ok(claim)
+        let token = header(&request.headers, SESSION_TOKEN).unwrap_or_default().to_owned();
+        request.headers.remove(SESSION_TOKEN);
+        Ok(claim.map(|claim| Self { token, ..claim }))
     }
 
     /// The signature of a form's policy. `field` looks up a name in lower case.
@@ -94,7 +106,11 @@ impl Claim {
         } else {
             return Ok(None);
         };
-        Ok(Some(claim))
+        Ok(Some(Self { token: field(SESSION_TOKEN).unwrap_or_default().to_owned(), ..claim }))
+    }
+
+    pub(crate) fn service(&self) -> Service {
+        self.scope.as_ref().map_or(Service::S3, |scope| scope.service)
     }
 
     /// Compares in constant time.

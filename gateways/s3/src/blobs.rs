@@ -1,19 +1,20 @@
-//! The blob API over HTTP. Requests are signed as for S3, and a key uses the blob volumes whose names it matches.
+//! The blob API over HTTP. Requests are signed as for S3, and a caller uses the blob volumes in which it may act on every object.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::StreamExt as _;
 use holdfast_client::blob::{BlobError, Blobs, Location};
 use holdfast_metrics::{Layer, Stopwatch};
-use holdfast_proto::pattern_covers;
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, StatusCode, Uri};
 use s3s::route::S3Route;
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 use tokio_util::io::StreamReader;
 
+use crate::access::Caller;
 use crate::auth::{Identity, v4};
 use crate::error::{Failure, Result, require};
 use crate::gateway::Gateway;
@@ -83,16 +84,23 @@ impl BlobRoute {
         // Version 2 would sign neither the offset nor the length.
         let identity =
             request.extensions.get::<Identity>().filter(|it| it.proof.is_some_and(|it| it.version == v4::ALGORITHM));
-        let key = identity.and_then(|it| it.key.clone());
-        let key = key.ok_or_else(|| s3_error!(AccessDenied, "The blob API needs Signature Version 4."))?;
+        let identity = identity.ok_or_else(|| s3_error!(AccessDenied, "The blob API needs Signature Version 4."))?;
+        let link =
+            (request.extensions.get::<SocketAddr>().expect("the front sets it").ip(), self.0.config.tls.is_some());
+        let caller = Caller::new(identity.clone(), link, "", &request.uri, &request.headers);
+        let action = match request.method {
+            Method::GET => "GetObject",
+            Method::DELETE => "DeleteObject",
+            _ => "PutObject",
+        };
         let volumes = &self.0.config.blob_volumes;
         require!(!volumes.is_empty(), NotImplemented, "This gateway has no blob volume; see its option --blob-volume.");
         let own: Vec<_> = volumes
             .iter()
-            .filter(|(name, _)| pattern_covers(&key.buckets, name))
+            .filter(|(name, _)| caller.permit(&Default::default(), action, name, Some("")).is_ok())
             .map(|(_, tree)| tree.clone())
             .collect();
-        require!(!own.is_empty() && (request.method == Method::GET || !key.read_only), AccessDenied);
+        require!(!own.is_empty(), AccessDenied);
         let (blobs, location) = (
             Blobs::from_iter(own),
             request.uri.path().splitn(3, '/').nth(2).filter(|rest| !rest.is_empty()).map(str::parse).transpose()?,

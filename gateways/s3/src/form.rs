@@ -19,7 +19,7 @@ use crate::xml;
 
 /// Fields that a policy cannot contain.
 const SIGNATURE: [&str; 4] = ["policy", "signature", "awsaccesskeyid", "x-amz-signature"];
-const SCOPE: [&str; 3] = ["x-amz-algorithm", "x-amz-credential", "x-amz-date"];
+const SCOPE: [&str; 4] = ["x-amz-algorithm", "x-amz-credential", "x-amz-date", crate::auth::SESSION_TOKEN];
 pub(crate) const HEADERS: [&str; 7] = [
     "cache-control",
     "content-disposition",

@@ -15,6 +15,7 @@ use crate::error::Result;
 use crate::guard::header;
 use crate::keys::Keys;
 use crate::loans::Loans;
+use crate::oidc::Issuers;
 use crate::pacing::Pacing;
 use crate::store::Bucket;
 
@@ -22,6 +23,7 @@ pub(crate) struct Gateway {
     pub(crate) config: Arc<Config>,
     pub(crate) admin: Admin,
     pub(crate) keys: Arc<Keys>,
+    pub(crate) issuers: Issuers,
     pub(crate) duties: Duties,
     pub(crate) buckets: Buckets,
     pub(crate) pacing: Pacing,
@@ -46,6 +48,7 @@ impl Gateway {
             config,
             admin,
             keys,
+            issuers: Issuers::default(),
             duties: Duties::default(),
             buckets,
             pacing,

@@ -11,7 +11,7 @@ use crate::error::{Result, require};
 const DECISIVE: [&str; 7] =
     ["authorization", "host", "content-type", "referer", "user-agent", "if-match", "if-none-match"];
 /// Beginnings of header names, after `x-amz-`.
-const UNSUPPORTED: &[&str] = &["write-offset-", "mfa", "security-token", "rename-source", "if-match-initiated-time"];
+const UNSUPPORTED: &[&str] = &["write-offset-", "mfa", "rename-source", "if-match-initiated-time"];
 
 pub(crate) fn parameter(uri: &Uri, name: &str) -> Option<String> {
     form_urlencoded::parse(uri.query()?.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())

@@ -234,9 +234,14 @@ impl Importer {
     async fn open(&self, opener: &Opener) -> Result<Bucket> {
         let keys = Arc::new(Keys::new(self.admin.clone()));
         keys.refresh().await?;
-        let place = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("the semaphore is new");
-        let bucket = Bucket::new(&opener.volume, opener.open().await?, keys, place);
-        bucket.settings().await?;
-        Ok(bucket)
+        open_bucket(opener, keys).await
     }
+}
+
+/// Opens a bucket outside a gateway, and reads its settings.
+pub(crate) async fn open_bucket(opener: &Opener, keys: Arc<Keys>) -> Result<Bucket> {
+    let place = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("the semaphore is new");
+    let bucket = Bucket::new(&opener.volume, opener.open().await?, keys, place);
+    bucket.settings().await?;
+    Ok(bucket)
 }

@@ -1,21 +1,24 @@
-//! A copy of the cluster's access keys, and of the directories that its credentials need. It stays in use while no volume manager answers.
+//! A copy of the cluster's access keys, policies and roles, and of the directories that its credentials need. It stays in use while no volume manager answers.
 
-use holdfast_common::{OrderedMap, OrderedSet};
+use holdfast_common::OrderedSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_admin::Admin;
-use holdfast_proto::pattern_covers;
-use holdfast_proto::security::AccessKey;
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::{Result, unavailable};
+use crate::iam::directory::{Defined, Directory};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// Anyone can ask for a refresh, by naming an unknown key.
 const REFRESH_PAUSE: Duration = Duration::from_millis(100);
 /// After this long without a refresh, the gateway is not ready. It outlasts an election of the volume managers.
 const STALE_AFTER: Duration = Duration::from_secs(15);
+/// After this long without a refresh, sessions are refused: their role or issuer may have been removed.
+const SESSIONS_STALE_AFTER: Duration = Duration::from_secs(55);
 
 /// The directories to which credentials are limited.
 #[derive(Default)]
@@ -28,7 +31,7 @@ struct Bindings {
 
 pub(crate) struct Keys {
     admin: Admin,
-    by_id: RwLock<OrderedMap<String, Arc<AccessKey>>>,
+    directory: RwLock<Arc<Directory>>,
     bindings: RwLock<Bindings>,
     answered: RwLock<Option<Instant>>,
     /// Otherwise an older answer could be stored last.
@@ -39,18 +42,22 @@ pub(crate) struct Keys {
 
 impl Keys {
     pub(crate) fn new(admin: Admin) -> Self {
-        let (by_id, bindings, answered, refreshing, wanted, refreshed) = Default::default();
-        Self { admin, by_id, bindings, answered, refreshing, wanted, refreshed }
+        let (directory, bindings, answered, refreshing, wanted, refreshed) = Default::default();
+        Self { admin, directory, bindings, answered, refreshing, wanted, refreshed }
     }
 
     /// Concurrent calls share a request.
-    pub(crate) async fn refresh(&self) -> Result<(), holdfast_admin::Error> {
+    pub(crate) async fn refresh(&self) -> std::result::Result<(), holdfast_admin::Error> {
         let (called, _turn) = (Instant::now(), self.refreshing.lock().await);
         if self.bindings.read().as_of > Some(called) {
             return Ok(());
         }
-        let (asked, list) = (Instant::now(), self.admin.keys(false).await?);
-        *self.by_id.write() = list.keys.into_iter().map(|key| (key.id.clone(), Arc::new(key))).collect();
+        let (asked, known) = (Instant::now(), self.directory());
+        let list = self.admin.keys_and_definitions(known.defined.digest).await?;
+        if list.definitions.is_some() || !known.has_keys(&list.keys) {
+            let defined = list.definitions.map_or_else(|| Arc::clone(&known.defined), |it| Arc::new(Defined::new(it)));
+            *self.directory.write() = Arc::new(Directory::new(list.keys, defined));
+        }
         let directories = list.bound_directories.iter().map(|it| (it.volume, it.inode)).collect();
         *self.bindings.write() = Bindings { directories, as_of: list.has_credentials.then_some(asked) };
         *self.answered.write() = Some(Instant::now());
@@ -86,18 +93,34 @@ impl Keys {
         }
     }
 
-    pub(crate) async fn find(&self, id: &str) -> Option<Arc<AccessKey>> {
-        // The first refresh may have begun before the key was created.
-        for _ in (0..2).take_while(|_| !self.by_id.read().contains_key(id)) {
-            let refreshed = self.refreshed.notified();
-            self.wanted.notify_one();
-            timeout(REFRESH_INTERVAL, refreshed).await.ok()?;
-        }
-        self.by_id.read().get(id).cloned()
+    pub(crate) fn directory(&self) -> Arc<Directory> {
+        Arc::clone(&self.directory.read())
     }
 
-    /// A volume is a bucket only if some key gives access to it.
+    /// For the issue or use of a session.
+    pub(crate) fn require_recent(&self) -> Result<()> {
+        let is_recent = self.answered.read().is_some_and(|at| at.elapsed() < SESSIONS_STALE_AFTER);
+        if is_recent { Ok(()) } else { Err(unavailable("no volume manager answers, so sessions cannot be checked")) }
+    }
+
+    /// Looks something up that may just have been created.
+    pub(crate) async fn find<T>(&self, look_up: impl Fn(&Arc<Directory>) -> Result<T>) -> Result<T> {
+        // The first refresh may have begun before that.
+        for _ in 0..2 {
+            if let Ok(found) = look_up(&self.directory()) {
+                return Ok(found);
+            }
+            let refreshed = self.refreshed.notified();
+            self.wanted.notify_one();
+            if timeout(REFRESH_INTERVAL, refreshed).await.is_err() {
+                break;
+            }
+        }
+        look_up(&self.directory())
+    }
+
+    /// See [`Directory::covers`].
     pub(crate) fn cover(&self, volume: &str) -> bool {
-        self.by_id.read().values().any(|key| pattern_covers(&key.buckets, volume))
+        self.directory.read().covers(volume)
     }
 }

@@ -5,6 +5,8 @@ use std::sync::{Arc, LazyLock};
 use hyper::Uri;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use s3s::StdError;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
@@ -14,13 +16,15 @@ use tokio_util::either::Either;
 const HEADERS_MAX: usize = 1024;
 
 /// Trusts the system's CAs.
-static TLS: LazyLock<TlsConnector> = LazyLock::new(|| {
+static TLS: LazyLock<TlsConnector> = LazyLock::new(|| connector(rustls_native_certs::load_native_certs().certs));
+
+fn connector(authorities: Vec<CertificateDer<'_>>) -> TlsConnector {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots.add_parsable_certificates(authorities);
     #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let builder = rustls::ClientConfig::builder();
     Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into()
-});
+}
 
 pub(crate) fn parse_url(text: &str) -> Result<Uri, &'static str> {
     let is_valid = |uri: &Uri| {
@@ -45,13 +49,21 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) async fn open(url: &Uri) -> Result<Self, StdError> {
+        Self::open_trusting(url, "").await
+    }
+
+    /// `authorities` in PEM replace the system's, unless there are none.
+    pub(crate) async fn open_trusting(url: &Uri, authorities: &str) -> Result<Self, StdError> {
         let (host, has_tls) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
         let port = url.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
         let socket = holdfast_control::connect_tcp(format!("{host}:{port}")).await?;
         let host = host.trim_matches(['[', ']']);
         socket.set_nodelay(true)?;
         let stream = if has_tls {
-            Either::Left(Box::new(TLS.connect(host.to_owned().try_into()?, socket).await?))
+            let own =
+                || CertificateDer::pem_slice_iter(authorities.as_bytes()).collect::<Result<_, _>>().map(connector);
+            let tls = if authorities.is_empty() { TLS.clone() } else { own()? };
+            Either::Left(Box::new(tls.connect(host.to_owned().try_into()?, socket).await?))
         } else {
             Either::Right(socket)
         };

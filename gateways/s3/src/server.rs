@@ -4,6 +4,7 @@ mod archive;
 mod front;
 mod post;
 mod router;
+mod security_token;
 mod snowball;
 
 use holdfast_serving::task::Boxed;

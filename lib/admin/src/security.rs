@@ -96,7 +96,29 @@ impl Admin {
 
     /// The S3 keys with their secrets, and optionally the volumes that they give access to.
     pub async fn keys(&self, with_buckets: bool) -> Result<rpc::KeyList> {
-        body(self.security.clone().list_keys(rpc::ListKeysRequest { with_buckets }).await)
+        let request = rpc::ListKeysRequest { with_buckets, knows_policies: true, definitions_digest: None };
+        body(self.security.clone().list_keys(request).await)
+    }
+
+    /// The S3 keys, and the policies and roles unless they have this digest. That of none is 0.
+    pub async fn keys_and_definitions(&self, known_digest: u64) -> Result<rpc::KeyList> {
+        let request =
+            rpc::ListKeysRequest { with_buckets: false, knows_policies: true, definitions_digest: Some(known_digest) };
+        body(self.security.clone().list_keys(request).await)
+    }
+
+    /// Creates or replaces a policy, group, role or issuer, or the policies of a key.
+    pub async fn define(&self, definition: rpc::Definition) -> Result<()> {
+        let random = || holdfast_common::random_bytes::<32>().map_err(CredentialError::from);
+        let revision = u64::from_le_bytes(*random()?.first_chunk().expect("it is longer")).max(1);
+        let has_secret = definition.trust.is_some() || definition.issuer.is_some();
+        let secret = if has_secret { random()?.to_vec() } else { Vec::new() }.into();
+        Ok(self.security.clone().define(rpc::Definition { revision, secret, ..definition }).await.map(drop)?)
+    }
+
+    /// Deletes the definition with this path, if there is one.
+    pub async fn undefine(&self, path: &str) -> Result<()> {
+        Ok(self.security.clone().undefine(rpc::UndefineRequest { path: path.to_owned() }).await.map(drop)?)
     }
 
     /// The security status. A volume manager that predates it is open.

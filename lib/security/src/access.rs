@@ -176,6 +176,7 @@ fn security(who: Who<'_>, request: &SecurityRequest) -> Verdict {
         Request::Delegate(it) => (!who.is_admin() && who.manages(&it.volume), "use this volume as a service"),
         Request::Report(_) => (is_node, "report as a node"),
         Request::CreateKey(_) | Request::RevokeKey(_) => (who.is_admin(), "manage S3 keys"),
+        Request::Define(_) | Request::Undefine(_) => (who.is_admin(), "manage policies and roles"),
         Request::ListKeys(_) => (who.is_admin() || matches!(who.grant(), Some(Grant::Service(_))), "read S3 keys"),
         // Only a cluster that refuses open peers has volume keys.
         Request::GetVolumeKey(it) => (who.reads(it.volume), "read the key of this volume"),

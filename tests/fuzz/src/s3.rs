@@ -1,12 +1,12 @@
-//! The parsers of the S3 gateway: signatures, forms, `aws-chunked` framing, XML, bucket policies, and blob locations.
+//! The parsers of the S3 gateway: signatures, forms, `aws-chunked` framing, XML, policies, tokens, and blob locations.
 
 use bytes::Bytes;
 use holdfast_client::blob::Location;
-use holdfast_s3::Policy;
 use holdfast_s3::auth::Claim;
 use holdfast_s3::chunked::Decoder;
 use holdfast_s3::form::{Form, Parser};
 use holdfast_s3::xml::normalize;
+use holdfast_s3::{ACTIONS, KeySet, NamedPolicy, Policy, Token, policies_of_minio};
 use hyper::{HeaderMap, Request};
 
 use crate::input::Input;
@@ -68,6 +68,24 @@ fn check_signature(text: &str) {
     }
 }
 
+fn check_named_policy(text: &str) {
+    assert!(
+        NamedPolicy::validate(text, ACTIONS)
+            .iter()
+            .flat_map(NamedPolicy::buckets)
+            .all(|pattern| !pattern.contains('/'))
+    );
+    let imported = policies_of_minio(text, ACTIONS).into_iter().flatten().filter_map(|(_, document)| document.ok());
+    imported.for_each(|document| assert!(document.parse::<NamedPolicy>().is_ok()));
+}
+
+/// A key set, and on the last line a token. That of the corpus is validly signed, but has expired.
+fn check_token(text: &str) {
+    let (keys, token) = text.rsplit_once('\n').unwrap_or_default();
+    let verified = KeySet::parse(keys.as_bytes()).map(|keys| keys.verify(token, "https://sso", &["s3".to_owned()]));
+    assert!(!matches!(verified, Ok(Ok(_))));
+}
+
 /// The first byte chooses the parser, or the size of a body's pieces.
 pub(crate) fn run(bytes: &[u8]) {
     let mut input = Input::new(bytes);
@@ -85,6 +103,9 @@ pub(crate) fn run(bytes: &[u8]) {
             let decided = text.parse::<Policy>().ok().and_then(|policy| policy.decide("", "GetObject", "b/k", &facts));
             assert!(decided != Some(true) || text.contains('\\') || (text.contains("Allow") && text.contains("\"*\"")));
         }
+        b'n' => check_named_policy(&text),
+        b't' => assert!(Token::parse(&text).is_none() || rest.iter().all(u8::is_ascii_graphic)),
+        b'j' => check_token(&text),
         b'f' => check_form(rest),
         b's' => check_signature(&text),
         _ => assert_eq!(decoded(rest, usize::from(choice) + 1), decoded(rest, 1)),

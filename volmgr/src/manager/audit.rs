@@ -147,6 +147,10 @@ fn security_action_of(request: &SecurityRequest) -> Option<String> {
         Request::RevokeCredential(it) => format!("revoke credential '{}'", it.name),
         Request::CreateKey(it) => format!("create S3 key '{}' ({}) for buckets {}", it.name, it.id, it.buckets),
         Request::RevokeKey(it) => format!("revoke S3 key {}", it.id),
+        Request::Define(it) => {
+            format!("set {}{}", it.path, setting("with", Some(it.references().join(",")).filter(|it| !it.is_empty())))
+        }
+        Request::Undefine(it) => format!("delete {}", it.path),
         Request::Rewrap(it) => format!("rotate to master key {:016x}", it.master),
         Request::ListKeys(_)
         | Request::GetVolumeKey(_)

@@ -17,6 +17,7 @@ use holdfast_proto::security::{Claims, Mode};
 use holdfast_security::{Denied, Peer};
 use prost::Message;
 
+use super::levels::abridged;
 use super::{Denial, Manager, Now, VolmgrRequest};
 use crate::state::{ClusterState, HISTORY_LEVEL, Refusal, check_volume_name};
 
@@ -312,6 +313,7 @@ impl Manager {
                 .filter(|count| *count > state.volmgrs().wanted().len() as u64)
                 .unwrap_or(0),
             restored_ms_ago: restored_ns.map(|time| now.wall_ns.abs_diff(time) / 1_000_000),
+            lost_definitions: abridged(state.security().definitions.lost().map(str::to_owned).collect()),
             lost_keys: history.record.lost_keys.iter().filter(is_missing).cloned().collect(),
         }
     }

@@ -83,6 +83,10 @@ impl Manager {
             Request::RevokeKey(it) => {
                 return Ok(state.security().keys.contains_key(&it.id).then(|| Change::RevokeKey(it.id.clone())));
             }
+            Request::Define(it) => self.plan_definition(state, it)?,
+            Request::Undefine(it) => {
+                return Ok(state.security().definitions.get(&it.path).map(|_| Change::Undefine(it.path.clone())));
+            }
             Request::ListKeys(_) | Request::GetVolumeKey(_) => return Ok(None),
             Request::ReloadMasterKeys(_) => {
                 self.request_key_reload();
@@ -272,8 +276,10 @@ impl Manager {
             Request::ListCredentials(_) => {
                 VolmgrResponse::Credentials(CredentialList { credentials: security.records().cloned().collect() })
             }
-            Request::CreateKey(_) | Request::RevokeKey(_) => VolmgrResponse::Keys(Default::default()),
-            Request::ListKeys(it) => VolmgrResponse::Keys(keys::list(state, peer, it.with_buckets)),
+            Request::CreateKey(_) | Request::RevokeKey(_) | Request::Define(_) | Request::Undefine(_) => {
+                VolmgrResponse::Keys(Default::default())
+            }
+            Request::ListKeys(it) => VolmgrResponse::Keys(keys::list(state, peer, it)),
             Request::GetVolumeKey(it) => VolmgrResponse::VolumeKey(self.volume_key(state, VolumeId(it.volume))?),
             Request::ListAudit(_) => VolmgrResponse::Audit(AuditList { records: security.audit.records() }),
             Request::Report(it) => {

@@ -1,4 +1,4 @@
-//! Records who has issued each credential, S3 key and join token. After a restore, a revoked credential works until a node brings
+//! Records who has issued each credential, S3 key, definition and join token. After a restore, a revoked credential works until a node brings
 //! its revocation back. Whatever it has issued in that time is then revoked with it.
 
 use holdfast_common::{NodeId, OrderedSet};
@@ -20,6 +20,7 @@ impl ClusterState {
                 it.claims.iter().filter(|it| it.id != by).map(|it| Subject::Credential(it.id)).collect()
             }
             Change::CreateKey(it) => vec![Subject::Key(it.id.clone())],
+            Change::Define(it) => vec![Subject::Definition(it.path.clone())],
             Change::CreateToken(it) => vec![Subject::Token(it.hash.clone())],
             Change::Enroll(it) => {
                 let token = Some(Subject::Token(it.token_hash.clone()));
@@ -72,6 +73,7 @@ impl ClusterState {
                 Some(what)
             }
             Subject::Key(id) => self.security.keys.remove(id).map(|key| format!("S3 key '{}'", key.name)),
+            Subject::Definition(path) => self.security.definitions.lose(path).then(|| path.clone()),
             // Each merge voids all tokens.
             Subject::Token(_) => None,
         }

@@ -30,6 +30,8 @@ const SECURITY_VERSION: u32 = 4;
 const STORAGE_VERSION: u32 = 5;
 /// Version of a snapshot with a history. Builds below protocol level 5 refuse it.
 const HISTORY_VERSION: u32 = 6;
+/// Version of a snapshot with policies or roles. Builds below protocol level 6 refuse it; they would forget denials.
+const DEFINITIONS_VERSION: u32 = 7;
 
 /// A snapshot that cannot be read back.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,6 +84,7 @@ impl ClusterState {
         let label = |(disk, label): (&DiskId, &String)| DiskLabelRecord { disk: disk.0, label: label.clone() };
         let mut record = ClusterSnapshot {
             version: match minimum_levels {
+                _ if self.security.definitions.all().next().is_some() => DEFINITIONS_VERSION,
                 _ if self.history.is_kept() => HISTORY_VERSION,
                 Some(levels) if levels.nodes >= STORAGE_PROTOCOL_LEVEL => STORAGE_VERSION,
                 _ if security.is_some() => SECURITY_VERSION,
@@ -159,7 +162,7 @@ impl ClusterState {
 /// Decodes field by field, so that only one volume's record is in memory at a time.
 fn decode(mut bytes: &[u8]) -> Result<(ClusterSnapshot, Volumes), RestoreError> {
     let (mut record, mut volumes) = (ClusterSnapshot::default(), Volumes::default());
-    while !bytes.is_empty() && record.version <= HISTORY_VERSION {
+    while !bytes.is_empty() && record.version <= DEFINITIONS_VERSION {
         let (tag, wire_type) = decode_key(&mut bytes).map_err(|_| RestoreError::Undecodable)?;
         record
             .merge_field(tag, wire_type, &mut bytes, DecodeContext::default())
@@ -169,7 +172,7 @@ fn decode(mut bytes: &[u8]) -> Result<(ClusterSnapshot, Volumes), RestoreError> 
             volumes.insert(id, info);
         }
     }
-    if !(SNAPSHOT_VERSION..=HISTORY_VERSION).contains(&record.version) {
+    if !(SNAPSHOT_VERSION..=DEFINITIONS_VERSION).contains(&record.version) {
         return Err(RestoreError::UnknownVersion(record.version));
     }
     Ok((record, volumes))

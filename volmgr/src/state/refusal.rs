@@ -160,6 +160,10 @@ pub enum SecurityRefusal {
     NoSuchCredential(String),
     #[error("S3 key '{0}' already exists; revoke it, or choose another name")]
     KeyTaken(String),
+    #[error("{0} does not exist; see 'holdfast iam list'")]
+    Undefined(String),
+    #[error("{0} is used by {1}; change or delete that first")]
+    DefinitionInUse(String, String),
     #[error("a cluster can have at most {1} {0}")]
     TooMany(&'static str, usize),
     #[error("the join token is not known to this cluster; create one with 'holdfast security token'")]
@@ -207,7 +211,9 @@ impl Refusal {
     pub fn kind(&self) -> RefusalKind {
         match self {
             Self::Security(SecurityRefusal::NameTaken(_)) => RefusalKind::Exists,
-            Self::Security(SecurityRefusal::NoSuchCredential(_)) => RefusalKind::NotFound,
+            Self::Security(SecurityRefusal::NoSuchCredential(_) | SecurityRefusal::Undefined(_)) => {
+                RefusalKind::NotFound
+            }
             Self::Security(SecurityRefusal::MasterKeyChanged) => RefusalKind::Busy,
             Self::Security(_) => RefusalKind::Forbidden,
             Self::NoRole

@@ -81,6 +81,7 @@ impl ClusterState {
         lost_keys.order();
         lost_keys.dedup();
         lost_keys.truncate(KEYS_MAX);
+        self.security.definitions.merge(&security.definitions, taken_s, time_ns / 1_000_000_000);
         let revoked = security.policy.iter().flat_map(|policy| &policy.revoked).copied().collect();
         self.security.merge_credentials(security, taken_s);
         let shared = OrderedSet::from_iter(roster.branches);

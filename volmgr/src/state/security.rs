@@ -1,6 +1,7 @@
-//! The security policy, the credentials that were issued, the join tokens, and the S3 keys. Only those keys are secret. Every command may be applied twice.
+//! The security policy, the credentials that were issued, the join tokens, and the S3 keys with their policies. Only keys, roles and issuers have secrets. Every command may be applied twice.
 
 mod credentials;
+mod definitions;
 mod recovery;
 
 use holdfast_common::{NodeId, OrderedMap, OrderedSet};
@@ -9,15 +10,17 @@ use bytes::Bytes;
 use holdfast_proto::clock::{Reading, Timeline};
 use holdfast_proto::cluster::{ClusterReply, MinimumLevels};
 use holdfast_proto::control::Role;
+use holdfast_proto::definitions::DEFINITIONS_LEVEL;
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::command::Change;
 use holdfast_proto::security::{
     AccessKey, Applicant, AuditRecord, Claims, CreateCredentialRequest, CreateTokenRequest, CredentialRecord,
-    EnableRequest, Enrollment, Mode, NodeGrant, Policy, Renewal, State, TokenRecord,
+    Definition, EnableRequest, Enrollment, Mode, NodeGrant, Policy, Renewal, State, TokenRecord,
 };
 use holdfast_security::credential_id;
 
 use self::credentials::Credentials;
+use self::definitions::Definitions;
 use super::ClusterState;
 use super::audit::AuditLog;
 use super::refusal::SecurityRefusal as Refusal;
@@ -40,6 +43,7 @@ pub(crate) struct Security {
     pub(crate) audit: AuditLog,
     pub(crate) timeline: Option<Timeline>,
     pub(crate) keys: OrderedMap<String, AccessKey>,
+    pub(crate) definitions: Definitions,
     pub(crate) volume_keys: VolumeKeys,
 }
 
@@ -85,6 +89,7 @@ impl Security {
     pub(super) fn to_snapshot(&self) -> Option<State> {
         (*self != Self::default()).then(|| State {
             keys: self.keys.values().cloned().collect(),
+            definitions: self.definitions.all().cloned().collect(),
             policy: Some(self.policy.clone()),
             credentials: self.records().cloned().collect(),
             tokens: self.tokens.values().cloned().collect(),
@@ -103,6 +108,7 @@ impl Security {
         Some(Self {
             policy: state.policy.filter(|policy| Mode::try_from(policy.mode).is_ok())?,
             keys: state.keys.into_iter().map(|key| (key.id.clone(), key)).collect(),
+            definitions: Definitions::restore(state.definitions),
             credentials,
             tokens: state.tokens.into_iter().map(|token| (token.hash.clone(), token)).collect(),
             audit: AuditLog::restore(state.audit),
@@ -220,6 +226,11 @@ impl ClusterState {
             Change::Enable(request) => self.enable_security(request)?,
             Change::CreateKey(key) => self.create_key(AccessKey { created_s: now_s, ..key })?,
             Change::RevokeKey(id) => _ = security.keys.remove(&id),
+            Change::Define(definition) => {
+                security.definitions.set(Definition { changed_s: now_s, ..*definition })?;
+                self.require_levels(MinimumLevels { nodes: DEFINITIONS_LEVEL, clients: 0 });
+            }
+            Change::Undefine(path) => security.definitions.delete(&path)?,
             Change::Rewrap(rewrapping) => security.volume_keys.rewrap(rewrapping)?,
             _ if security.mode() == Mode::Open => return Err(Refusal::NotEnabled),
             Change::Advance(mode) => {

@@ -9,6 +9,7 @@ use s3s::dto::CopySource;
 
 use crate::auth::Proof;
 use crate::guard::{header, parameter};
+use crate::iam::Principal;
 use crate::operation::{continues_upload, creates_object, sets_acl};
 use crate::settings::lock;
 use crate::settings::policy::conditions::{
@@ -53,20 +54,19 @@ pub(super) fn of_lock(key: &str, lock: &Lock, time: SystemTime) -> Option<String
     }
 }
 
-pub(super) struct Request<'a> {
-    /// The name of the access key.
-    pub(super) user: Option<&'a str>,
-    pub(super) proof: Option<Proof>,
-    pub(super) address: IpAddr,
-    pub(super) has_tls: bool,
-    pub(super) time: SystemTime,
-    pub(super) operation: &'a str,
-    pub(super) uri: &'a Uri,
-    pub(super) headers: &'a HeaderMap,
+pub(crate) struct Request<'a> {
+    pub(crate) principal: &'a Principal,
+    pub(crate) proof: Option<Proof>,
+    pub(crate) address: IpAddr,
+    pub(crate) has_tls: bool,
+    pub(crate) time: SystemTime,
+    pub(crate) operation: &'a str,
+    pub(crate) uri: &'a Uri,
+    pub(crate) headers: &'a HeaderMap,
 }
 
 impl Request<'_> {
-    pub(super) fn facts(&self) -> Facts<'static> {
+    pub(crate) fn facts(&self) -> Facts<'static> {
         let deferred = self.deferred();
         request_facts()
             .filter(|key| obeys(self.operation, key) && !deferred.contains(key))
@@ -93,8 +93,7 @@ impl Request<'_> {
             "securetransport" => Some(self.has_tls.to_string()),
             "currenttime" => Some(humantime::format_rfc3339_seconds(self.time.max(UNIX_EPOCH)).to_string()),
             "epochtime" => Some(self.time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().to_string()),
-            "username" | "userid" => self.user.map(str::to_owned),
-            "principaltype" => Some(if self.user.is_some() { "User" } else { "Anonymous" }.to_owned()),
+            "username" | "userid" | "principaltype" => self.principal.fact(key).map(str::to_owned),
             "signatureversion" => Some(self.proof?.version.to_owned()),
             "authtype" => Some(self.proof?.place.to_owned()),
             // A signature without a date must not pass for a fresh one.

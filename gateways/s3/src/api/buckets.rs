@@ -18,8 +18,9 @@ pub(super) async fn list(context: &Context<'_>, input: dto::ListBucketsInput) ->
     let count = input.max_buckets.map_or(usize::MAX, |count| count.try_into().unwrap_or(0));
     require!(count > 0, InvalidArgument, "max-buckets must be positive.");
     let mut all = context.gateway.admin.keys(true).await?.buckets;
+    let lists_all = context.caller().lists_all_buckets()?;
     all.retain(|it| {
-        context.caller().owns(&it.name, "ListBucket")
+        (lists_all || context.caller().principal.may_use(&it.name, "ListBucket"))
             && s3s::path::check_bucket_name(&it.name)
             && input.prefix.iter().all(|prefix| it.name.starts_with(prefix))
             && Some(&it.name) > input.continuation_token.as_ref()

@@ -22,10 +22,8 @@ pub(super) fn require_future(lock: &Lock) -> Result<()> {
     Ok(())
 }
 
-/// A policy can deny this right, but not grant it: any key that writes can replace the policy.
 pub(super) fn bypasses_governance(context: &Context<'_>, caller: &Caller, key: &str) -> bool {
     header(&context.headers, "x-amz-bypass-governance-retention").is_some_and(|it| it.eq_ignore_ascii_case("true"))
-        && caller.key.as_ref().is_some_and(|it| it.bypasses_governance)
         && caller.permit_object(BYPASS_GOVERNANCE, context.bucket(), key).is_ok()
 }
 

@@ -203,7 +203,7 @@ pub(super) async fn get(context: &Context<'_>, input: dto::GetObjectInput) -> Re
     // s3s sets these. Anyone could otherwise have a public object served as HTML.
     for (name, _) in metadata::STORED_HEADERS.into_iter().zip(overrides).filter(|(_, value)| value.is_some()) {
         require!(
-            context.caller().key.is_some(),
+            !context.caller().principal.is_anonymous(),
             InvalidRequest,
             "Anonymous requests cannot override response headers."
         );

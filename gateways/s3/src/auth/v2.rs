@@ -29,7 +29,14 @@ fn is_in(list: &str, name: &str) -> bool {
 
 pub(super) fn claim(key_id: &str, place: &'static str, texts: Vec<String>, signature: &str) -> Claim {
     let proof = Proof { version: "AWS", place, age_s: None };
-    Claim { key_id: key_id.to_owned(), proof, scope: None, texts, signature: signature.to_owned() }
+    Claim {
+        key_id: key_id.to_owned(),
+        token: String::new(),
+        proof,
+        scope: None,
+        texts,
+        signature: signature.to_owned(),
+    }
 }
 
 pub(super) fn of_url(request: &mut Parts, query: &mut Query, host_bucket: Option<&str>, now_s: i64) -> S3Result<Claim> {

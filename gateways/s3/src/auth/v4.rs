@@ -12,7 +12,7 @@ use time::format_description::well_known::Iso8601;
 use urlencoding::{decode_binary, encode, encode_binary};
 
 use super::query::Query;
-use super::{Claim, IN_HEADER, IN_QUERY, Proof, check_skew, missing_date};
+use super::{Claim, IN_HEADER, IN_QUERY, Proof, Service, check_skew, missing_date};
 use crate::checksum;
 use crate::error::require;
 use crate::guard::header;
@@ -28,8 +28,9 @@ fn sha256(text: &str) -> String {
 /// The key, time and region of a signature.
 pub(super) struct Scope {
     key_id: String,
-    /// `DAY/REGION/s3/aws4_request`.
+    /// `DAY/REGION/SERVICE/aws4_request`.
     path: String,
+    pub(super) service: Service,
     date: String,
     signed_s: i64,
 }
@@ -41,7 +42,11 @@ impl Scope {
             .split_once('/')
             .filter(|(_, path)| path.split('/').count() == 4 && path.ends_with("/aws4_request"))
             .ok_or_else(|| s3_error!(InvalidRequest, "A credential has the form KEY/DAY/REGION/s3/aws4_request."))?;
-        require!(path.ends_with("/s3/aws4_request"), NotImplemented, "The only service is s3.");
+        let service = match path.split('/').nth(2) {
+            Some("s3") => Service::S3,
+            Some("sts") => Service::Sts,
+            _ => return Err(s3_error!(NotImplemented, "The only services are s3 and sts.")),
+        };
         let signed = Some(date)
             .filter(|it| it.len() == "YYYYMMDDThhmmssZ".len())
             .and_then(|it| OffsetDateTime::parse(it, &Iso8601::DEFAULT).ok())
@@ -54,6 +59,7 @@ impl Scope {
         Ok(Self {
             key_id: key_id.to_owned(),
             path: path.to_owned(),
+            service,
             date: date.to_owned(),
             signed_s: signed.unix_timestamp(),
         })
@@ -65,7 +71,14 @@ impl Scope {
 
     pub(super) fn claim(self, place: &'static str, texts: Vec<String>, signature: &str, now_s: i64) -> Claim {
         let proof = Proof { version: ALGORITHM, place, age_s: Some(now_s - self.signed_s) };
-        Claim { key_id: self.key_id.clone(), proof, scope: Some(self), texts, signature: signature.to_owned() }
+        Claim {
+            key_id: self.key_id.clone(),
+            token: String::new(),
+            proof,
+            scope: Some(self),
+            texts,
+            signature: signature.to_owned(),
+        }
     }
 
     fn string_to_sign(&self, kind: &str, rest: &str) -> String {

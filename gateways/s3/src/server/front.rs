@@ -17,8 +17,8 @@ use s3s::{Body, s3_error};
 use tracing::Instrument as _;
 
 use super::router::Router;
-use super::{post, snowball};
-use crate::auth::Claim;
+use super::{post, security_token, snowball};
+use crate::auth::{Claim, Service};
 use crate::blobs::{IsBlob, ROUTE};
 use crate::error::{Result, require};
 use crate::gateway::Gateway;
@@ -127,13 +127,16 @@ impl Front {
     ) -> Result<Response<Body>> {
         let (mut request, body) = request.into_parts();
         let body = payload::pieces(body.into(), STALL);
+        if host_bucket.is_none() && security_token::is_requested(&request) {
+            return Ok(security_token::serve(&self.router, request, body).boxed().await);
+        }
         if guard::is_form(&request.method, &request.headers) {
             guard::check_unambiguous(&request.headers)?;
             return post::upload(&self.router, request, bucket, body).boxed().await;
         }
         let claim = Claim::take(&mut request, host_bucket, now_s())?;
-        let identity = self.router.identify(claim.as_ref()).await?;
-        let chain = || claim?.into_chain(&identity.key.as_ref()?.secret);
+        let identity = self.router.identify(claim.as_ref(), Service::S3).await?;
+        let chain = || claim?.into_chain(&identity.principal.secret);
         let (body, trailers) = payload::verified(body, &mut request.headers, chain)?;
         request.extensions.insert(identity);
         request.extensions.insert(trailers);

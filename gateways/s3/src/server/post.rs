@@ -13,6 +13,7 @@ use s3s::{Body, s3_error};
 use urlencoding::encode;
 
 use super::router::{Router, put_for};
+use crate::auth::Service;
 use crate::error::{Result, require};
 use crate::form::{Form, Parser};
 use crate::guard::header;
@@ -68,7 +69,7 @@ pub(super) async fn upload(router: &Router, mut request: Parts, bucket: &str, bo
     let key =
         form.field("key").ok_or_else(|| s3_error!(InvalidArgument, "The form needs the field key before its file."))?;
     let claim = form.claim(now_s())?;
-    request.extensions.insert(router.identify(claim.as_ref()).await?);
+    request.extensions.insert(router.identify(claim.as_ref(), Service::S3).await?);
     let (least_bytes, most_bytes) = form.check_policy(bucket, now_s())?.into_inner();
     let length = header(&request.headers, "content-length").and_then(|text| text.parse().ok());
     let most_bytes = most_bytes.min(length.unwrap_or(u64::MAX)).min(OBJECT_BYTES_MAX);

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
+use holdfast_security::authority::CLOCK_SKEW_S;
+use holdfast_security::now_s;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::http::request::Parts;
@@ -16,7 +18,7 @@ use s3s::validation::NameValidation;
 use s3s::{Body, S3Result, StdError, s3_error};
 
 use crate::api::{Annotations, Api, Recorder, VersionOrder, XML_BYTES_MAX};
-use crate::auth::{Claim, Identity};
+use crate::auth::{Claim, Identity, Service};
 use crate::blobs::{BlobRoute, ROUTE};
 use crate::error::{Failure, Result, require, unavailable};
 use crate::gateway::Gateway;
@@ -73,12 +75,17 @@ impl Router {
         self.domains.bucket_in(header(headers, "host")?)
     }
 
-    pub(super) async fn identify(&self, claim: Option<&Claim>) -> Result<Identity> {
+    pub(super) async fn identify(&self, claim: Option<&Claim>, service: Service) -> Result<Identity> {
         let Some(claim) = claim else { return Ok(Identity::default()) };
-        let found = self.gateway.keys.find(&claim.key_id).await;
-        let key = found.ok_or_else(|| s3_error!(InvalidAccessKeyId, "The access key ID does not exist."))?;
-        claim.verify(&key.secret)?;
-        Ok(Identity { key: Some(key), proof: Some(claim.proof) })
+        require!(claim.service() == service, SignatureDoesNotMatch, "The request is signed for another service.");
+        let principal = self.gateway.keys.find(|directory| directory.find(&claim.key_id, &claim.token)).await?;
+        claim.verify(&principal.secret)?;
+        if let Some(validity_s) = &principal.validity_s {
+            require!(now_s() < validity_s.end, ExpiredToken, "The session has expired.");
+            require!(validity_s.start <= now_s() + CLOCK_SKEW_S, InvalidToken, "The session is dated in the future.");
+            self.gateway.keys.require_recent()?;
+        }
+        Ok(Identity { principal, proof: Some(claim.proof) })
     }
 
     pub(super) async fn call(&self, mut request: Parts, body: Pieces) -> Result<Response<Body>> {

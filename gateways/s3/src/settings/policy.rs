@@ -1,7 +1,9 @@
-//! Bucket policies. Whatever is not understood is refused when the policy is stored, so evaluation never skips a part.
+//! The policy language. Whatever is not understood is refused when the policy is stored, so evaluation never skips a part.
 
 pub(crate) mod actions;
 pub(crate) mod conditions;
+pub(crate) mod minio;
+pub(crate) mod named;
 mod resources;
 mod validation;
 
@@ -12,6 +14,7 @@ use serde_json::{Error, Map, Value};
 use wildmatch::WildMatch;
 
 use conditions::{Condition, DEFERRED, Facts};
+use named::NamedPolicy;
 
 const POLICY_BYTES_MAX: usize = 20 << 10;
 
@@ -21,6 +24,8 @@ pub struct Policy(Vec<Statement>);
 
 #[derive(Debug)]
 struct Statement {
+    /// Its position in the document, from 1.
+    number: usize,
     allows: bool,
     principals: Patterns,
     actions: Patterns,
@@ -64,6 +69,26 @@ fn is_account(principal: &str) -> bool {
     id.is_some_and(|id| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric()))
 }
 
+/// A role is `role:NAME`, which no key can be called.
+fn principal_of(text: &str) -> Option<WildMatch> {
+    let (prefix, name) = match (text.split_once(":user/"), text.split_once(":role/")) {
+        (Some((_, name)), _) => ("", name),
+        (None, Some((_, name))) => ("role:", name),
+        (None, None) => ("", text),
+    };
+    let is_valid = text == "*" || is_account(text) || !(name.is_empty() || name.contains([':', '*', '?']));
+    is_valid.then(|| WildMatch::new(&format!("{prefix}{name}")))
+}
+
+fn statements_of(text: &str) -> Result<Vec<Value>, Error> {
+    if text.len() > POLICY_BYTES_MAX {
+        return Err(invalid("more than 20 KiB"));
+    }
+    let document = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
+    let statements = object(&document, &["Version", "Id", "Statement"])?.get("Statement");
+    Ok(one_or_more(statements.ok_or_else(|| invalid("no Statement"))?).to_vec())
+}
+
 impl Patterns {
     /// Reads the field `name`, or its negation.
     fn parse(statement: &Value, name: &str, pattern_of: fn(&str) -> Option<WildMatch>) -> Result<Self, Error> {
@@ -104,7 +129,11 @@ impl Statement {
             && self.conditions.iter().all(holds)
     }
 
-    fn parse(value: &Value) -> Result<Self, Error> {
+    fn denies_by_name(&self, principal: &str, action: &str, resource: &str, facts: &Facts<'_>) -> bool {
+        !self.allows && !self.actions.is_negated && self.applies(principal, action, resource, facts)
+    }
+
+    fn parse(number: usize, value: &Value) -> Result<Self, Error> {
         object(
             value,
             &[
@@ -125,18 +154,14 @@ impl Statement {
                 conditions.push(Condition::parse(operator, key, values)?);
             }
         }
-        let principal = |text: &str| {
-            Some(text.split_once(":user/").map_or(text, |(_, name)| name))
-                .filter(|name| text == "*" || is_account(text) || !(name.is_empty() || name.contains([':', '*', '?'])))
-                .map(WildMatch::new)
-        };
         Ok(Self {
+            number,
             allows: match value["Effect"].as_str() {
                 Some("Allow") if value.get("NotPrincipal").is_none() => true,
                 Some("Deny") => false,
                 _ => return Err(invalid("the effect must be Deny, or Allow with a Principal")),
             },
-            principals: Patterns::parse(value, "Principal", principal)?,
+            principals: Patterns::parse(value, "Principal", principal_of)?,
             actions: Patterns::parse(value, "Action", |text| {
                 text.strip_prefix("s3:").or((text == "*").then_some(text)).map(WildMatch::new_case_insensitive)
             })?,
@@ -153,14 +178,11 @@ impl FromStr for Policy {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        if text.len() > POLICY_BYTES_MAX {
-            return Err(invalid("more than 20 KiB"));
-        }
-        let document = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
-        let statements = object(&document, &["Version", "Id", "Statement"])?
-            .get("Statement")
-            .ok_or_else(|| invalid("no Statement"))?;
-        one_or_more(statements).iter().map(Statement::parse).collect::<Result<_, _>>().map(Self)
+        (1..)
+            .zip(&statements_of(text)?)
+            .map(|(number, it)| Statement::parse(number, it))
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 }
 
@@ -191,7 +213,7 @@ impl Policy {
 
     /// Whether a Deny has the action in `Action`. `NotAction` does not count, because it lists what the caller may request.
     pub(crate) fn denies_by_name(&self, principal: &str, action: &str, resource: &str, facts: &Facts<'_>) -> bool {
-        self.0.iter().any(|it| !it.allows && !it.actions.is_negated && it.applies(principal, action, resource, facts))
+        self.0.iter().any(|it| it.denies_by_name(principal, action, resource, facts))
     }
 
     /// Whether some statement allows the action, for whatever resource.
@@ -199,15 +221,34 @@ impl Policy {
         self.0.iter().any(|it| it.allows && it.principals.matches(principal) && it.actions.matches(action))
     }
 
+    /// Whether some statement allows the action in this bucket, for whatever principal and key.
+    pub(crate) fn may_allow_in(&self, action: &str, bucket: &str) -> bool {
+        let reaches =
+            |all: &Patterns| all.is_negated || all.patterns.iter().any(|it| resources::names_bucket(it, bucket));
+        self.0.iter().any(|it| it.allows && it.actions.matches(action) && reaches(&it.resources))
+    }
+
     /// False if a statement denies the request, else true if one allows it. An anonymous `principal` is empty.
     #[must_use]
     pub fn decide(&self, principal: &str, action: &str, resource: &str, facts: &Facts<'_>) -> Option<bool> {
+        self.deciding_statement(principal, action, resource, facts).map(|(allows, _)| allows)
+    }
+
+    /// The same, with the number of the statement.
+    pub(crate) fn deciding_statement(
+        &self,
+        principal: &str,
+        action: &str,
+        resource: &str,
+        facts: &Facts<'_>,
+    ) -> Option<(bool, usize)> {
         // A version ID, such as `null`, can name the current object.
-        let plain = actions::VERSIONED.iter().find(|[_, versioned]| *versioned == action);
-        if plain.is_some_and(|[plain, _]| self.denies_by_name(principal, plain, resource, facts)) {
-            return Some(false);
-        }
-        self.0.iter().filter(|it| it.applies(principal, action, resource, facts)).map(|it| it.allows).min()
+        let plain = actions::VERSIONED.iter().find(|[_, versioned]| *versioned == action).map(|[plain, _]| *plain);
+        let applies = |it: &&Statement| {
+            it.applies(principal, action, resource, facts)
+                || plain.is_some_and(|plain| it.denies_by_name(principal, plain, resource, facts))
+        };
+        self.0.iter().filter(applies).map(|it| (it.allows, it.number)).min()
     }
 }
 

@@ -14,7 +14,12 @@ pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Problem> {
     let Some(found) = &cluster.recovery else { return Vec::new() };
     let stragglers = found.stragglers.iter().filter_map(|it| of_straggler(cluster, it));
     let volumes = found.unknown.iter().map(of_unknown).chain(found.unconfirmed.iter().map(|name| of_unconfirmed(name)));
-    stragglers.chain(volumes).chain(of_members(cluster, found)).chain(of_restore(found)).collect()
+    stragglers
+        .chain(volumes)
+        .chain(of_members(cluster, found))
+        .chain(of_definitions(found))
+        .chain(of_restore(found))
+        .collect()
 }
 
 fn of_straggler(cluster: &Cluster, Straggler { node, reason, unheard_leader }: &Straggler) -> Option<Problem> {
@@ -54,6 +59,14 @@ fn of_members(cluster: &Cluster, found: &Findings) -> Option<Problem> {
         "a restore has left {count} of {former_count} volume managers; format new ones with --join, start them, and run 'holdfast volmgr add'; to keep only {count}, run 'holdfast volmgr add {member}'"
     );
     Some(Grade::Degraded.of("missing_volmgrs", text))
+}
+
+fn of_definitions(found: &Findings) -> Option<Problem> {
+    let text = format!(
+        "a restore has lost changes of {}, and the keys and roles that depend on them have no access; run 'holdfast iam list', and set or delete each; see 'holdfast iam --help'",
+        found.lost_definitions.join(", ")
+    );
+    (!found.lost_definitions.is_empty()).then(|| Grade::Degraded.of("lost_definitions", text))
 }
 
 fn of_restore(found: &Findings) -> Option<Problem> {

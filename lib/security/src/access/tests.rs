@@ -106,7 +106,7 @@ fn requests_to_volume_managers() {
 fn requests_about_credentials() {
     let with_tls = peers().into_iter().skip(1).map(|(name, _)| name).collect::<Vec<_>>().join(" ");
     table! { SecurityRequest, |request, allowed| check(Action::Volmgr(&VolmgrRequest::Security(request)), allowed);
-        Enable | CreateKey | RevokeKey | ReloadMasterKeys | Rewrap => ADMINS,
+        Enable | CreateKey | RevokeKey | Define | Undefine | ReloadMasterKeys | Rewrap => ADMINS,
         GetVolumeKey { volume: VOLUME } => READERS,
         ListKeys => "open admin service rival",
         Enable { is_new: true } | Require | Rotate | CreateToken | ListAudit => "admin",

@@ -12,6 +12,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => every_valid_key_is_stored_and_listed,
     420 => versions_lifecycle_policies_and_events_work,
     420 => acls_public_access_conditions_and_encryption_work,
+    420 => named_policies_roles_and_sessions_work,
     420 => unsafe_and_oversized_requests_are_refused,
     420 => requests_destroy_and_expose_only_what_they_name,
     420 => configured_directories_stay_and_private_ones_are_hidden,
@@ -55,6 +56,11 @@ fn versions_lifecycle_policies_and_events_work(_: &mut Room) {
 
 fn acls_public_access_conditions_and_encryption_work(_: &mut Room) {
     pytest("permissions");
+}
+
+fn named_policies_roles_and_sessions_work(_: &mut Room) {
+    let path = format!("{SERVERS}/minio/bin:{SERVERS}/mc/bin:{}", std::env::var("PATH").unwrap());
+    eprintln!("{}", crate::pytest::command(&suite_folder!(), "identities").env("PATH", path).ok());
 }
 
 fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {

@@ -110,7 +110,8 @@ fn the_commands_of_the_console_page_work(_: &mut Room) {
 
 fn the_commands_of_the_s3_pages_work(_: &mut Room) {
     let path = concat!("PATH=", env!("CARGO_MANIFEST_DIR"), "/../../target/python/bin:$PATH");
-    eprintln!("{}", machine().host(1).ok(&format!("{path}\n{}", manual::script(S3))));
+    let issuer = concat!("ISSUER_SCRIPT=", env!("CARGO_MANIFEST_DIR"), "/suites/gateways/console/oidc/issuer.js");
+    eprintln!("{}", machine().host(1).ok(&format!("{path}\n{issuer}\n{}", manual::script(S3))));
 }
 
 fn a_volume_is_recovered_to_the_state_before_an_entry_that_panics(_: &mut Room) {

@@ -1,11 +1,14 @@
-//! The access keys of the S3 gateways.
+//! The access keys of the S3 gateways, and their policies.
 
-use holdfast_common::VolumeId;
+use holdfast_common::{OrderedSet, VolumeId};
 use holdfast_proto::control::VolumeState;
+use holdfast_proto::definitions::{DEFINITIONS_LEVEL, Kind};
 use holdfast_proto::pattern_covers;
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::command::Change;
-use holdfast_proto::security::{AccessKey, BoundDirectory, Bucket, KeyList, Mode};
+use holdfast_proto::security::{
+    AccessKey, BoundDirectory, Bucket, Definition, Definitions, KeyList, ListKeysRequest, Mode,
+};
 use holdfast_security::Peer;
 
 use crate::manager::levels::abridged;
@@ -14,13 +17,21 @@ use crate::state::{ClusterState, SECURITY_LEVEL};
 
 impl Manager {
     /// An older volume manager would stop at the entry.
-    pub(super) fn plan_key(&self, state: &ClusterState, key: &AccessKey) -> Result<Change, Denial> {
-        let older = abridged(self.nodes_below(state, SECURITY_LEVEL)).join(", ");
-        if state.minimum_levels().nodes < SECURITY_LEVEL && !older.is_empty() {
-            return Err(Denial::busy(format!(
-                "S3 keys need protocol level {SECURITY_LEVEL}; upgrade, start or remove: {older}"
-            )));
+    fn require_level(&self, state: &ClusterState, level: u32, what: &str) -> Result<(), Denial> {
+        let older = abridged(self.nodes_below(state, level)).join(", ");
+        if state.minimum_levels().nodes < level && !older.is_empty() {
+            return Err(Denial::busy(format!("{what} need protocol level {level}; upgrade, start or remove: {older}")));
         }
+        Ok(())
+    }
+
+    pub(super) fn plan_definition(&self, state: &ClusterState, definition: &Definition) -> Result<Change, Denial> {
+        self.require_level(state, DEFINITIONS_LEVEL, "policies and roles")?;
+        Ok(Change::Define(Box::new(definition.clone())))
+    }
+
+    pub(super) fn plan_key(&self, state: &ClusterState, key: &AccessKey) -> Result<Change, Denial> {
+        self.require_level(state, SECURITY_LEVEL, "S3 keys")?;
         if key.bypasses_governance && !state.history().is_kept() {
             return Err(Denial::busy(
                 "the right to bypass governance retention needs protocol level 5; finish the upgrade",
@@ -30,14 +41,22 @@ impl Manager {
     }
 }
 
-/// A service must not learn a secret that another gateway would accept for more volumes than its own.
-pub(super) fn list(state: &ClusterState, peer: &Peer, with_buckets: bool) -> KeyList {
-    let is_visible = |key: &&AccessKey| match peer.claims().and_then(|claims| claims.grant.as_ref()) {
-        Some(Grant::Service(service)) => pattern_covers(&service.volumes, &key.buckets),
+/// A service must not learn a secret that another gateway would accept for more volumes than its own. Policies and roles can reach any volume.
+pub(super) fn list(state: &ClusterState, peer: &Peer, request: ListKeysRequest) -> KeyList {
+    let ListKeysRequest { with_buckets, knows_policies, definitions_digest } = request;
+    let covers = |pattern: &str| match peer.claims().and_then(|claims| claims.grant.as_ref()) {
+        Some(Grant::Service(service)) => pattern_covers(&service.volumes, pattern),
         _ => peer.is_admin(),
     };
+    let (defined, sees_policies) = (&state.security().definitions, knows_policies && covers("*"));
+    let trusts = defined.all().filter(|_| !covers("*")).flat_map(|it| &it.trust);
+    let trusted = OrderedSet::from_iter(trusts.flat_map(|it| &it.keys).cloned());
+    // A gateway that lacks a key's policies would ignore their denials.
+    let is_complete = |key: &AccessKey| sees_policies || defined.get(&Kind::Key.path(&key.name)).is_none();
+    let is_visible = |key: &&AccessKey| covers(&key.buckets) && is_complete(key) && !trusted.contains(&key.name);
     let keys: Vec<_> = state.security().keys.values().filter(is_visible).cloned().collect();
-    let is_bucket = |name: &str| keys.iter().any(|key| pattern_covers(&key.buckets, name));
+    let named = if sees_policies { defined.buckets() } else { Vec::new() };
+    let is_bucket = |name: &str| keys.iter().map(|key| &key.buckets).chain(&named).any(|it| pattern_covers(it, name));
     let buckets = (state.volumes().values().take_while(|_| with_buckets))
         .filter(|it| it.state == VolumeState::Active && is_bucket(&it.name))
         .map(|it| Bucket { name: it.name.clone(), created_ns: it.created_ns.try_into().unwrap_or(0) })
@@ -46,5 +65,11 @@ pub(super) fn list(state: &ClusterState, peer: &Peer, with_buckets: bool) -> Key
         .map(|grant| BoundDirectory { volume: grant.volume, inode: grant.limits.unwrap_or_default().directory })
         .filter(|it| it.inode != 0 && state.volumes().get(&VolumeId(it.volume)).is_some_and(|it| is_bucket(&it.name)))
         .collect();
-    KeyList { keys, buckets, has_credentials: state.security().mode() != Mode::Open, bound_directories }
+    let digest = if sees_policies { defined.digest() } else { 0 };
+    let definitions = definitions_digest.filter(|known| *known != digest).map(|_| Definitions {
+        digest,
+        all: defined.all().filter(|_| sees_policies).cloned().collect(),
+        buckets: named,
+    });
+    KeyList { keys, buckets, has_credentials: state.security().mode() != Mode::Open, bound_directories, definitions }
 }

@@ -2,9 +2,12 @@
 
 use holdfast_common::VolumeId;
 use holdfast_proto::SecurityRequest;
-use holdfast_proto::security::Claims;
+use holdfast_proto::definitions::{Kind, SESSION_S_MAX};
 use holdfast_proto::security::claims::Grant;
+use holdfast_proto::security::{Claims, Definition, RoleTrust};
 use holdfast_security::authority::{CERTIFICATE_LIFETIME_S, is_public_key};
+
+use prost::Message as _;
 
 use crate::access_key::check_access_key;
 use crate::manager::Denial;
@@ -16,6 +19,9 @@ const NODE_LIFETIME_S_MIN: u64 = 10;
 const NODES_PER_HOST_MAX: usize = 256;
 const REPORT_RECORDS_MAX: usize = 64;
 const PATH_BYTES_MAX: usize = 1024;
+const DEFINITION_BYTES_MAX: usize = 64 << 10;
+/// Each request of a key or a session evaluates all its policies.
+const REFERENCES_MAX: usize = 32;
 
 fn require(holds: bool, message: &str) -> Result<(), Denial> {
     if holds { Ok(()) } else { Err(Denial::invalid(message)) }
@@ -54,9 +60,12 @@ pub(super) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(
         Request::Report(it) => require(it.records.len() <= REPORT_RECORDS_MAX, "too many audit records"),
         Request::CreateKey(it) => {
             require(check_volume_name(&it.name).is_ok(), "invalid key name: the rules for volume names apply")?;
-            check_access_key(&it.id, &it.secret).map_err(Denial::invalid).and(check_pattern(&it.buckets))
+            check_access_key(&it.id, &it.secret).map_err(Denial::invalid)?;
+            if it.buckets.is_empty() { Ok(()) } else { check_pattern(&it.buckets) }
         }
+        Request::Define(it) => check_definition(it),
         Request::RevokeKey(_)
+        | Request::Undefine(_)
         | Request::ListKeys(_)
         | Request::GetVolumeKey(_)
         | Request::ReloadMasterKeys(_)
@@ -88,6 +97,44 @@ fn check_claims(state: &ClusterState, claims: &Claims) -> Result<(), Denial> {
         }
         Some(Grant::Node(_)) | None => Err(Denial::invalid("unsupported kind of credential")),
     }
+}
+
+/// Only gateways and commands parse policies and keys. A gateway gives no rights by a definition that it cannot parse.
+fn check_definition(it: &Definition) -> Result<(), Denial> {
+    let (kind, name) = Kind::split(&it.path).ok_or_else(|| {
+        Denial::invalid("invalid name: use 1 to 64 letters, digits, '+', '=', ',', '.', '@', '_' and '-'")
+    })?;
+    require(it.encoded_len() <= DEFINITION_BYTES_MAX, "a definition can have at most 64 KiB")?;
+    require(it.references().len() <= REFERENCES_MAX, "a definition can name at most 32 policies and groups")?;
+    require(it.revision != 0 && !it.is_lost, "invalid revision")?;
+    require(kind == Kind::Key || it.groups.is_empty(), "only keys can be members of groups")?;
+    require(it.secret.len() >= 32 || !matches!(kind, Kind::Role | Kind::Issuer), "invalid secret")?;
+    match (kind, &it.trust) {
+        (Kind::Policy, _) => it.buckets.iter().try_for_each(|pattern| check_pattern(pattern)),
+        (Kind::Group, _) => Ok(()),
+        (Kind::Key, _) => {
+            require(check_volume_name(name).is_ok(), "invalid key name: the rules for volume names apply")
+        }
+        (Kind::Role, trust) => {
+            require((1..=SESSION_S_MAX).contains(&it.session_s_max), "a session can last from 1 s to 12 hours")?;
+            check_trust(trust.as_ref().unwrap_or(&RoleTrust::default()))
+        }
+        (Kind::Issuer, _) => require(it.issuer.is_some(), "an issuer needs a URL"),
+    }
+}
+
+fn check_trust(
+    RoleTrust { keys, groups, issuer, audiences, subjects, token_groups }: &RoleTrust,
+) -> Result<(), Denial> {
+    let selects_tokens = !(subjects.is_empty() && token_groups.is_empty());
+    if issuer.is_empty() {
+        require(audiences.is_empty() && !selects_tokens, "audiences, subjects and token groups need an issuer")?;
+        return require(!(keys.is_empty() && groups.is_empty()), "a role must trust a key, a group or an issuer");
+    }
+    require(
+        !audiences.is_empty() && selects_tokens,
+        "a role for an issuer needs an audience, and a subject or a token group; the subject '*' admits everyone",
+    )
 }
 
 fn check_pattern(pattern: &str) -> Result<(), Denial> {

@@ -25,6 +25,7 @@ impl Security {
             Some(Subject::Credential(id)) => !checks_credentials || self.credentials.get(*id).is_some(),
             Some(Subject::Key(id)) => self.keys.contains_key(id),
             Some(Subject::Token(hash)) => self.tokens.contains_key(hash),
+            Some(Subject::Definition(path)) => self.definitions.get(path).is_some(),
             None => false,
         });
     }
@@ -49,6 +50,7 @@ impl Security {
                 .map(|it| CredentialRecord { claims: Some(it.clone()), ..Default::default() })
                 .collect(),
             keys: self.keys.values().map(public).collect(),
+            definitions: self.definitions.for_roster(),
             master: self.volume_keys.master,
             ..State::default()
         }

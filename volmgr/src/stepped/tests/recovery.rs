@@ -193,6 +193,29 @@ fn a_second_restore_still_names_the_lost_s3_keys() {
 }
 
 #[test]
+fn a_key_whose_policies_a_restore_has_lost_is_marked_and_hidden_from_older_gateways() {
+    use holdfast_proto::SecurityRequest::{CreateKey, Define, ListKeys};
+    use holdfast_proto::security::{Definition, ListKeysRequest};
+    let (mut rig, nodes) = Rig::with_history();
+    let (id, secret) = ("A".repeat(16), "B".repeat(16));
+    let key = AccessKey { id, secret, name: "app".into(), buckets: "*".into(), ..Default::default() };
+    nodes.iter().for_each(|node| drop(rig.witness(node)));
+    rig.call(VolmgrRequest::Security(CreateKey(key))).unwrap();
+    let backup = rig.copy();
+    let limits = Definition { path: "key/app".into(), revision: 7, ..Default::default() };
+    rig.call(VolmgrRequest::Security(Define(limits.into()))).unwrap();
+    let witness = rig.witness(&nodes[0]);
+    rig.copy_back(&backup);
+    rig.beat(current(&nodes[0], &witness)).unwrap();
+    for knows_policies in [false, true] {
+        let request = ListKeysRequest { knows_policies, definitions_digest: Some(0), with_buckets: false };
+        let Ok(VolmgrResponse::Keys(list)) = rig.call(VolmgrRequest::Security(ListKeys(request))) else { panic!() };
+        let lost_count = list.definitions.iter().flat_map(|it| &it.all).filter(|it| it.is_lost).count();
+        assert_eq!([list.keys.len(), lost_count], [usize::from(knows_policies); 2]);
+    }
+}
+
+#[test]
 fn a_log_that_is_given_up_before_an_adoption_does_not_keep_its_replica_id() {
     let (mut rig, nodes) = Rig::with_history();
     let (backup, node) = (rig.copy(), nodes[2].node);

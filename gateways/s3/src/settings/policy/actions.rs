@@ -29,12 +29,17 @@ pub(crate) const VERSIONED: [[&str; 2]; 8] = [
     ["DeleteObjectTagging", "DeleteObjectVersionTagging"],
 ];
 
+/// The actions that some request needs. `served` has those of the operations.
+pub(crate) fn supported<'a>(served: &'a [&'a str]) -> impl Iterator<Item = &'a str> {
+    served.iter().chain(VERSIONED.as_flattened()).copied().chain([BYPASS_GOVERNANCE])
+}
+
 pub(super) fn tolerated() -> impl Iterator<Item = String> {
     let settings = TOLERATED_SETTINGS.split(' ').flat_map(|name| [format!("Get{name}"), format!("Put{name}")]);
     TOLERATED.split(' ').map(str::to_owned).chain(settings)
 }
 
-/// A policy can neither lock its owners out, nor let others replace it.
+/// A bucket policy can neither lock its owners out, nor let others replace it.
 pub(crate) fn is_exempt(action: &str) -> bool {
     action.ends_with("BucketPolicy") || matches!(action, "CreateBucket" | "ListAllMyBuckets")
 }

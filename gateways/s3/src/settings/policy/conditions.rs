@@ -181,6 +181,17 @@ fn parse_key(text: &str) -> Option<(&'static str, Selection)> {
     }
 }
 
+/// The fact in which a condition key has this value.
+pub(crate) fn fact_of(key: &str, value: &str) -> Option<(&'static str, String)> {
+    let tag =
+        |name: &str, value: &str| form_urlencoded::Serializer::new(String::new()).append_pair(name, value).finish();
+    parse_key(key).map(|(key, selection)| match selection {
+        Selection::Whole => (key, value.to_owned()),
+        Selection::TagKeys => (key, tag(value, "")),
+        Selection::TagValue(name) => (key, tag(&name, value)),
+    })
+}
+
 impl Condition {
     pub(super) fn parse(operator: &str, key: &str, values: &Value) -> Result<Self, Error> {
         let (quantifier, name) = match operator.split_once(':') {
@@ -213,7 +224,10 @@ impl Condition {
     }
 
     pub(super) fn holds(&self, fact: Option<&str>) -> bool {
-        let values = fact.map(|fact| self.values(fact)).unwrap_or_default();
+        self.holds_for(&fact.map(|fact| self.values(fact)).unwrap_or_default())
+    }
+
+    pub(super) fn holds_for(&self, values: &[String]) -> bool {
         let passes = |value: Option<&str>| self.tests.iter().any(|test| test.passes(value));
         let mut results = values.iter().map(|value| passes(Some(value.as_str())));
         match self.quantifier {

@@ -10,7 +10,7 @@ use wildmatch::WildMatch;
 
 use super::conditions::{Condition, EXISTING_TAGS, LOCK_DATE, LOCK_DAYS, LOCK_HOLD, LOCK_MODE, REQUEST_TAGS, Test};
 use super::resources::{reaches_objects, rebase};
-use super::{Policy, Statement, actions, invalid, is_account, one_or_more};
+use super::{NamedPolicy, Policy, Statement, actions, invalid, is_account, one_or_more};
 use crate::key;
 
 fn ensure(holds: bool, problem: impl fmt::Display) -> Result<(), Error> {
@@ -107,7 +107,7 @@ impl Test {
             "s3:authtype" => passes_one(&["REST-HEADER", "REST-QUERY-STRING", "POST"]),
             LOCK_MODE => passes_one(&["GOVERNANCE", "COMPLIANCE"]),
             LOCK_HOLD => passes_one(&["ON", "OFF"]),
-            "aws:principaltype" => passes_one(&["User", "Anonymous"]),
+            "aws:principaltype" => passes_one(&["User", "AssumedRole", "Anonymous"]),
             "s3:x-amz-storage-class" => passes_one(&[text.to_uppercase().as_str()]),
             "s3:if-none-match" => passes_one(&["*"]),
             "aws:sourceip" if is_exact => text.parse().is_ok_and(|it: IpAddr| it.to_canonical().to_string() == text),
@@ -131,8 +131,7 @@ impl Statement {
     }
 
     fn check_actions(&self, bucket: &str, served: &[&str]) -> Result<(), Error> {
-        let supported =
-            || served.iter().chain(actions::VERSIONED.as_flattened()).copied().chain([actions::BYPASS_GOVERNANCE]);
+        let supported = || actions::supported(served);
         let usable = Vec::from_iter(supported().filter(|action| self.can_apply(action, bucket)));
         for pattern in &self.actions.patterns {
             let named = Vec::from_iter(supported().filter(|action| pattern.matches(action)));
@@ -158,7 +157,11 @@ impl Statement {
     fn check(&self, bucket: &str) -> Result<(), Error> {
         let is_in_name = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
         for name in self.principals.patterns.iter().map(WildMatch::to_string) {
-            let is_valid = if name == "*" { !self.principals.is_negated } else { name.bytes().all(is_in_name) };
+            let is_valid = if name == "*" {
+                !self.principals.is_negated
+            } else {
+                name.bytes().all(is_in_name) || name.starts_with("role:")
+            };
             // A grant to nobody is harmless, but a denial would not protect.
             ensure(
                 is_valid || (self.allows && is_account(&name)),
@@ -174,6 +177,29 @@ impl Statement {
                 format_args!("the resource {pattern} matches nothing in this bucket"),
             )?;
         }
+        self.check_conditions()
+    }
+
+    /// For a named policy, which may cover any bucket. Published ones list actions of unsupported features.
+    fn check_named(&self, served: &[&str]) -> Result<(), Error> {
+        let supported = || actions::supported(served);
+        for pattern in &self.actions.patterns {
+            let is_known =
+                supported().any(|it| pattern.matches(it)) || actions::tolerated().any(|it| pattern.matches(&it));
+            ensure(is_known, format_args!("unknown action s3:{pattern}"))?;
+        }
+        let texts = || self.resources.patterns.iter().map(WildMatch::to_string);
+        let fits = |action: &str| match actions::is_on_objects(action) {
+            true => texts().any(|it| it.contains(['/', '*'])),
+            false => texts().any(|it| !it.contains('/')),
+        };
+        let named = Vec::from_iter(supported().filter(|action| self.actions.matches(action)));
+        let applies = self.resources.is_negated || named.is_empty() || named.into_iter().any(fits);
+        ensure(applies, format_args!("no action of statement {} applies to its resources", self.number))?;
+        self.check_conditions()
+    }
+
+    fn check_conditions(&self) -> Result<(), Error> {
         for Condition { key, tests, .. } in &self.conditions {
             ensure(
                 tests.iter().all(|test| test.can_pass(key)),
@@ -190,6 +216,15 @@ impl Policy {
         let policy: Self = text.parse()?;
         check_document(text.trim_start_matches('\u{feff}'))?;
         policy.0.iter().try_for_each(|statement| statement.check(bucket).and(statement.check_actions(bucket, served)))
+    }
+}
+
+impl NamedPolicy {
+    /// Checks a new policy. `served` has the actions of the supported operations.
+    pub fn validate(text: &str, served: &[&str]) -> Result<Self, Error> {
+        let policy: Self = text.parse()?;
+        check_document(text.trim_start_matches('\u{feff}'))?;
+        policy.sample.0.iter().try_for_each(|it| it.check_named(served)).map(|()| policy)
     }
 }
 

@@ -14,6 +14,24 @@ follow docs/access/s3-containers.md#health-checks
 follow docs/access/s3.md#access-keys
 query 'map(.name) == ["backup", "up"]' s3 key list
 
+follow docs/access/s3-identities.md#give-a-key-a-policy
+query '.allowed' iam explain --key ann s3:GetObject demo/ann/a
+(
+    export URL=http://127.0.0.1:9400
+    node "$ISSUER_SCRIPT" 9400 keys.json &
+    issuer=$!
+    retry curl -fsu staff-ann:secret "$URL/token" -d grant_type=client_credentials -d resource=urn:holdfast -o token.json
+    jq -r .access_token token.json > token.jwt
+    unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
+    follow docs/access/s3-identities.md#log-in-with-an-issuers-token
+    cmp homes.json /mnt/demo/ann/homes.json
+    kill "$issuer"
+)
+follow docs/access/s3-identities.md#exchange-a-key-for-a-session
+mkdir iam-assets
+jq '{imported: .}' homes.json > iam-assets/policies.json
+follow docs/access/s3-identities.md#import-minios-policies
+
 follow docs/access/s3.md#run-a-gateway
 aws --endpoint-url http://127.0.0.1:9001 s3 cp s3://demo/notes/hello.txt - | grep hello
 curl -fsS http://127.0.0.1:9101/metrics | grep '_count{layer="s3",operation="get_object"} 1'

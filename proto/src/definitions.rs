@@ -1,0 +1,73 @@
+//! The names of policies, groups, roles and issuers, and their references to each other (decision 40).
+
+use std::fmt;
+
+use crate::security::Definition;
+
+/// The protocol level that knows definitions.
+pub const DEFINITIONS_LEVEL: u32 = 6;
+/// The longest session of a role or a key, as in AWS.
+pub const SESSION_S_MAX: u32 = 12 * 3600;
+
+/// What a [`Definition`] describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A policy document.
+    Policy,
+    /// Policies for several keys.
+    Group,
+    /// The policies and groups of the access key with this name, which need not exist.
+    Key,
+    /// Policies for sessions.
+    Role,
+    /// An OpenID Connect issuer.
+    Issuer,
+}
+
+impl Kind {
+    /// All kinds.
+    pub const ALL: [Self; 5] = [Self::Policy, Self::Group, Self::Key, Self::Role, Self::Issuer];
+
+    /// Its name in paths and commands.
+    #[must_use]
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Policy => "policy",
+            Self::Group => "group",
+            Self::Key => "key",
+            Self::Role => "role",
+            Self::Issuer => "issuer",
+        }
+    }
+
+    /// The path of the definition with this name.
+    #[must_use]
+    pub fn path(self, name: &str) -> String {
+        format!("{}/{name}", self.title())
+    }
+
+    /// The kind and the name in a valid path. Names have the characters of AWS's.
+    #[must_use]
+    pub fn split(path: &str) -> Option<(Self, &str)> {
+        let (title, name) = path.split_once('/')?;
+        let is_valid = (1..=64).contains(&name.len())
+            && name.chars().all(|it| it.is_ascii_alphanumeric() || "+=,.@_-".contains(it));
+        Some((Self::ALL.into_iter().find(|kind| kind.title() == title && is_valid)?, name))
+    }
+}
+
+impl Definition {
+    /// The paths of the policies and groups that it needs. A role's issuer is not among them: deleting that must always work.
+    #[must_use]
+    pub fn references(&self) -> Vec<String> {
+        let groups = self.groups.iter().chain(self.trust.iter().flat_map(|trust| &trust.groups));
+        let policies = self.policies.iter().map(|name| Kind::Policy.path(name));
+        policies.chain(groups.map(|name| Kind::Group.path(name))).collect()
+    }
+}
+
+impl fmt::Debug for Definition {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("Definition").field("path", &self.path).finish_non_exhaustive()
+    }
+}

@@ -36,7 +36,9 @@ def shell(cluster, tmp_path):
 
 
 def test_aws_syncs_both_ways(cluster, shell):
+    # Objects are dated in whole seconds, so a file that is uploaded in the second of its creation seems newer.
     shell(f"""export AWS_ENDPOINT_URL=$URL
+        find tree -exec touch -d '-1 minute' {{}} +
         aws s3 sync --only-show-errors tree s3://demo/up
         diff -r tree {cluster.mount}/up
         test -z "$(aws s3 sync tree s3://demo/up 2>&1)"

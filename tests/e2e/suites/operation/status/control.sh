@@ -12,6 +12,7 @@ rm backups
 healthy
 
 holdfast volume delete deleted --yes
+holdfast iam set group late
 holdfast volume create later --code 2+1
 within 60 '[.volumes[].name] == ["demo", "later"]'
 halt volmgr1
@@ -20,6 +21,8 @@ mv copy /srv/volmgr1
 launch volmgr1
 reported unknown_volume later
 reported unconfirmed_volume deleted
+reported lost_definitions group/late
+holdfast iam delete group late
 holdfast volume adopt "$(env holdfast status | grep -oP 'volume adopt \K\d+')"
 holdfast volume delete deleted --force --yes
 healthy

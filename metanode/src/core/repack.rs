@@ -321,7 +321,13 @@ impl Repacker {
                         self.outcomes.push((purpose, Err("too few disks can take the data".to_owned())));
                         self.spill.skip(batch.target);
                     }
-                    _ => self.fail(purpose, FAILURES_MAX + 1),
+                    _ => {
+                        // The missing disks are reported separately. An earlier error is no longer the cause.
+                        if !purpose.converts() {
+                            self.outcomes.push((purpose, Ok(())));
+                        }
+                        self.fail(purpose, FAILURES_MAX + 1);
+                    }
                 }
                 continue;
             };

@@ -301,6 +301,21 @@ fn nothing_is_packed_while_healing_is_paused_or_no_group_can_take_a_stripe() {
     assert_eq!(world.repacked.len(), 1);
 }
 
+/// Seed 2704087. The missing disks have their own report.
+#[test]
+fn a_failure_is_no_longer_reported_once_no_group_can_take_a_stripe() {
+    let mut world = World { carries: |_| None, ..World::new() };
+    world.write(100);
+    let error = |world: &World| world.rig.duties.borrow().error_of(&REPACK.into()).map(str::to_owned);
+    world.run(60_000);
+    assert_eq!(error(&world).as_deref(), Some("a datanode does not respond"));
+    let mut heard = World::heard();
+    heard.nodes.iter_mut().for_each(|node| node.alive = false);
+    world.rig.known.learn(&heard, 0);
+    world.run(600_000);
+    assert_eq!(error(&world), None);
+}
+
 /// Chunk ids that are old may be below the floor before their chunk is committed (R4).
 #[test]
 fn chunk_ids_are_used_within_a_minute_and_never_twice() {

@@ -94,7 +94,8 @@ pub struct SteppedNode<S> {
     appended: Result<(), LogFailed>,
     /// Groups whose creation or drop is under way.
     created: Vec<RaftGroupId>,
-    dropped: Vec<RaftGroupId>,
+    /// Each with the first file number that belongs to a later replica.
+    dropped: Vec<(RaftGroupId, u64)>,
     command_bytes_max: usize,
 }
 
@@ -365,7 +366,7 @@ impl<S: StateMachine> SteppedNode<S> {
                 Control::Drop { group } => {
                     if self.core.drop_group(group) {
                         self.created.retain(|created| *created != group);
-                        self.dropped.push(group);
+                        self.dropped.push((group, self.core.reserve_file()));
                     }
                 }
             }
@@ -407,9 +408,9 @@ impl<S: StateMachine> SteppedNode<S> {
                 self.site.out.created.push(group);
             }
         }
-        for group in std::mem::take(&mut self.dropped) {
+        for (group, below) in std::mem::take(&mut self.dropped) {
             self.site.groups.remove(&group);
-            self.site.jobs.push_back(Job::RemoveGroup { group });
+            self.site.jobs.push_back(Job::RemoveGroup { group, below });
             self.site.out.dropped.push(group);
         }
     }

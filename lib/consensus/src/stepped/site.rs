@@ -47,7 +47,7 @@ impl<S> Held<S> {
 pub(super) enum Job {
     Write { header: SnapshotHeader, mark: SnapshotMark, is_full: bool, state: Box<dyn Snapshot> },
     Remove { group: RaftGroupId, file: u64 },
-    RemoveGroup { group: RaftGroupId },
+    RemoveGroup { group: RaftGroupId, below: u64 },
     Backlog(RaftGroupId, BacklogJob),
 }
 
@@ -126,10 +126,10 @@ impl<S: StateMachine> SteppedSite<S> {
             }
             Job::Remove { group, file } => self.remove_file(group, file),
             Job::Backlog(group, job) => self.inbox.extend(backlog_files::run::<u64, u64>(&*self.snapshots, group, job)),
-            Job::RemoveGroup { group } => {
+            Job::RemoveGroup { group, below } => {
                 self.reserve.health.forget(group);
                 let files = snapshot::files_of(&*self.snapshots, &self.reserve.pages, group);
-                files.into_iter().for_each(|file| self.remove_file(group, file));
+                files.into_iter().filter(|file| *file < below).for_each(|file| self.remove_file(group, file));
             }
         }
         true

@@ -109,6 +109,25 @@ fn a_group_is_known_when_it_is_durable() {
     assert!(disks.open(1).groups().is_empty());
 }
 
+/// Seed 2706094: a received snapshot does not wait behind the queued removal.
+#[test]
+fn a_late_removal_of_a_dropped_group_keeps_the_files_of_its_next_replica() {
+    let disks = Disks::new();
+    let mut node = alone(&disks);
+    let create = |node: &mut Node| {
+        let name = crate::snapshot::name(GROUP, node.core.reserve_file());
+        disks.snapshots.create_empty(&name).unwrap();
+        name
+    };
+    let former = create(&mut node);
+    node.drop_group(GROUP);
+    settle(&mut node, 1);
+    let next = create(&mut node);
+    while node.write_snapshot() {}
+    let names = disks.snapshots.list().unwrap();
+    assert!(names.contains(&next) && !names.contains(&former), "{names:?}");
+}
+
 #[test]
 fn a_group_that_is_dropped_while_it_holds_an_old_segment_is_not_written_behind_its_drop() {
     const BUSY: RaftGroupId = RaftGroupId(8);

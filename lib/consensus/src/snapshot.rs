@@ -202,11 +202,12 @@ fn remove_now(disk: &dyn Directory, reserve: &Reserve, group: RaftGroupId, file:
     left
 }
 
-/// Numbers of the snapshots of a group, also of one of which only page files are left.
-pub(crate) fn files_of(disk: &dyn Directory, pages: &PageFiles, group: RaftGroupId) -> OrderedSet<u64> {
+/// Numbers of the snapshots of a dropped replica, including those with only page files left. Numbers from `below` on belong to the next replica.
+pub(crate) fn files_of(disk: &dyn Directory, pages: &PageFiles, group: RaftGroupId, below: u64) -> OrderedSet<u64> {
     let names = disk.list().unwrap_or_default();
     let files = names.iter().filter_map(|name| parse_name(name));
-    files.filter(|(owner, _)| *owner == group).map(|(_, file)| file).chain(pages.checkpoints_of(group)).collect()
+    let files = files.filter(|(owner, _)| *owner == group).map(|(_, file)| file);
+    files.chain(pages.checkpoints_of(group)).filter(|file| *file < below).collect()
 }
 
 #[cfg(test)]

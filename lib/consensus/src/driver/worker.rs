@@ -126,12 +126,10 @@ impl<S: StateMachine> Worker<S> {
         snapshot::remove(&*self.disk, &self.reserve, group, file);
     }
 
-    /// Files from `below` on are of the next replica.
     fn remove_group(&self, group: RaftGroupId, below: u64) {
         self.reserve.health.forget(group);
-        snapshot::files_of(&*self.disk, &self.reserve.pages, group)
+        snapshot::files_of(&*self.disk, &self.reserve.pages, group, below)
             .into_iter()
-            .filter(|file| *file < below)
             .for_each(|file| self.remove(group, file));
     }
 }

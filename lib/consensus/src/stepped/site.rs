@@ -128,8 +128,8 @@ impl<S: StateMachine> SteppedSite<S> {
             Job::Backlog(group, job) => self.inbox.extend(backlog_files::run::<u64, u64>(&*self.snapshots, group, job)),
             Job::RemoveGroup { group, below } => {
                 self.reserve.health.forget(group);
-                let files = snapshot::files_of(&*self.snapshots, &self.reserve.pages, group);
-                files.into_iter().filter(|file| *file < below).for_each(|file| self.remove_file(group, file));
+                let files = snapshot::files_of(&*self.snapshots, &self.reserve.pages, group, below);
+                files.into_iter().for_each(|file| self.remove_file(group, file));
             }
         }
         true

@@ -59,7 +59,7 @@ pub(super) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(
         Request::Delegate(it) => key(&it.public_key),
         Request::Report(it) => require(it.records.len() <= REPORT_RECORDS_MAX, "too many audit records"),
         Request::CreateKey(it) => {
-            require(check_volume_name(&it.name).is_ok(), "invalid key name: the rules for volume names apply")?;
+            check_key_name(&it.name)?;
             check_access_key(&it.id, &it.secret).map_err(Denial::invalid)?;
             if it.buckets.is_empty() { Ok(()) } else { check_pattern(&it.buckets) }
         }
@@ -112,9 +112,7 @@ fn check_definition(it: &Definition) -> Result<(), Denial> {
     match (kind, &it.trust) {
         (Kind::Policy, _) => it.buckets.iter().try_for_each(|pattern| check_pattern(pattern)),
         (Kind::Group, _) => Ok(()),
-        (Kind::Key, _) => {
-            require(check_volume_name(name).is_ok(), "invalid key name: the rules for volume names apply")
-        }
+        (Kind::Key, _) => check_key_name(name),
         (Kind::Role, trust) => {
             require((1..=SESSION_S_MAX).contains(&it.session_s_max), "a session can last from 1 s to 12 hours")?;
             check_trust(trust.as_ref().unwrap_or(&RoleTrust::default()))
@@ -135,6 +133,10 @@ fn check_trust(
         !audiences.is_empty() && selects_tokens,
         "a role for an issuer needs an audience, and a subject or a token group; the subject '*' admits everyone",
     )
+}
+
+fn check_key_name(name: &str) -> Result<(), Denial> {
+    require(check_volume_name(name).is_ok(), "invalid key name: the rules for volume names apply")
 }
 
 fn check_pattern(pattern: &str) -> Result<(), Denial> {

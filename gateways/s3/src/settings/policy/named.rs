@@ -13,7 +13,7 @@ use super::conditions::Condition;
 use super::{Policy, Statement, invalid, object, one_or_more, statements_of};
 
 const CLAIM_PREFIX: &str = "jwt:";
-/// What the variables of one policy may expand to. A session's caller chooses both the uses and, within limits, the values.
+/// Limit on the expanded variables of one policy, because a caller controls both its session policy and some values.
 const EXPANSION_BYTES_MAX: usize = 16 << 10;
 /// Published policies allow these on every bucket, without giving access to any.
 const GLOBAL_ACTIONS: [&str; 2] = ["s3:ListAllMyBuckets", "s3:GetBucketLocation"];
@@ -30,7 +30,7 @@ pub(crate) struct Variables<'a> {
 enum Binding<'a> {
     Caller(Variables<'a>),
     /// Every variable has a value, and every condition on a claim holds. It notes the names that are read.
-    Sample(RefCell<OrderedSet<String>>),
+    Sample(&'a RefCell<OrderedSet<String>>),
 }
 
 fn claim_name(key: &str) -> Option<&str> {
@@ -154,11 +154,9 @@ impl std::str::FromStr for NamedPolicy {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let (statements, read) = (statements_of(text)?, RefCell::default());
-        let binding = Binding::Sample(read);
-        let sample = Arc::new(binding.policy(&statements)?);
-        let read = if let Binding::Sample(read) = binding { read.into_inner() } else { OrderedSet::new() };
+        let sample = Arc::new(Binding::Sample(&read).policy(&statements)?);
         let variables_count = statements.iter().map(|it| it.to_string().matches("${").count()).sum();
-        Ok(Self { statements, sample, read, variables_count })
+        Ok(Self { statements, sample, read: read.into_inner(), variables_count })
     }
 }
 

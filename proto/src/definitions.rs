@@ -9,7 +9,7 @@ pub const DEFINITIONS_LEVEL: u32 = 6;
 /// The longest session of a role or a key, as in AWS.
 pub const SESSION_S_MAX: u32 = 12 * 3600;
 
-/// What a [`Definition`] describes.
+/// The type of a [`Definition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A policy document.

@@ -18,7 +18,7 @@ use crate::common::admin::{Administer, print, print_all};
 use crate::common::output::listing;
 
 const HELP: &str = "\
-Policies say what is allowed. Keys, groups and roles have policies. A session gets those of a role, in exchange for a key or an issuer's token.
+Policies are attached to keys, groups and roles. A client assumes a role with an access key or an OIDC token, and receives temporary credentials.
 
 Examples:
   holdfast iam set policy readers readers.json
@@ -49,7 +49,7 @@ pub(crate) enum IamCommand {
         /// The file iam-assets/policies.json of 'mc admin cluster iam export'
         file: PathBuf,
     },
-    /// Tell whether a request would be allowed, and why
+    /// Show whether a request would be allowed, and why
     Explain(Box<explain::ExplainArgs>),
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<IamComma
             print(
                 args.json,
                 json!({ "deleted": path }),
-                format!("deleted {path}; gateways follow within a few seconds"),
+                format!("deleted {path}; gateways apply the change within a few seconds"),
             )
         }
         IamCommand::Import { file } => import(&admin, &file, args.json).await,
@@ -120,7 +120,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<IamComma
     }
 }
 
-/// A policy that exists with another content is not replaced.
+/// A different policy with the same name is not replaced.
 async fn import(admin: &Admin, file: &Path, json: bool) -> Result<()> {
     let exported = holdfast_s3::policies_of_minio(&read(file)?, holdfast_s3::ACTIONS);
     let exported =
@@ -130,7 +130,7 @@ async fn import(admin: &Admin, file: &Path, json: bool) -> Result<()> {
         let outcome = async {
             let policy = set::policy(&name, document?)?;
             let differs = known.iter().any(|it| it.path == policy.path && it.document != policy.document);
-            ensure!(!differs, "it exists with another content; delete it first");
+            ensure!(!differs, "a different policy with this name exists; delete it first");
             Ok(admin.define(policy).await?)
         };
         outcomes.push((outcome.await.err().map(|error| format!("{error:#}")), name));

@@ -24,7 +24,7 @@ pub(crate) const IN_QUERY: &str = "REST-QUERY-STRING";
 const IN_FORM: &str = "POST";
 pub(crate) const SESSION_TOKEN: &str = "x-amz-security-token";
 
-/// What a signature is for.
+/// The AWS service in a signature's scope.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Service {
     S3,

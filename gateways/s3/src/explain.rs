@@ -51,7 +51,7 @@ pub struct Question {
 pub struct Explanation {
     /// The decision.
     pub is_allowed: bool,
-    /// What has decided.
+    /// The statement or right that determined the decision.
     pub reason: String,
     /// The named policies of the caller.
     pub policies: Vec<String>,

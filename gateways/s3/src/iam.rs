@@ -1,4 +1,4 @@
-//! Who a caller is, and the one evaluator of its rights ([decision 40](../../../docs/internals/decisions/0040-identities.md)).
+//! Principals, and the evaluator of their permissions ([decision 40](../../../docs/internals/decisions/0040-identities.md)).
 
 pub(crate) mod directory;
 pub(crate) mod session;
@@ -20,7 +20,7 @@ pub(crate) const ACCOUNT: &str = "000000000000";
 /// A key or a session. The default is anonymous.
 #[derive(Default)]
 pub(crate) struct Principal {
-    /// By which bucket policies name it: that of a key, or `role:NAME`.
+    /// Its name in bucket policies: a key's name, or `role:NAME`.
     pub(crate) name: String,
     /// `aws:userid`, and its name in events.
     pub(crate) id: String,
@@ -30,14 +30,14 @@ pub(crate) struct Principal {
     pub(crate) key: Option<Arc<AccessKey>>,
     /// The seconds in which a session is valid.
     pub(crate) validity_s: Option<Range<i64>>,
-    /// With their names.
+    /// The attached policies, with their names.
     pub(crate) policies: Vec<(String, Arc<Policy>)>,
     session_policy: Option<Arc<Policy>>,
     /// A definition that it depends on is missing, lost or unreadable.
     unusable: Option<String>,
 }
 
-/// What has decided a request. Statements count from 1.
+/// The reason for a decision. Statements count from 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Ground<'a> {
     Unusable(&'a str),

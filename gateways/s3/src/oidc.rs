@@ -77,7 +77,7 @@ pub fn discover(mut issuer: OidcIssuer) -> BoxFuture<'static, std::result::Resul
                 return Err(format!("{url} is not an OpenID Connect configuration"));
             };
             if name != issuer.url {
-                return Err(format!("the issuer calls itself {name:?}; its URL must be given exactly so"));
+                return Err(format!("the issuer calls itself {name:?}; specify exactly that URL"));
             }
             issuer.keys_url = keys_url.to_owned();
         }

@@ -79,7 +79,7 @@ impl Parameters {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    /// Empty if none is named. MinIO's clients send no ARN, or a placeholder.
+    /// The role's name. Empty for MinIO's clients, which send no ARN or the fixed value `arn:xxx:...`.
     fn role(&self) -> Result<&str> {
         match self.get("RoleArn") {
             arn if arn.is_empty() || arn.starts_with("arn:xxx:") => Ok(""),

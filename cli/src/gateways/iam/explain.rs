@@ -14,7 +14,7 @@ use crate::common::admin::{AdminArgs, print};
 pub(crate) struct ExplainArgs {
     /// An action of policies, such as s3:GetObject
     action: String,
-    /// What it acts on
+    /// The bucket or object
     #[arg(value_name = "BUCKET[/KEY]")]
     resource: String,
     /// The request is signed by the key with this name [default: it is anonymous]

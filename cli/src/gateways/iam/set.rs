@@ -71,7 +71,7 @@ pub(crate) struct RoleArgs {
     /// A token must list one of these groups
     #[arg(long = "token-group", value_name = "GROUP")]
     token_groups: Vec<String>,
-    /// The longest session, up to 12h
+    /// Maximum session duration, up to 12h
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     max_duration: Duration,
 }

@@ -61,7 +61,7 @@ pub(super) fn confirmation(it: &Definition) -> String {
         (_, Some(issuer)) if issuer.keys.is_empty() => format!(", with the keys at {}", issuer.keys_url.escape_debug()),
         _ => String::new(),
     };
-    format!("set {}{detail}; gateways follow within a few seconds", it.path)
+    format!("set {}{detail}; gateways apply the change within a few seconds", it.path)
 }
 
 pub(super) fn json_of(it: &Definition) -> Value {

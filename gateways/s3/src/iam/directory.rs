@@ -140,7 +140,7 @@ impl Directory {
                 .any(|it| it.keys.contains(&key.name) || it.groups.iter().any(|name| groups.contains(name)))
     }
 
-    /// What signs a session, and how long it may last. `None` if its role or its source is gone.
+    /// The signing key and maximum duration of a session. `None` if its role, key or issuer was removed.
     pub(crate) fn seal_of(&self, session: &S3Session) -> Option<(Seal, u32)> {
         let key = self.keys.get(&session.key_id);
         // A key can be created again with its former secret.

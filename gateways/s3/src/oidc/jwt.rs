@@ -60,7 +60,7 @@ impl JwtVerifier for RingVerifier {
     }
 }
 
-/// Why a token is refused. No message quotes it.
+/// The reason for refusing a token. No message quotes the token.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Refusal {

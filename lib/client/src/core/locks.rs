@@ -101,7 +101,7 @@ impl Locks {
         }
     }
 
-    /// What reverts a request that takes a lock. A conversion cannot be reverted safely.
+    /// The action that reverts a lock request. A conversion cannot be reverted safely.
     fn undo(&self, request: &LockRequest, verdict: LockVerdict) -> Option<LockAction> {
         match verdict {
             LockVerdict::Done if !self.own.holds_part_of(&request.lock?) => Some(LockAction::Unlock),

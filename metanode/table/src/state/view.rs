@@ -153,7 +153,7 @@ impl<'a> View<'a> {
             }
             let dentry = self.dentry(directory, &name).ok_or(Code::TableStopped)?;
             let attr = if with_attributes { Some(self.get_attr(dentry.inode)?) } else { None };
-            bytes += name.len() + ENTRY_BYTES;
+            bytes += name.len() + if with_attributes { ENTRY_BYTES } else { BARE_ENTRY_BYTES };
             page.entries.push(DirectoryEntry {
                 name,
                 inode: dentry.inode.0,
@@ -188,6 +188,8 @@ const READ_DIRECTORY_ENTRIES_MAX: usize = 4096;
 const READ_DIRECTORY_BYTES_MAX: usize = 256 << 10;
 /// About what an entry and its attributes take besides the name.
 const ENTRY_BYTES: usize = 160;
+/// Upper bound on the encoding of an entry without attributes, besides the name.
+const BARE_ENTRY_BYTES: usize = 32;
 
 /// Entries of a directory in cookie order.
 #[derive(Clone, Debug, Default, PartialEq)]

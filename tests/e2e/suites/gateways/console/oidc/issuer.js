@@ -1,7 +1,7 @@
 // An OpenID Connect issuer on loopback: `node issuer.js PORT KEYS.json`. The first key of that file signs.
 // A client's ID is the subject of its tokens, and the part of the ID before a "-" is its group.
 
-import { generateKeyPairSync, randomUUID } from "node:crypto";
+import { createPrivateKey, generateKeyPairSync, randomUUID } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import Provider from "oidc-provider";
 
@@ -9,10 +9,13 @@ const [port, keysFile, algorithm = "RS256"] = process.argv.slice(2);
 const CLIENTS = ["staff-ann", "staff-bob", "guests-eve"];
 
 if (!existsSync(keysFile)) {
-  const pair = algorithm.startsWith("ES")
-    ? generateKeyPairSync("ec", { namedCurve: "P-256" })
-    : generateKeyPairSync("rsa", { modulusLength: 2048 });
-  writeFileSync(keysFile, JSON.stringify([{ ...pair.privateKey.export({ format: "jwk" }), kid: randomUUID() }]));
+  // Node 20 deadlocks if it collects the generator while it exports the generated key object, so the key goes through PEM.
+  const privateKeyEncoding = { type: "pkcs8", format: "pem" };
+  const { privateKey } = algorithm.startsWith("ES")
+    ? generateKeyPairSync("ec", { namedCurve: "P-256", privateKeyEncoding })
+    : generateKeyPairSync("rsa", { modulusLength: 2048, privateKeyEncoding });
+  const key = createPrivateKey(privateKey).export({ format: "jwk" });
+  writeFileSync(keysFile, JSON.stringify([{ ...key, kid: randomUUID() }]));
 }
 
 const client = (id) => ({

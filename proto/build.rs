@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".holdfast.security.AuthorityKey",
         ".holdfast.security.Definition",
         ".holdfast.security.EnrollRequest",
+        ".holdfast.security.LogInRequest",
         ".holdfast.storage.Secret",
     ];
     tonic_prost_build::configure()
@@ -40,6 +41,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.control.RegisterRequest.witness")
         .boxed(".holdfast.cluster.ClusterCommand.op.reconcile")
         .boxed(".holdfast.security.Command.change.define")
+        .boxed(".holdfast.security.Definition.credential")
+        .boxed(".holdfast.security.OidcIssuer.client")
         .boxed(".holdfast.meta.ChunkRecord.encoding")
         .boxed(".holdfast.data.RepackRequest.rewrite")
         .boxed(".holdfast.data.RepackResponse.header")

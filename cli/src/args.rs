@@ -37,8 +37,6 @@ use crate::deployment::setup::SetupArgs;
 use crate::gateways::blob::BlobArgs;
 #[cfg(feature = "kubernetes")]
 use crate::gateways::csi::CsiArgs;
-#[cfg(feature = "s3")]
-use crate::gateways::iam::IamCommand;
 #[cfg(feature = "nbd")]
 use crate::gateways::image::ImageCommand;
 #[cfg(feature = "nbd")]
@@ -70,7 +68,11 @@ use crate::roles::volmgr::VolmgrCommand;
 use crate::security::args::SecurityCommand;
 use crate::security::audit::AuditArgs;
 use crate::security::credential::CredentialCommand;
+#[cfg(feature = "oidc")]
+use crate::security::iam::IamCommand;
 use crate::security::key::MasterKeyCommand;
+#[cfg(feature = "oidc")]
+use crate::security::login::{LoginArgs, LogoutArgs};
 use crate::volumes::clients::ClientCommand;
 use crate::volumes::locks::LockCommand;
 use crate::volumes::mount::{MountArgs, UmountArgs, UpgradeMountArgs};
@@ -197,9 +199,6 @@ pub(crate) enum Command {
     /// Serve volumes as S3 buckets; manage access keys
     #[cfg(feature = "s3")]
     S3(Administer<S3Command>),
-    /// Manage the policies, groups, roles and OIDC issuers of S3
-    #[cfg(feature = "s3")]
-    Iam(Administer<IamCommand>),
     /// Store, read or delete blobs
     Blob(BlobArgs),
     /// Manage disk images
@@ -220,6 +219,15 @@ pub(crate) enum Command {
     Security(Administer<SecurityCommand>),
     /// Create, renew, list or revoke credentials
     Credential(Administer<CredentialCommand>),
+    /// Manage roles, OIDC issuers, and the policies and groups of S3
+    #[cfg(feature = "oidc")]
+    Iam(Administer<IamCommand>),
+    /// Get a short-lived credential by single sign-on
+    #[cfg(feature = "oidc")]
+    Login(LoginArgs),
+    /// Delete the files of a login
+    #[cfg(feature = "oidc")]
+    Logout(LogoutArgs),
     /// Generate, check or rotate the master key of encrypted volumes
     Key(Administer<MasterKeyCommand>),
     /// Show administrative changes and denied requests

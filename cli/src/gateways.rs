@@ -3,8 +3,6 @@
 pub(crate) mod blob;
 #[cfg(feature = "kubernetes")]
 pub(crate) mod csi;
-#[cfg(feature = "s3")]
-pub(crate) mod iam;
 #[cfg(feature = "nbd")]
 pub(crate) mod image;
 #[cfg(feature = "nbd")]

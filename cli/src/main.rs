@@ -107,6 +107,12 @@ fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
         Command::Fsck(args) => return block_on(integrity::fsck::run(args)),
         Command::Security(args) => block_on(security::run(args)),
         Command::Credential(args) => block_on(security::credential::run(args)),
+        #[cfg(feature = "oidc")]
+        Command::Iam(args) => block_on(security::iam::run(args)),
+        #[cfg(feature = "oidc")]
+        Command::Login(args) => block_on(security::login::run(args)),
+        #[cfg(feature = "oidc")]
+        Command::Logout(args) => security::login::log_out(&args),
         Command::Key(args) => block_on(security::key::run(args)),
         Command::Audit(args) => block_on(security::audit::run(args)),
         Command::Scrub(args) => block_on(integrity::scrub::run(args)),
@@ -155,8 +161,6 @@ fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
         Command::Console(args) => block_on(monitoring::console::run(args)),
         #[cfg(feature = "s3")]
         Command::S3(args) => block_on(gateways::s3::run(args)),
-        #[cfg(feature = "s3")]
-        Command::Iam(args) => block_on(gateways::iam::run(args)),
         Command::Blob(args) => block_on(gateways::blob::run(args)),
         #[cfg(feature = "nbd")]
         Command::Image(args) => block_on(gateways::image::run(args)),

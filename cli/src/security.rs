@@ -3,7 +3,11 @@
 pub(crate) mod args;
 pub(crate) mod audit;
 pub(crate) mod credential;
+#[cfg(feature = "oidc")]
+pub(crate) mod iam;
 pub(crate) mod key;
+#[cfg(feature = "oidc")]
+pub(crate) mod login;
 pub(crate) mod report;
 
 use std::collections::BTreeSet;

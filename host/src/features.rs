@@ -19,6 +19,8 @@ macro_rules! features {
 }
 
 features! {
+    /// Roles, issuers and logins.
+    OIDC = "oidc";
     /// The S3 gateway and its import.
     S3 = "s3";
     /// The NBD gateway and disk images.

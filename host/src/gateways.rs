@@ -137,6 +137,7 @@ fn file_of(identity: MountIdentity) -> Option<PathBuf> {
 fn credential_or(configured: Option<PathBuf>, default: PathBuf) -> Result<Option<PathBuf>> {
     let identity = identity_or(configured, default);
     if let MountIdentity::File(file) = &identity {
+        holdfast_process::logins::keep_renewed(file);
         holdfast_security::Credential::read(file)?;
     }
     Ok(file_of(identity))

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::security::Definition;
+use crate::security::{Claims, Definition, LogInRequest};
 
 /// The protocol level that knows definitions.
 pub const DEFINITIONS_LEVEL: u32 = 6;
@@ -69,5 +69,25 @@ impl Definition {
 impl fmt::Debug for Definition {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.debug_struct("Definition").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+impl Claims {
+    /// The name of the credential with this ID that a login gets. No other credential's name has a colon.
+    #[must_use]
+    pub fn login_name(role: &str, subject: &str, id: u64) -> String {
+        format!("{role}:{subject}#{:08x}", id >> 32)
+    }
+
+    /// The role, if this is the credential of a login.
+    #[must_use]
+    pub fn role(&self) -> Option<&str> {
+        Some(self.name.split_once(':')?.0)
+    }
+}
+
+impl fmt::Debug for LogInRequest {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("LogInRequest").field("role", &self.role).finish_non_exhaustive()
     }
 }

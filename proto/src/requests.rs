@@ -71,6 +71,8 @@ pub enum SecurityRequest {
     ListKeys(security::ListKeysRequest),
     Define(Box<security::Definition>),
     Undefine(security::UndefineRequest),
+    DescribeLogin(security::DescribeLoginRequest),
+    LogIn(security::LogInRequest),
     GetVolumeKey(security::VolumeKeyRequest),
     ReloadMasterKeys(security::ReloadMasterKeysRequest),
     Rewrap(security::RewrapRequest),

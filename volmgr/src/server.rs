@@ -14,6 +14,7 @@ mod peers;
 mod restore;
 mod route;
 mod services;
+mod tokens;
 
 use holdfast_serving::task::{self, spawn_blocking};
 use std::fs::Permissions;
@@ -256,7 +257,8 @@ pub fn start_with_backups(
         let others = VolumeManager::remembered_in(directory, &known, &keyring)?;
         others.set_epoch(record.epoch);
         core.set_epoch(record.epoch);
-        let issuer = Arc::new(Issuer { core: Arc::clone(&core), peers: Arc::clone(&peers) });
+        let issuer =
+            Arc::new(Issuer { core: Arc::clone(&core), peers: Arc::clone(&peers), tokens: Default::default() });
         core.load_master_keys(&config.master_key).await;
         let backups = backups.map(|schedule| schedule.run(me.node, Arc::clone(&issuer), others.duties().clone()));
         let running = run(issuer, node, incoming, &others, config.master_key, directory.clone());

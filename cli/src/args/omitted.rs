@@ -2,14 +2,16 @@
 
 use anyhow::Error;
 use clap::{Arg, ArgMatches, Command};
-use holdfast_host::features::{BACKUP, CONSOLE, Feature, KUBERNETES, NBD, REPLICATION, S3};
+use holdfast_host::features::{BACKUP, CONSOLE, Feature, KUBERNETES, NBD, OIDC, REPLICATION, S3};
 
-const OPTIONAL: [(&str, Feature); 9] = [
+const OPTIONAL: [(&str, Feature); 11] = [
     ("backup", BACKUP),
     ("console", CONSOLE),
     ("csi", KUBERNETES),
-    ("iam", S3),
+    ("iam", OIDC),
     ("image", NBD),
+    ("login", OIDC),
+    ("logout", OIDC),
     ("nbd", NBD),
     ("pod", KUBERNETES),
     ("replication", REPLICATION),

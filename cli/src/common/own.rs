@@ -50,7 +50,7 @@ impl OwnPlace {
         }
         let is_administrator = nix::unistd::geteuid().is_root()
             || args.volmgr.is_some()
-            || identity::named().is_some()
+            || identity::named().or_else(identity::admin_login).is_some()
             || std::fs::File::open(identity::expected_admin_file()).is_ok();
         let Some(at) = at.filter(|it| !is_administrator && matches!(it.address(), Ok(Address::Local(_)))) else {
             return Ok(None);

@@ -24,8 +24,8 @@ use crate::identity;
 const CREDENTIAL_HELP: &str = "\
 A credential is one file. Anyone who can read it has its rights.
 
-Commands use --credential, $HOLDFAST_CREDENTIAL, /etc/holdfast/admin.pem, or admin.pem in the
-directory of this host's volume manager. Mounts use -o credential=FILE, $HOLDFAST_CREDENTIAL, or
+Commands use --credential, $HOLDFAST_CREDENTIAL, a login, /etc/holdfast/admin.pem, or admin.pem in the
+directory of this host's volume manager. Mounts use -o credential=FILE, $HOLDFAST_CREDENTIAL, a login, or
 /etc/holdfast/credentials/VOLUME.pem.
 
 Examples:
@@ -35,7 +35,7 @@ Examples:
   holdfast credential revoke guests";
 
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("kind").required(true))]
+#[command(group = ArgGroup::new("kind"))]
 pub(crate) struct GrantArgs {
     /// Allow all administration, and access to all volumes
     #[arg(long, group = "kind")]
@@ -64,6 +64,7 @@ pub(crate) struct GrantArgs {
 #[command(after_help = CREDENTIAL_HELP)]
 pub(crate) enum CredentialCommand {
     /// Create a credential and write it to a new file
+    #[command(mut_group("kind", |kind| kind.required(true)))]
     Create {
         /// Name of the credential, which appears in the audit log
         name: String,
@@ -98,9 +99,7 @@ pub(crate) enum CredentialCommand {
 
 pub(crate) async fn run(Administer { command, admin: args }: Administer<CredentialCommand>) -> Result<()> {
     let (admin, volume) = match &command {
-        CredentialCommand::Create { grant: GrantArgs { volume: Some(at), .. }, .. } => {
-            at.connect(&args, Access::Change).await.map(|(admin, name)| (admin, Some(name)))?
-        }
+        CredentialCommand::Create { grant, .. } => grant.connect(&args).await?,
         _ => (args.connect().await?, None),
     };
     let (output, credential) = match command {
@@ -109,12 +108,8 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Credenti
             if !grant.admin && !grant.viewer {
                 admin.await_security(|it| it.mode() != Mode::Enrolling).await?;
             }
-            (
-                output,
-                admin
-                    .create_credential(&name, Box::pin(grant_of(&admin, &args, grant, volume)).await?, valid_for)
-                    .await?,
-            )
+            let grant = Box::pin(grant.resolve(&admin, &args, volume)).await?.context("the kind is missing")?;
+            (output, admin.create_credential(&name, grant, valid_for).await?)
         }
         CredentialCommand::Renew { name, valid_for, out } => {
             (Output::prepare(out, &name, true)?, admin.renew_credential(&name, valid_for).await?)
@@ -123,7 +118,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Credenti
         CredentialCommand::Revoke { name } => return revoke(&admin, &name, args.json).await,
     };
     let (claims, path) = (credential.claims(), output.path.clone());
-    output.write(&credential).with_context(|| {
+    output.write(credential.secret_pem()).with_context(|| {
         format!("cannot write {}; 'holdfast credential renew {}' writes another file", path.display(), claims.name)
     })?;
     let (kind, scope, expires) = (claims.kind(), claims.scope(), show_time(claims.expires_s));
@@ -137,18 +132,37 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Credenti
     print(args.json, value, text)
 }
 
-async fn grant_of(admin: &Admin, cluster: &AdminArgs, args: GrantArgs, volume: Option<String>) -> Result<Grant> {
-    Ok(match (args.service, volume) {
-        (Some(volumes), _) => Grant::Service(ServiceGrant { volumes }),
-        (_, Some(volume)) => {
-            let mut grant = directory_grant(admin, cluster, &volume, &args.directory.unwrap_or_default()).await?;
-            grant.read_only = args.read_only;
-            grant.limits.get_or_insert_default().root_squash = args.root_squash;
-            Grant::Client(grant)
+impl GrantArgs {
+    /// Connects to the cluster of `--volume`, and returns the volume's name too.
+    pub(super) async fn connect(&self, cluster: &AdminArgs) -> Result<(Admin, Option<String>)> {
+        match &self.volume {
+            Some(at) => at.connect(cluster, Access::Change).await.map(|(admin, name)| (admin, Some(name))),
+            None => Ok((cluster.connect().await?, None)),
         }
-        _ if args.admin => Grant::Admin(AdminGrant {}),
-        _ => Grant::Viewer(ViewerGrant {}),
-    })
+    }
+
+    pub(super) async fn resolve(
+        self,
+        admin: &Admin,
+        cluster: &AdminArgs,
+        volume: Option<String>,
+    ) -> Result<Option<Grant>> {
+        Ok(Some(match (self.service, volume) {
+            (Some(volumes), _) => Grant::Service(ServiceGrant { volumes }),
+            (_, Some(volume)) => {
+                let mut grant = directory_grant(admin, cluster, &volume, &self.directory.unwrap_or_default()).await?;
+                grant.read_only = self.read_only;
+                grant.limits.get_or_insert_default().root_squash = self.root_squash;
+                Grant::Client(grant)
+            }
+            _ if self.admin => Grant::Admin(AdminGrant {}),
+            _ if self.viewer => Grant::Viewer(ViewerGrant {}),
+            _ if self.read_only || self.root_squash || self.directory.is_some() => {
+                bail!("--read-only, --directory and --root-squash need --volume")
+            }
+            _ => return Ok(None),
+        }))
+    }
 }
 
 /// The text is a path from the volume's root. Only if that does not exist is it an address.
@@ -167,7 +181,7 @@ async fn directory_grant(admin: &Admin, cluster: &AdminArgs, volume: &str, text:
 }
 
 /// The file of a new certificate. It is opened before the request, so that a bad path creates no credential.
-struct Output {
+pub(super) struct Output {
     path: PathBuf,
     /// Has mode 0600, or the owner and mode of the file that it replaces.
     temporary: NamedTempFile,
@@ -184,6 +198,10 @@ impl Output {
         {
             bail!("{} already exists; name another file with --out", path.display());
         }
+        Self::replacing(path)
+    }
+
+    pub(super) fn replacing(path: PathBuf) -> Result<Self> {
         let open = || {
             let temporary =
                 NamedTempFile::new_in(std::path::absolute(&path)?.parent().unwrap_or(Path::new("/")).canonicalize()?)?;
@@ -197,30 +215,32 @@ impl Output {
         Ok(Self { path, temporary })
     }
 
-    fn write(mut self, credential: &Credential) -> Result<()> {
-        self.temporary.write_all(credential.secret_pem())?;
+    pub(super) fn write(mut self, secret: &[u8]) -> Result<()> {
+        self.temporary.write_all(secret)?;
         self.temporary.as_file().sync_all()?;
         self.temporary.persist(&self.path)?;
         Ok(holdfast_storage::sync_parent(&self.path)?)
     }
 }
 
-fn json_of(claims: &Claims, state: &str) -> Value {
+pub(super) fn grant_json(claims: &Claims) -> Value {
     let client = claims.client();
     json!({
-        "name": claims.name,
-        "id": format!("{:016x}", claims.id),
         "kind": claims.kind(),
-        "state": state,
         "volume": client.map(|it| &it.volume_name),
         "pattern": if let Some(Grant::Service(it)) = &claims.grant { Some(&it.volumes) } else { None },
         "directory": client.map(|it| &it.path).filter(|path| !path.is_empty()),
         "read_only": client.is_some_and(|it| it.read_only),
         "root_squash": client.and_then(|it| it.limits).is_some_and(|it| it.root_squash),
-        "issued_s": claims.issued_s,
-        "expires_s": claims.expires_s,
-        "authority": claims.authority,
     })
+}
+
+pub(super) fn json_of(claims: &Claims, state: &str) -> Value {
+    let mut value = grant_json(claims);
+    (value["name"], value["id"]) = (claims.name.clone().into(), format!("{:016x}", claims.id).into());
+    (value["issued_s"], value["expires_s"]) = (claims.issued_s.into(), claims.expires_s.into());
+    (value["state"], value["authority"]) = (state.into(), claims.authority.into());
+    value
 }
 
 async fn list(admin: &Admin, json: bool) -> Result<()> {

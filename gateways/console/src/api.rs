@@ -19,6 +19,7 @@ use crate::monitor::QUERY_TIMEOUT;
 use crate::presign::Wanted;
 use crate::secret::{self, Digest};
 use crate::sessions::{Login, S3Key};
+use crate::sso::{Code, Person};
 use crate::users::{Role, User};
 use crate::views;
 
@@ -36,26 +37,26 @@ enum Proof {
     Token { user: String, token: String },
     Link { link: String },
     Key { id: String, secret: String },
+    Code(Code),
+}
+
+#[derive(Deserialize)]
+struct Redirect {
+    issuer: String,
+    redirect: String,
 }
 
 pub(crate) async fn get(console: &Console, call: Call<'_>, query: &str) -> Result<Value> {
     if call.name == "logins" {
-        return Ok(json!({ "s3": console.config.s3.is_some() }));
+        return Ok(json!({ "s3": console.config.s3.is_some(), "issuers": console.sso.offered() }));
     }
     let (actor, login) = authenticate(console, call).await?;
-    if let (Login::Key(key), "session") = (&login, call.name) {
-        return Ok(json!({ "key": key.id, "endpoint": call.s3.map(ToString::to_string) }));
+    if call.name == "session" {
+        return session(console, call, &actor, &login);
     }
     let role = role_of(console, &login)?;
     let (query, seen) = (Query::parse(query)?, console.monitor.latest());
     match call.name {
-        "session" => Ok(json!({
-            "user": actor.name,
-            "role": role,
-            "version": env!("CARGO_PKG_VERSION"),
-            "health": views::health(&seen),
-            "outage": console.monitor.outage(),
-        })),
         "traffic" => Ok(console.monitor.traffic(query.range_s)),
         "audit" if role == Role::Admin => console.audit.page(&console.admin, &seen, &query).await,
         "audit" => Err(Error::NotAdmin),
@@ -71,9 +72,38 @@ pub(crate) async fn get(console: &Console, call: Call<'_>, query: &str) -> Resul
     }
 }
 
+/// Describes the object browser and the pages of the cluster, as far as the login has them.
+fn session(console: &Console, call: Call<'_>, actor: &Actor, login: &Login) -> Result<Value> {
+    let mut value = match role_of(console, login) {
+        Err(Error::OnlyObjects) => json!({}),
+        role => json!({
+            "user": actor.name,
+            "role": role?,
+            "version": env!("CARGO_PKG_VERSION"),
+            "health": views::health(&console.monitor.latest()),
+            "outage": console.monitor.outage(),
+        }),
+    };
+    value["endpoint"] = call.s3.map(ToString::to_string).into();
+    match login {
+        Login::Key(key) => value["key"] = key.id.clone().into(),
+        Login::Person(person) if call.s3.is_some() => {
+            let roles = console.sso.defined()?.object_roles(person, now_s()).into_iter();
+            value["key"] = actor.name.clone().into();
+            value["roles"] = roles.map(|(name, until_s)| json!({ "name": name, "until_s": until_s })).collect();
+        }
+        Login::Person(_) | Login::Link | Login::User(_) => {}
+    }
+    Ok(value)
+}
+
 pub(crate) async fn post(console: &Arc<Console>, call: Call<'_>, body: &[u8]) -> Result<Value> {
     if call.name == "login" {
         return log_in(console, serde_json::from_slice(body).map_err(Error::invalid)?, call).await;
+    }
+    if call.name == "authorize" {
+        let Redirect { issuer, redirect } = serde_json::from_slice(body).map_err(Error::invalid)?;
+        return Ok(json!(console.sso.begin(&issuer, redirect)?));
     }
     let (actor, login) = authenticate(console, call).await?;
     match call.name {
@@ -83,9 +113,13 @@ pub(crate) async fn post(console: &Arc<Console>, call: Call<'_>, body: &[u8]) ->
             Ok(json!({}))
         }
         "presign" => {
-            let Login::Key(key) = &login else { return Err(Error::NoKey) };
             let wanted: Wanted = serde_json::from_slice(body).map_err(Error::invalid)?;
-            let url = wanted.url(call.s3.ok_or(Error::NoEndpoint)?, key, SystemTime::now())?;
+            let key = match login {
+                Login::Key(key) => key,
+                Login::Person(person) => console.sso.defined()?.key_of(&person, &wanted.role, now_s())?,
+                Login::Link | Login::User(_) => return Err(Error::NoKey),
+            };
+            let url = wanted.url(call.s3.ok_or(Error::NoEndpoint)?, &key, SystemTime::now())?;
             if let Some((action, result)) = wanted.logged() {
                 actor.log(&action, result);
             }
@@ -133,6 +167,14 @@ async fn log_in(console: &Console, proof: Proof, call: Call<'_>) -> Result<Value
             let key = find_key(console, &id).await?;
             key.filter(|it| Digest::of(&it.secret) == Digest::of(&secret)).map(Login::Key).ok_or(Error::WrongKey)
         }
+        Proof::Code(code) => {
+            let _permit = console.logins.try_acquire().map_err(|_| Error::Busy)?;
+            let admitted = |person: Person| match has_rights(console, call, &person)? {
+                true => Ok(Login::Person(person.into())),
+                false => Err(Error::NoRole(person.claims.describe())),
+            };
+            Box::pin(console.sso.complete(code)).await.and_then(admitted)
+        }
     };
     // The name of a failed login is not recorded: it may be a token, typed into the wrong field.
     let actor =
@@ -151,11 +193,28 @@ async fn authenticate(console: &Console, call: Call<'_>) -> Result<(Actor, Login
     {
         return Err(Error::NoSession);
     }
+    if let Login::Person(person) = &login
+        && !has_rights(console, call, person)?
+    {
+        return Err(Error::NoSession);
+    }
     Ok((Actor { name: login.name(), peer: call.peer }, login))
 }
 
+fn has_rights(console: &Console, call: Call<'_>, person: &Person) -> Result<bool> {
+    let defined = console.sso.defined()?;
+    Ok(defined.role_of(person, now_s()).is_some()
+        || (call.s3.is_some() && !defined.object_roles(person, now_s()).is_empty()))
+}
+
 fn role_of(console: &Console, login: &Login) -> Result<Role> {
-    let role = login.role().ok_or(Error::OnlyObjects)?;
+    let role = match login {
+        Login::Link => Some(Role::Admin),
+        Login::User(user) => Some(user.role),
+        Login::Person(person) => console.sso.defined()?.role_of(person, now_s()),
+        Login::Key(_) => None,
+    };
+    let role = role.ok_or(Error::OnlyObjects)?;
     Ok(if console.admin.may_administer() { role } else { Role::Viewer })
 }
 
@@ -163,11 +222,11 @@ async fn find_key(console: &Console, id: &str) -> Result<Option<S3Key>> {
     if !console.admin.may_administer() {
         return Err(Error::ViewerCredential);
     }
-    let _permit = console.key_logins.try_acquire().map_err(|_| Error::Busy)?;
+    let _permit = console.logins.try_acquire().map_err(|_| Error::Busy)?;
     // The cause may name hosts, so it goes only to the log.
     let listed = within(QUERY_TIMEOUT, console.admin.keys(false)).await.inspect_err(|error| tracing::warn!("{error}"));
     let found = listed.map_err(|_| Error::Timeout(QUERY_TIMEOUT))?.keys.into_iter().find(|key| key.id == id);
-    Ok(found.map(|key| S3Key { name: key.name, id: key.id, secret: key.secret }))
+    Ok(found.map(|key| S3Key { name: key.name, id: key.id, secret: key.secret, token: None }))
 }
 
 async fn find_user(console: &Console, name: &str) -> Option<User> {

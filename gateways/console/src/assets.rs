@@ -14,7 +14,7 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
     "image/svg+xml" => "/logo.svg";
     "text/css; charset=utf-8" => "/base.css", "/layout.css", "/objects.css", "/widgets.css";
     SCRIPT => "/actions.js", "/api.js", "/chart.js", "/dialog.js", "/dom.js", "/format.js", "/login.js", "/main.js",
-        "/route.js", "/shell.js", "/store.js", "/table.js", "/widgets.js";
+        "/route.js", "/shell.js", "/sso.js", "/store.js", "/table.js", "/widgets.js";
     SCRIPT => "/objects/deletion.js", "/objects/links.js", "/objects/listing.js", "/objects/names.js", "/objects/page.js", "/objects/s3.js",
         "/objects/transfer.js", "/objects/uploads.js";
     SCRIPT => "/views/activity.js", "/views/devices.js", "/views/health.js", "/views/overview.js", "/views/volume.js",

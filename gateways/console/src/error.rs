@@ -35,7 +35,7 @@ pub enum Error {
     WrongToken,
     #[error("wrong access key ID or secret")]
     WrongKey,
-    #[error("an S3 key gives access only to objects")]
+    #[error("this login gives access only to objects")]
     OnlyObjects,
     #[error("this requires a login with an S3 key")]
     NoKey,
@@ -45,6 +45,14 @@ pub enum Error {
     SpentLink,
     #[error("your session has ended; log in again")]
     NoSession,
+    #[error("no role gives access to this console to {0}; ask an administrator")]
+    NoRole(String),
+    #[error("single sign-on needs the volume managers, and they do not respond; log in as a local user")]
+    RolesUnknown,
+    #[error(transparent)]
+    Issuer(#[from] holdfast_oidc::Error),
+    #[error(transparent)]
+    Token(#[from] holdfast_oidc::Refusal),
     #[error("this requires the admin role")]
     NotAdmin,
     #[error("the console runs with a viewer credential, which cannot read this")]
@@ -88,15 +96,21 @@ impl Error {
     pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) | Self::UserName(_) | Self::UserExists(_) => StatusCode::BAD_REQUEST,
-            Self::WrongToken | Self::WrongKey | Self::SpentLink | Self::NoSession => StatusCode::UNAUTHORIZED,
+            Self::WrongToken
+            | Self::Token(_)
+            | Self::RolesUnknown
+            | Self::WrongKey
+            | Self::SpentLink
+            | Self::NoSession => StatusCode::UNAUTHORIZED,
             Self::ForeignHost
             | Self::ForeignOrigin
             | Self::NotAdmin
+            | Self::NoRole(_)
             | Self::OnlyObjects
             | Self::NoKey
             | Self::ViewerCredential => StatusCode::FORBIDDEN,
             Self::NotFound | Self::NoEndpoint | Self::NoSuchVolume(_) | Self::NoSuchUser(_) => StatusCode::NOT_FOUND,
-            Self::Cluster(_) | Self::Client(_) => StatusCode::FAILED_DEPENDENCY,
+            Self::Cluster(_) | Self::Client(_) | Self::Issuer(_) => StatusCode::FAILED_DEPENDENCY,
             Self::Busy => StatusCode::TOO_MANY_REQUESTS,
             Self::Timeout(_) | Self::Unconfirmed => StatusCode::GATEWAY_TIMEOUT,
             Self::Listen(..) | Self::Random(_) | Self::Users(..) | Self::Credential(_) => {

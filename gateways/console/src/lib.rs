@@ -21,6 +21,7 @@ mod presign;
 mod secret;
 mod server;
 mod sessions;
+mod sso;
 mod users;
 mod views;
 

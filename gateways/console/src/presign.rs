@@ -43,12 +43,14 @@ pub(crate) struct Wanted {
     query: BTreeMap<String, String>,
     /// The lifetime of a link for others.
     share_s: Option<u32>,
+    /// The role of a person who has logged in at an issuer.
+    pub(crate) role: String,
 }
 
 impl Wanted {
     /// The action for the log and its result, for a link for others or a deletion. Only the gateway knows how that ends.
     pub(crate) fn logged(&self) -> Option<(String, &'static str)> {
-        let Self { method, bucket, key, query, share_s } = self;
+        let Self { method, bucket, key, query, share_s, .. } = self;
         let version = query.get("versionId").map(|id| format!(", version {id}")).unwrap_or_default();
         let deletes = method == "DELETE" && !query.contains_key("uploadId");
         let sharing = share_s.map(|seconds| (format!("share {bucket}/{key} for {seconds} s"), "done"));
@@ -75,7 +77,7 @@ impl Wanted {
             return Err(Error::invalid("the object browser does not offer this request"));
         }
         let stamp = Stamp::new("us-east-1", now);
-        let query = self.canonical_query(&format!("{}/{}", key.id, stamp.scope), &stamp.time);
+        let query = self.canonical_query(key, &stamp);
         let name = if self.key.is_empty() { self.bucket.clone() } else { format!("{}/{}", self.bucket, self.key) };
         let path = encode(&name).replace("%2F", "/");
         let request = format!("{}\n/{path}\n{query}\nhost:{}\n\nhost\n{UNSIGNED}", self.method, endpoint.authority());
@@ -85,15 +87,17 @@ impl Wanted {
         Ok(format!("{endpoint}/{path}?{query}&X-Amz-Signature={signature}"))
     }
 
-    fn canonical_query(&self, credential: &str, time: &str) -> String {
+    fn canonical_query(&self, key: &S3Key, Stamp { time, scope }: &Stamp) -> String {
+        let credential = format!("{}/{scope}", key.id);
         let expires = self.share_s.unwrap_or(REQUEST_S).to_string();
         let mut all = BTreeMap::from([
             ("X-Amz-Algorithm", ALGORITHM),
-            ("X-Amz-Credential", credential),
-            ("X-Amz-Date", time),
+            ("X-Amz-Credential", credential.as_str()),
+            ("X-Amz-Date", time.as_str()),
             ("X-Amz-Expires", expires.as_str()),
             ("X-Amz-SignedHeaders", "host"),
         ]);
+        all.extend(key.token.as_deref().map(|token| ("X-Amz-Security-Token", token)));
         all.extend(self.query.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         if self.share_s.is_none() {
             // With this, the gateway lets the console's origin read the response.

@@ -37,8 +37,8 @@ impl Server {
         let console = Arc::new(Box::pin(Console::connect(Config { listen, ..config })).await?);
         let (mut tasks, shared) = (JoinSet::new(), Arc::clone(&console));
         tasks.spawn(async move {
-            let Console { admin, monitor, clients, .. } = &*shared;
-            tokio::join!(monitor.follow(admin), clients.follow(admin, monitor));
+            let Console { admin, monitor, clients, sso, .. } = &*shared;
+            tokio::join!(monitor.follow(admin), clients.follow(admin, monitor), sso.follow(admin));
         });
         let shared = Arc::clone(&console);
         let port = Port {

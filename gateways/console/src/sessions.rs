@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use crate::secret::Digest;
-use crate::users::{Role, User};
+use crate::sso::Person;
+use crate::users::User;
 
 const LINK_LIFETIME_S: i64 = 3600;
 /// A session ends after this long without a request, or when the clock goes back by as much.
@@ -18,6 +20,8 @@ pub(crate) struct S3Key {
     pub(crate) name: String,
     pub(crate) id: String,
     pub(crate) secret: String,
+    /// Present if it is the session of a role.
+    pub(crate) token: Option<String>,
 }
 
 impl fmt::Debug for S3Key {
@@ -32,6 +36,7 @@ pub(crate) enum Login {
     Link,
     User(User),
     Key(S3Key),
+    Person(Arc<Person>),
 }
 
 impl Login {
@@ -40,15 +45,7 @@ impl Login {
             Self::Link => "(startup link)".to_owned(),
             Self::User(user) => user.name.clone(),
             Self::Key(key) => format!("(S3 key {})", key.name),
-        }
-    }
-
-    /// An S3 key has no role, and sees nothing of the cluster.
-    pub(crate) fn role(&self) -> Option<Role> {
-        match self {
-            Self::Link => Some(Role::Admin),
-            Self::User(user) => Some(user.role),
-            Self::Key(_) => None,
+            Self::Person(person) => format!("{}:{}", person.issuer, person.claims.subject),
         }
     }
 }
@@ -75,7 +72,7 @@ impl Sessions {
 
     pub(crate) fn open(&mut self, id: &str, login: Login, now_s: i64) {
         self.open.retain(|_, (_, used_s)| (now_s - *used_s).abs() < IDLE_S_MAX);
-        let own = || self.open.iter().filter(|(_, (other, _))| *other == login);
+        let own = || self.open.iter().filter(|(_, (other, _))| other.name() == login.name());
         let oldest = own().min_by_key(|(_, (_, used_s))| *used_s).map(|(id, _)| id.clone());
         if let Some(oldest) = oldest.filter(|_| own().count() >= USER_SESSIONS_MAX) {
             self.open.remove(&oldest);
@@ -98,6 +95,7 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::users::Role;
 
     #[test]
     fn a_clock_that_was_ahead_prolongs_nothing() {

@@ -1,5 +1,7 @@
 // Requests to the console's server. The session ID is in localStorage: a cookie would be sent to every port of the host.
 
+/** @import { Code } from "./types.js" */
+
 const SESSION = "holdfast-session";
 /** Longer than the server waits for the cluster. */
 const TIMEOUT_MS = 180_000;
@@ -33,7 +35,7 @@ export async function request(path, { body, timeoutMs = TIMEOUT_MS }) {
   return value;
 }
 
-/** @param {{ user: string, token: string } | { link: string } | { id: string, secret: string }} proof */
+/** @param {{ user: string, token: string } | { link: string } | { id: string, secret: string } | Code} proof */
 export async function logIn(proof) {
   const { session } = /** @type {{ session: string }} */ (await request("login", { body: proof }));
   localStorage.setItem(SESSION, session);

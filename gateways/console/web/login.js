@@ -2,6 +2,7 @@
 
 import { logIn, logOut, messageOf, request } from "./api.js";
 import { h, submitted } from "./dom.js";
+import { goToIssuer, takeCode } from "./sso.js";
 import { redraw } from "./store.js";
 import { failure, field, message } from "./widgets.js";
 
@@ -9,11 +10,26 @@ import { failure, field, message } from "./widgets.js";
 let error;
 let offersKeys = false;
 let usesKey = false;
+/** @type {string[]} */
+let issuers = [];
 
-/** Asks whether this console has an object browser. */
+/** Asks for the ways to log in, and completes a login from which an issuer has returned. */
 export async function loadLogins() {
-  const logins = /** @type {{ s3: boolean }} */ (await request("logins", {}).catch(() => ({ s3: false })));
-  offersKeys = usesKey = logins.s3;
+  const logins = /** @type {{ s3?: boolean, issuers?: string[] }} */ (await request("logins", {}).catch(() => ({})));
+  offersKeys = usesKey = logins.s3 ?? false;
+  issuers = logins.issuers ?? [];
+  try {
+    const code = takeCode();
+    if (code) await logIn(code);
+  } catch (failed) {
+    error = messageOf(failed);
+  }
+}
+
+/** @param {string} issuer */
+function issuerButton(issuer) {
+  const onclick = () => goToIssuer(issuer).catch((failed) => endSession(messageOf(failed)));
+  return h("button.button", { type: "button", onclick }, `Log in with ${issuer}`);
 }
 
 /** @param {Parameters<typeof logIn>[0]} proof */
@@ -51,6 +67,7 @@ export function loginPage() {
     "form.card.stack",
     { onsubmit },
     h("h1.brand", {}, h("img", { src: "logo.svg", alt: "" }), "Holdfast console"),
+    issuers.map(issuerButton),
     offersKeys && h("div.segments", {}, choice("Objects", true), choice("Cluster", false)),
     field(
       usesKey ? "Access key ID" : "User",

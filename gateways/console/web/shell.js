@@ -1,11 +1,12 @@
 // The frame of every page: the navigation, the cluster's health, and the warning about stale data.
 
-/** @import { KeySession, Session, View } from "./types.js" */
+/** @import { Child, KeySession, Session, View } from "./types.js" */
 import { h } from "./dom.js";
 import { clock, number, time } from "./format.js";
 import { endSession } from "./login.js";
 import { objectBrowser } from "./objects/page.js";
 import { href, parameter, route } from "./route.js";
+import { chooseRole, objectRole } from "./sso.js";
 import { use } from "./store.js";
 import { audit, clients, tasks } from "./views/activity.js";
 import { disks, host, hosts } from "./views/devices.js";
@@ -32,9 +33,11 @@ const MENU = /** @type {const} */ ([
 export const pageKey = () => `${route().page}/${parameter("name")}/${parameter("prefix")}`;
 
 export function shell() {
-  const { data: session, error } = /** @type {{ data?: Session | KeySession, error?: string }} */ (use("session"));
+  const { data: session, error } = /** @type {{ data?: Session | KeySession | (Session & KeySession), error?: string }} */ (use("session"));
   if (!session) return h("main.login", {}, placeholder(error));
-  if ("key" in session) return objectBrowser(session, pageKey());
+  const choice = chooseRole(("key" in session && session.roles) || [], "health" in session);
+  if (!("health" in session)) return objectBrowser(session, pageKey(), choice);
+  if ("key" in session && objectRole()) return objectBrowser(session, pageKey(), choice);
   if (route().page === "objects") history.replaceState(null, "", href("overview"));
   const { health, outage } = session;
   const staleness = error ?? (outage && `cannot query the volume managers: ${outage}`);
@@ -60,11 +63,11 @@ export function shell() {
       ),
     h(staleness ? "div.stack.stale" : "div.stack", {}, view.content),
   );
-  return h("div.shell", {}, sidebar(session), main);
+  return h("div.shell", {}, sidebar(session, choice), main);
 }
 
-/** @param {Session} session */
-function sidebar({ user, role, version, health }) {
+/** @type {(session: Session, choice: Child) => Child} */
+function sidebar({ user, role, version, health }, choice) {
   /** @type {Record<string, number>} */
   const counts = { overview: health.problems, tasks: health.tasks };
   const items = MENU.filter(([page]) => page !== "audit" || role === "admin").map(([page, title, path]) => {
@@ -90,6 +93,7 @@ function sidebar({ user, role, version, health }) {
       h("br"),
       `Version ${version}`,
     ),
+    choice,
     account(user, role, () => endSession()),
   );
 }

@@ -24,6 +24,21 @@ export interface Session {
 export interface KeySession {
   key: string;
   endpoint: string | null;
+  /** Present after a login at an issuer. */
+  roles?: ObjectRole[];
+}
+
+export interface ObjectRole {
+  name: string;
+  until_s: number;
+}
+
+/** The proof of a login at an issuer. */
+export interface Code {
+  issuer: string;
+  code: string;
+  verifier: string;
+  redirect: string;
 }
 
 /** A request for the console's server to presign. */

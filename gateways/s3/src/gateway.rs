@@ -1,6 +1,7 @@
 //! What all requests share.
 
 use holdfast_common::OrderedSet;
+use holdfast_oidc::Issuers;
 use std::sync::Arc;
 
 use holdfast_admin::Admin;
@@ -15,7 +16,6 @@ use crate::error::Result;
 use crate::guard::header;
 use crate::keys::Keys;
 use crate::loans::Loans;
-use crate::oidc::Issuers;
 use crate::pacing::Pacing;
 use crate::store::Bucket;
 

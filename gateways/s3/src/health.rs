@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use holdfast_outbound::{Connection, authority, parse_url};
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use s3s::{Body, StdError};
 use tokio::time::timeout;
 
 use crate::gateway::Gateway;
-use crate::outbound::{Connection, authority, parse_url};
 
 const LIVE: &str = "/_health/live";
 const READY: &str = "/_health/ready";

@@ -1,7 +1,6 @@
 //! Principals, and the evaluator of their permissions ([decision 40](../../../docs/internals/decisions/0040-identities.md)).
 
 pub(crate) mod directory;
-pub(crate) mod session;
 
 use std::fmt;
 use std::ops::Range;

@@ -3,23 +3,22 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use holdfast_common::{OrderedMap, OrderedSet, random_bytes};
+use holdfast_common::{OrderedMap, OrderedSet};
 use holdfast_metrics::{Layer, Stopwatch};
+use holdfast_oidc::Refusal;
+use holdfast_oidc::session::{TOKEN_BYTES_MAX, new_id};
 use holdfast_proto::definitions::Kind;
-use holdfast_proto::security::{RoleTrust, S3Session, TokenClaim};
+use holdfast_proto::security::{S3Session, TokenClaim};
 use holdfast_security::now_s;
 use hyper::{Response, StatusCode};
 use quick_xml::escape::escape;
 use s3s::{Body, s3_error};
-use wildmatch::WildMatch;
 
 use crate::api::ACTIONS;
 use crate::error::{Failure, Result, custom, require, unavailable};
 use crate::gateway::Gateway;
 use crate::iam::directory::Directory;
-use crate::iam::session::TOKEN_BYTES_MAX;
 use crate::iam::{ACCOUNT, Principal};
-use crate::oidc::jwt::Claims;
 use crate::settings::policy::named::NamedPolicy;
 
 /// The longest token, which may have three times its size as a parameter, and a session policy.
@@ -109,7 +108,7 @@ impl Parameters {
         };
         session.name = Some(self.get("RoleSessionName")).filter(|it| !it.is_empty()).unwrap_or("session").to_owned();
         Kind::split(&Kind::Role.path(&session.name)).ok_or_else(|| invalid("RoleSessionName is not valid."))?;
-        session.id = format!("HFS{}", hex::encode_upper(random_bytes::<9>().map_err(unavailable)?));
+        session.id = new_id().map_err(unavailable)?;
         (session.issued_s, session.expires_s) = (now_s(), now_s() + i64::from(duration_s));
         session.policy = serde_json::from_str(self.get("Policy"))
             .map_or_else(|_| self.get("Policy").to_owned(), |it: serde_json::Value| it.to_string());
@@ -165,10 +164,15 @@ async fn assume_role(gateway: &Gateway, caller: &Principal, parameters: &Paramet
     parameters.issue(&directory, session)
 }
 
-fn admits(trust: &RoleTrust, claims: &Claims, groups_claim: &str) -> bool {
-    let (subject, groups) = (claims.subject(), claims.values(groups_claim));
-    (trust.subjects.is_empty() || trust.subjects.iter().any(|it| WildMatch::new(it).matches(&subject)))
-        && (trust.token_groups.is_empty() || trust.token_groups.iter().any(|it| groups.contains(it)))
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        let code = match refusal {
+            Refusal::Expired => "ExpiredTokenException",
+            Refusal::NoKeys => "IDPCommunicationError",
+            _ => "InvalidIdentityToken",
+        };
+        custom(StatusCode::BAD_REQUEST, code, refusal.to_string())
+    }
 }
 
 async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters) -> Result<String> {
@@ -188,8 +192,8 @@ async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters) -> R
     let claims =
         gateway.issuers.verify(&definition, parameters.get("WebIdentityToken").trim(), &trust.audiences).await?;
     let issuer = definition.issuer.unwrap_or_default();
-    if !admits(&trust, &claims, &issuer.groups_claim) {
-        tracing::info!(role, subject = ?claims.subject(), "a role does not trust the subject or groups of a token");
+    if !claims.is_trusted_by(&trust) {
+        tracing::info!(role, subject = ?claims.subject, "a role does not trust the subject or groups of a token");
         return Err(not_trusted());
     }
     // Only now, because a policy can take long to check.
@@ -197,7 +201,7 @@ async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters) -> R
     let read = directory.defined.claims_of(role).into_iter().chain(policy.iter().flat_map(NamedPolicy::claims));
     let claim = |name: String| TokenClaim { values: claims.values(&name), name };
     let (subject, claims) =
-        (claims.subject(), OrderedSet::from_iter(read.map(str::to_owned)).into_iter().map(claim).collect());
+        (claims.subject.clone(), OrderedSet::from_iter(read.map(str::to_owned)).into_iter().map(claim).collect());
     let described = elements(&[("SubjectFromWebIdentityToken", &subject), ("Provider", &issuer.url)]);
     let session = S3Session { role: role.to_owned(), subject, claims, ..S3Session::default() };
     Ok(parameters.issue(&directory, session)? + &described)

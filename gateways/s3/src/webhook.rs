@@ -3,12 +3,11 @@
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use holdfast_outbound::{Connection, authority, parse_url};
 use holdfast_proto::meta::Event;
 use hyper::{Request, Uri};
 use s3s::StdError;
 use serde_json::json;
-
-use crate::outbound::{Connection, authority, parse_url};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -33,6 +33,18 @@ pub async fn enroll(addresses: &str, token: &Token, nodes: &[NodeGrant]) -> Resu
 }
 
 impl Admin {
+    /// The issuer at which people log in for a role. It needs no credential.
+    pub async fn describe_login(&self, role: &str) -> Result<rpc::OidcIssuer> {
+        body(self.security.clone().describe_login(rpc::DescribeLoginRequest { role: role.to_owned() }).await)
+    }
+
+    /// Exchanges an issuer's token for a credential of a role. The key of an earlier login renews that.
+    pub async fn log_in(&self, role: &str, token: &str, key: &PrivateKey) -> Result<Credential> {
+        let (role, token) = (role.to_owned(), token.to_owned());
+        let request = rpc::LogInRequest { role, token, public_key: key.public(), identity: None };
+        Ok(key.credential_in(self.security.clone().log_in(request).await?.get_ref())?)
+    }
+
     /// Whether the credential is an administrator's, or none is used.
     pub fn may_administer(&self) -> bool {
         self.keyring.claims().is_none_or(|it| matches!(it.grant, Some(Grant::Admin(_))))

@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::Result;
+use holdfast_proto::security::claims::Grant;
 use holdfast_security::{Credential, Keyring};
+
+use crate::logins;
 
 /// The environment variable that names a credential file.
 pub const VARIABLE: &str = "HOLDFAST_CREDENTIAL";
@@ -37,22 +40,43 @@ pub fn named() -> Option<PathBuf> {
     OPTION.get().cloned().flatten().or_else(|| path_in(VARIABLE))
 }
 
-fn admin_file() -> Option<PathBuf> {
+fn installed_admin_file() -> Option<PathBuf> {
     let existing = |path: PathBuf| path.exists().then_some(path);
-    named().or_else(|| existing(ADMIN_DEFAULT.into())).or_else(|| existing(VOLMGR_DIR.get()?()?.join(ADMIN_FILE)))
+    existing(ADMIN_DEFAULT.into()).or_else(|| existing(VOLMGR_DIR.get()?()?.join(ADMIN_FILE)))
 }
 
-/// The file of administrative commands, or where it will be once the cluster is secured.
+/// The user's login with the most administrative rights.
+pub fn admin_login() -> Option<PathBuf> {
+    logins::best(|claims| match claims.grant {
+        Some(Grant::Admin(_)) => Some(2),
+        Some(Grant::Service(_)) => Some(1),
+        Some(Grant::Viewer(_)) => Some(0),
+        _ => None,
+    })
+}
+
+fn admin_file() -> Option<PathBuf> {
+    named().or_else(admin_login).or_else(installed_admin_file)
+}
+
+/// The admin credential of services, or where it will be once the cluster is secured. They use a login only if it is named.
 pub fn expected_admin_file() -> PathBuf {
-    admin_file().or_else(|| Some(VOLMGR_DIR.get()?()?.join(ADMIN_FILE))).unwrap_or_else(|| ADMIN_DEFAULT.into())
+    let expected = || Some(VOLMGR_DIR.get()?()?.join(ADMIN_FILE));
+    named().or_else(installed_admin_file).or_else(expected).unwrap_or_else(|| ADMIN_DEFAULT.into())
 }
 
 /// For an administrative command.
 pub fn of_command() -> Result<Keyring> {
     Ok(match admin_file().filter(|path| path != Path::new(NONE)) {
+        Some(path) if logins::state_file(&path).exists() => MountIdentity::File(path).keyring()?,
         Some(path) => Credential::read(&path)?.into(),
         None => Keyring::default(),
     })
+}
+
+/// A login for this very volume. Others would also be presented to clusters that they are not for.
+fn login_for(volume: &str) -> Option<PathBuf> {
+    logins::best(|claims| claims.client().filter(|it| it.volume_name == volume).map(|it| u8::from(!it.read_only)))
 }
 
 /// The credential of a mount.
@@ -81,7 +105,7 @@ impl MountIdentity {
         match file {
             Some(path) if path == Path::new(NONE) => Self::Plaintext,
             Some(path) => Self::File(path),
-            None => Self::default_for(volume),
+            None => login_for(volume).map_or_else(|| Self::default_for(volume), Self::File),
         }
     }
 
@@ -112,7 +136,10 @@ impl MountIdentity {
     pub fn keyring(&self) -> Result<Keyring> {
         Ok(match self {
             Self::Plaintext => Keyring::default(),
-            Self::File(path) => Keyring::following(path, false)?,
+            Self::File(path) => {
+                logins::keep_renewed(path);
+                Keyring::following(path, false)?
+            }
             Self::Expected(path) => Keyring::following(path, true)?,
         })
     }

@@ -9,6 +9,7 @@ pub mod allocator;
 pub mod identity;
 pub mod listen;
 pub mod logging;
+pub mod logins;
 pub mod readiness;
 pub mod signals;
 pub mod systemd;

@@ -45,7 +45,7 @@ pub fn credential_id(public_key: &[u8]) -> u64 {
     u64::from_le_bytes(*blake3::hash(public_key).as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }
 
-/// A new P-256 key. It never leaves the process except in a credential file.
+/// A P-256 key. It never leaves the process except in a credential file.
 pub struct PrivateKey(rcgen::KeyPair);
 
 impl PrivateKey {
@@ -157,6 +157,13 @@ impl Credential {
     #[must_use]
     pub fn secret_pem(&self) -> &[u8] {
         &self.pem
+    }
+
+    /// Its key, with which a login is renewed.
+    pub fn private_key(&self) -> Result<PrivateKey, CredentialError> {
+        let blocks = pem::parse_many(&self.pem).unwrap_or_default();
+        let block = blocks.iter().find(|block| block.tag() == PRIVATE_KEY).expect("it was parsed before");
+        Ok(PrivateKey(block.contents().try_into()?))
     }
 
     /// The CAs that were current when it was issued.

@@ -38,7 +38,7 @@ pub(crate) struct Trust {
     pub(crate) mode: Mode,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
     pub(crate) revoked: OrderedSet<u64>,
-    /// The fingerprint of the only trusted CA, for a host that enrolls.
+    /// The fingerprint of the only trusted CA, for a host that enrolls or a first login.
     pub(crate) pinned: Option<[u8; 32]>,
 }
 
@@ -54,8 +54,22 @@ impl Keyring {
     /// For a host that has only a join token.
     #[must_use]
     pub fn joining(token: &Token) -> Self {
+        Self::pinning(token.fingerprint)
+    }
+
+    /// Presents no certificate, and trusts only the CA with this [`fingerprint`](crate::fingerprint).
+    #[must_use]
+    pub fn pinning(fingerprint: [u8; 32]) -> Self {
         let keyring = Self::default();
-        keyring.replace(Trust { mode: Mode::Required, pinned: Some(token.fingerprint), ..Trust::default() });
+        keyring.replace(Trust { mode: Mode::Required, pinned: Some(fingerprint), ..Trust::default() });
+        keyring
+    }
+
+    /// Presents no certificate, and trusts the CAs of a credential, which may have expired.
+    #[must_use]
+    pub fn trusting(credential: &Credential) -> Self {
+        let keyring = Self::default();
+        keyring.replace(Trust { mode: Mode::Required, authorities: credential.authorities(), ..Trust::default() });
         keyring
     }
 

@@ -28,4 +28,4 @@ pub use keyring::Keyring;
 pub use peer::{Caller, Denied, Peer};
 pub use stream::{Stream, into_parts};
 pub use time::{now_ns, now_s, show_time};
-pub use token::{BadToken, Token};
+pub use token::{BadToken, Token, fingerprint};

@@ -13,7 +13,7 @@ use holdfast_proto::security::{Claims, Limits};
 pub enum Peer {
     /// Uses plaintext, which the cluster still accepts.
     Open,
-    /// Uses TLS without a certificate, as a host does to enroll.
+    /// Uses TLS without a certificate, as a host does to enroll, and a person to log in.
     Anonymous,
     /// Holds a valid certificate.
     Holder(Arc<Claims>),

@@ -10,6 +10,12 @@ use holdfast_proto::security::Authority;
 
 const PREFIX: &str = "hf1.";
 
+/// Identifies a CA to a client that has no certificate yet.
+#[must_use]
+pub fn fingerprint(authority: &Authority) -> [u8; 32] {
+    blake3::hash(&authority.certificate).into()
+}
+
 /// A join token.
 #[derive(Clone)]
 pub struct Token {
@@ -25,7 +31,7 @@ pub struct BadToken;
 impl Token {
     /// A new token for the cluster of this CA.
     pub fn generate(authority: &Authority) -> io::Result<Self> {
-        Ok(Self { secret: random_bytes()?, fingerprint: blake3::hash(&authority.certificate).into() })
+        Ok(Self { secret: random_bytes()?, fingerprint: fingerprint(authority) })
     }
 
     /// What a host sends to enroll.

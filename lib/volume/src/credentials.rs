@@ -11,7 +11,10 @@ use holdfast_security::Credential;
 pub(crate) fn configure(identity: &MountIdentity, builder: MountBuilder) -> MountBuilder {
     match identity {
         MountIdentity::Plaintext => builder,
-        MountIdentity::File(path) => builder.credential(path),
+        MountIdentity::File(path) => {
+            holdfast_process::logins::keep_renewed(path);
+            builder.credential(path)
+        }
         MountIdentity::Expected(path) => builder.credential_if_present(path),
     }
 }

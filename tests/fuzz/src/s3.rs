@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 use holdfast_client::blob::Location;
+use holdfast_oidc::KeySet;
+use holdfast_oidc::session::Token;
+use holdfast_proto::security::OidcIssuer;
 use holdfast_s3::auth::Claim;
 use holdfast_s3::chunked::Decoder;
 use holdfast_s3::form::{Form, Parser};
 use holdfast_s3::xml::normalize;
-use holdfast_s3::{ACTIONS, KeySet, NamedPolicy, Policy, Token, policies_of_minio};
+use holdfast_s3::{ACTIONS, NamedPolicy, Policy, policies_of_minio};
 use hyper::{HeaderMap, Request};
 
 use crate::input::Input;
@@ -82,7 +85,8 @@ fn check_named_policy(text: &str) {
 /// A key set, and on the last line a token. That of the corpus is validly signed, but has expired.
 fn check_token(text: &str) {
     let (keys, token) = text.rsplit_once('\n').unwrap_or_default();
-    let verified = KeySet::parse(keys.as_bytes()).map(|keys| keys.verify(token, "https://sso", &["s3".to_owned()]));
+    let issuer = OidcIssuer { url: "https://sso".into(), ..OidcIssuer::default() };
+    let verified = KeySet::parse(keys.as_bytes()).map(|keys| keys.verify(token, &issuer, &["s3".to_owned()]));
     assert!(!matches!(verified, Ok(Ok(_))));
 }
 

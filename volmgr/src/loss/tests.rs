@@ -52,7 +52,7 @@ fn a_failed_disk_is_lost_at_once_and_one_that_is_away_after_the_grace_period() {
 
 #[test]
 fn the_disks_of_a_silent_node_are_lost_after_the_grace_period() {
-    assert_eq!(lost(&nine(3, PATIENCE_MS)), []);
+    assert_eq!(lost(&nine(3, PATIENCE_MS)), [0_u64; 0]);
     assert_eq!(lost(&nine(3, PATIENCE_MS + 1)), [1, 2, 3]);
 }
 
@@ -87,7 +87,7 @@ fn without_a_grace_period_a_silent_node_is_lost_as_soon_as_it_counts_as_dead() {
 fn without_a_host_grace_period_none_is_lost_for_silence_while_a_host_is_silent() {
     let mut nodes = nine(2, PATIENCE_MS + 1);
     nodes[1].place.host = "a";
-    assert_eq!(lost(&nodes), []);
+    assert_eq!(lost(&nodes), [0_u64; 0]);
     assert_eq!(
         why(&nodes),
         "all 2 datanodes of host a are offline: a temporary outage of the host is more likely than a permanent failure"
@@ -111,7 +111,7 @@ fn while_a_whole_rack_or_zone_is_silent_none_is_lost_for_silence() {
     nodes[2..].iter_mut().for_each(|node| (node.place.zone, node.place.rack) = ("east", "r1"));
     assert_eq!(lost(&nodes), [1, 2], "those without labels are in no rack");
     nodes[..2].iter_mut().for_each(|node| (node.place.zone, node.place.rack) = ("east", "r2"));
-    assert_eq!(lost(&nodes), []);
+    assert_eq!(lost(&nodes), [0_u64; 0]);
     assert_eq!(
         why(&nodes),
         "all 2 datanodes of rack r2 are offline: a temporary outage of the rack is more likely than a permanent failure"

@@ -4,9 +4,9 @@ use std::fmt::Display;
 
 use holdfast_common::VolumeId;
 use holdfast_proto::control::{ChangeStorageRequest, FailureDomain};
-use holdfast_proto::security::{AuditRecord, Mode, NodeGrant};
+use holdfast_proto::security::{AuditRecord, Claims, Mode, NodeGrant};
 use holdfast_proto::{SecurityRequest, VolmgrRequest};
-use holdfast_security::Caller;
+use holdfast_security::{Caller, credential_id};
 
 use crate::state::ClusterState;
 
@@ -93,7 +93,7 @@ fn action_of(state: &ClusterState, request: &VolmgrRequest) -> Option<String> {
         Request::CancelTask(it) => format!("cancel task {}", it.task),
         Request::RequireLevel(it) => format!("require protocol level {}", it.level),
         Request::Renew(it) => format!("discard the replicas of metanode {}", it.node),
-        Request::Security(request) => security_action_of(request)?,
+        Request::Security(request) => security_action_of(state, request)?,
         Request::Register(_) | Request::Heartbeat(_) | Request::AllocateGroups(_) | Request::ReplaceMember(_) => {
             return None;
         }
@@ -122,7 +122,7 @@ pub(crate) fn storage_changes(request: &ChangeStorageRequest) -> String {
     if settings.is_empty() { settings } else { format!(":{}", sanitized(&settings)) }
 }
 
-fn security_action_of(request: &SecurityRequest) -> Option<String> {
+fn security_action_of(state: &ClusterState, request: &SecurityRequest) -> Option<String> {
     use SecurityRequest as Request;
     let title = |role| NodeGrant { role, node: 0 }.role().title();
     Some(match request {
@@ -148,11 +148,20 @@ fn security_action_of(request: &SecurityRequest) -> Option<String> {
         Request::CreateKey(it) => format!("create S3 key '{}' ({}) for buckets {}", it.name, it.id, it.buckets),
         Request::RevokeKey(it) => format!("revoke S3 key {}", it.id),
         Request::Define(it) => {
-            format!("set {}{}", it.path, setting("with", Some(it.references().join(",")).filter(|it| !it.is_empty())))
+            let references = setting("with", Some(it.references().join(",")).filter(|it| !it.is_empty()));
+            let grant = it.credential.as_ref().map(|it| format!("{} ({})", it.kind(), it.scope()));
+            format!("set {}{references}{}", it.path, setting("credential", grant))
+        }
+        // Renewals would displace all other records.
+        Request::LogIn(it) if state.security().claims(credential_id(&it.public_key)).is_some() => return None,
+        Request::LogIn(it) => {
+            let name = Claims::login_name(&it.role, &it.identity.as_ref()?.subject, credential_id(&it.public_key));
+            format!("log in as '{name}'")
         }
         Request::Undefine(it) => format!("delete {}", it.path),
         Request::Rewrap(it) => format!("rotate to master key {:016x}", it.master),
         Request::ListKeys(_)
+        | Request::DescribeLogin(_)
         | Request::GetVolumeKey(_)
         | Request::ReloadMasterKeys(_)
         | Request::Delegate(_)

@@ -7,7 +7,7 @@ use holdfast_proto::control::{
 };
 use holdfast_proto::duty::{ListDutiesResponse, ReportDutiesResponse};
 use holdfast_proto::recovery::{AdoptResponse, Backup};
-use holdfast_proto::security::{AuditList, CredentialList, Issued, KeyList, Overview, ReportResponse};
+use holdfast_proto::security::{AuditList, CredentialList, Issued, KeyList, OidcIssuer, Overview, ReportResponse};
 use holdfast_proto::storage::Secret;
 
 macro_rules! responses {
@@ -59,5 +59,6 @@ responses! {
     Audit(AuditList),
     Report(ReportResponse),
     Keys(KeyList),
+    Login(OidcIssuer),
     VolumeKey(Secret),
 }

@@ -8,8 +8,8 @@ use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::command::Change;
 use holdfast_proto::security::{
-    AuditList, AuditRecord, Certificate, Claims, ClientGrant, CredentialList, EnableRequest, Enrollment, Issued, Mode,
-    Renewal, ReportRequest, ReportResponse, RotateRequest,
+    AuditList, AuditRecord, Certificate, Claims, ClientGrant, CredentialList, EnableRequest, Enrollment, Issued, Login,
+    Mode, OidcIssuer, Renewal, ReportRequest, ReportResponse, RotateRequest,
 };
 use holdfast_proto::{SecurityRequest, VolmgrRequest};
 use holdfast_security::authority::CLOCK_SKEW_S;
@@ -132,18 +132,27 @@ impl Manager {
                 if claims.node().is_some() && !request.name.is_empty() {
                     return Err(Denial::forbidden("nodes renew their own credentials"));
                 }
+                if claims.role().is_some() {
+                    return Err(Denial::forbidden("only its holder can renew a login; see 'holdfast login --help'"));
+                }
                 // A clock that is behind must not leave a node with a certificate that has expired already.
                 let is_behind = claims.node().is_some() && now.wall_s() < claims.issued_s;
                 let lifetime_s = if is_behind { claims.expires_s.abs_diff(now.wall_s()) } else { claims.lifetime_s() };
                 let valid_s = if request.valid_s == 0 { lifetime_s } else { request.valid_s };
                 Change::Renew(Renewal { claims: Some(claims.clone()), valid_s })
             }
+            Request::LogIn(it) => {
+                let identity = Some(it.identity.clone().ok_or_else(|| Denial::invalid("the token was not verified"))?);
+                Change::LogIn(Login { role: it.role.clone(), identity, public_key: it.public_key.clone() })
+            }
             Request::RevokeCredential(request) => return plan_revocation(state, &request.name),
             Request::Report(request) => {
                 let change = self.hear_report(state, request, peer);
                 return Ok(change.or_else(|| self.take_tick(now, state).then(|| Change::Record(AuditList::default()))));
             }
-            Request::Delegate(_) | Request::ListCredentials(_) | Request::ListAudit(_) => return Ok(None),
+            Request::Delegate(_) | Request::DescribeLogin(_) | Request::ListCredentials(_) | Request::ListAudit(_) => {
+                return Ok(None);
+            }
         }))
     }
 
@@ -258,6 +267,12 @@ impl Manager {
                 it.nodes.into_iter().map(|it| certificate(credential_id(&it.public_key), it.public_key)).collect(),
             ),
             Request::CreateCredential(it) => issued(vec![certificate(credential_id(&it.public_key), it.public_key)]),
+            Request::LogIn(it) => issued(vec![certificate(credential_id(&it.public_key), it.public_key)]),
+            Request::DescribeLogin(it) => {
+                let OidcIssuer { url, authorities, client, .. } =
+                    security.login_definitions(&it.role)?.1.issuer.clone().unwrap_or_default();
+                VolmgrResponse::Login(OidcIssuer { url, authorities, client, ..OidcIssuer::default() })
+            }
             Request::RenewCredential(it) => {
                 issued(vec![certificate(subject(state, &it.name, peer)?.id, it.public_key)])
             }

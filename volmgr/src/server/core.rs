@@ -136,6 +136,18 @@ impl Core {
         self.group.state().read().state().security().policy.authorities.clone()
     }
 
+    /// The current role of this name, and its issuer.
+    #[cfg(feature = "oidc")]
+    pub(super) async fn login_definitions(
+        &self,
+        role: &str,
+    ) -> Result<(holdfast_proto::security::Definition, holdfast_proto::security::Definition), Denial> {
+        self.read_barrier().await?;
+        let machine = self.group.state().read();
+        let (role, issuer) = machine.state().security().login_definitions(role)?;
+        Ok((role.clone(), issuer.clone()))
+    }
+
     /// While security is being enabled, requests that came over TLS can be forwarded only to a leader that has a certificate.
     fn yield_unless_enrolled(&self) {
         if self.keyring.claims().is_some() || !self.leads() {

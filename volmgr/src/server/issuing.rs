@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use super::core::Core;
 use super::listener::{caller_of, status_of};
 use super::peers::Peers;
+use super::tokens::TokenVerifier;
 use crate::manager::{VolmgrRequest, VolmgrResponse};
 
 const FETCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,6 +26,7 @@ const FETCH_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct Issuer {
     pub(super) core: Arc<Core>,
     pub(super) peers: Arc<Peers>,
+    pub(super) tokens: TokenVerifier,
 }
 
 fn no_key() -> Status {
@@ -46,6 +48,9 @@ impl Issuer {
         match &mut request {
             Security(SecurityRequest::Rotate(it)) if !it.finish => {
                 block_in_place(|| self.prepare_rotation(&caller, it))?
+            }
+            Security(SecurityRequest::LogIn(it)) => {
+                it.identity = Some(Box::pin(self.tokens.identify(&self.core, &caller, it)).await?)
             }
             // Each of these counts as a new request, so that no backup escapes the audit log.
             Backup(_) | ListDuties(_) | ListTasks | ListVolumes(_) | ShowCluster => number = None,

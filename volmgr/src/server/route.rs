@@ -29,8 +29,12 @@ use super::services::serve;
 const HEARTBEAT_BYTES_MAX: usize = 64 << 20;
 /// Largest request of a peer that is no node, and of the service `Security`.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
-/// The only method for a peer without a certificate.
-const ENROLL: &str = "/holdfast.security.Security/Enroll";
+/// The only methods for a peer without a certificate.
+const ANONYMOUS: [&str; 3] = [
+    "/holdfast.security.Security/Enroll",
+    "/holdfast.security.Security/DescribeLogin",
+    "/holdfast.security.Security/LogIn",
+];
 /// Header of a forwarded request: its [`Forwarded`] in hexadecimal.
 const CALLER: &str = "holdfast-caller";
 /// Header of a request that was passed on: how often.
@@ -61,7 +65,7 @@ fn service_of(request: &Request<Body>) -> &str {
 impl Handler for Route {
     async fn handle(self, caller: Caller, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let caller = self.original(caller, request.headers_mut().remove(CALLER))?;
-        if caller.peer == Peer::Anonymous && request.uri().path() != ENROLL {
+        if caller.peer == Peer::Anonymous && !ANONYMOUS.contains(&request.uri().path()) {
             self.core.keyring.record_denial(&caller, &Denied::missing().0);
             return Err(status_of(Denied::missing()));
         }

@@ -73,7 +73,10 @@ impl ClusterState {
                 Some(what)
             }
             Subject::Key(id) => self.security.keys.remove(id).map(|key| format!("S3 key '{}'", key.name)),
-            Subject::Definition(path) => self.security.definitions.lose(path).then(|| path.clone()),
+            Subject::Definition(path) => {
+                self.security.end_logins(path);
+                self.security.definitions.lose(path).then(|| path.clone())
+            }
             // Each merge voids all tokens.
             Subject::Token(_) => None,
         }

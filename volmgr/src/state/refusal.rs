@@ -164,6 +164,10 @@ pub enum SecurityRefusal {
     Undefined(String),
     #[error("{0} is used by {1}; change or delete that first")]
     DefinitionInUse(String, String),
+    #[error("this role does not exist, or gives no credentials; see 'holdfast iam set role --help'")]
+    NoLoginRole,
+    #[error("the role or its issuer was changed concurrently; try again")]
+    RoleChanged,
     #[error("a cluster can have at most {1} {0}")]
     TooMany(&'static str, usize),
     #[error("the join token is not known to this cluster; create one with 'holdfast security token'")]
@@ -214,7 +218,7 @@ impl Refusal {
             Self::Security(SecurityRefusal::NoSuchCredential(_) | SecurityRefusal::Undefined(_)) => {
                 RefusalKind::NotFound
             }
-            Self::Security(SecurityRefusal::MasterKeyChanged) => RefusalKind::Busy,
+            Self::Security(SecurityRefusal::MasterKeyChanged | SecurityRefusal::RoleChanged) => RefusalKind::Busy,
             Self::Security(_) => RefusalKind::Forbidden,
             Self::NoRole
             | Self::VolmgrsCount(_)

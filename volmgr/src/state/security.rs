@@ -2,6 +2,7 @@
 
 mod credentials;
 mod definitions;
+mod logins;
 mod recovery;
 
 use holdfast_common::{NodeId, OrderedMap, OrderedSet};
@@ -136,7 +137,11 @@ impl Security {
     }
 
     pub(super) fn revoke(&mut self, id: u64) {
-        self.credentials.revoke(id);
+        self.revoke_all(vec![id]);
+    }
+
+    fn revoke_all(&mut self, ids: Vec<u64>) {
+        ids.into_iter().for_each(|id| self.credentials.revoke(id));
         let revoked = self.credentials.revoked();
         self.change_policy(|policy| policy.revoked = revoked);
     }
@@ -145,12 +150,12 @@ impl Security {
         self.credentials.get(credential_id(public_key)).is_some_and(|record| record.public_key == *public_key)
     }
 
-    fn check_new(&self, name: &str, public_key: &[u8], now_s: i64) -> Result<(), Refusal> {
+    fn check_new(&self, name: &str, public_key: &[u8], count_max: usize, now_s: i64) -> Result<(), Refusal> {
         if self.named(name).is_some() || self.credentials.get(credential_id(public_key)).is_some() {
             return Err(Refusal::NameTaken(name.to_owned()));
         }
         let kept_count = self.credentials.len() - self.obsolete(now_s).len();
-        if kept_count < CREDENTIALS_MAX { Ok(()) } else { Err(Refusal::TooMany("credentials", CREDENTIALS_MAX)) }
+        if kept_count < count_max { Ok(()) } else { Err(Refusal::TooMany("credentials", count_max)) }
     }
 
     /// Records a new certificate of a credential, which may be new too.
@@ -177,7 +182,7 @@ impl Security {
     ) -> Result<(), Refusal> {
         if !self.has_key(&public_key) {
             let claims = Claims { id: credential_id(&public_key), ..claims.unwrap_or_default() };
-            self.check_new(&claims.name, &public_key, now_s)?;
+            self.check_new(&claims.name, &public_key, CREDENTIALS_MAX, now_s)?;
             self.issue(claims, public_key, valid_s, now_s);
         }
         Ok(())
@@ -230,7 +235,10 @@ impl ClusterState {
                 security.definitions.set(Definition { changed_s: now_s, ..*definition })?;
                 self.require_levels(MinimumLevels { nodes: DEFINITIONS_LEVEL, clients: 0 });
             }
-            Change::Undefine(path) => security.definitions.delete(&path)?,
+            Change::Undefine(path) => {
+                security.definitions.delete(&path)?;
+                security.end_logins(&path);
+            }
             Change::Rewrap(rewrapping) => security.volume_keys.rewrap(rewrapping)?,
             _ if security.mode() == Mode::Open => return Err(Refusal::NotEnabled),
             Change::Advance(mode) => {
@@ -250,6 +258,7 @@ impl ClusterState {
             Change::CreateToken(request) => security.create_token(request, now_s)?,
             Change::Enroll(enrollment) => self.enroll(enrollment, now_s)?,
             Change::Create(request) => security.create(request, now_s)?,
+            Change::LogIn(login) => security.log_in(login, now_s)?,
             Change::Renew(Renewal { claims, valid_s }) => match claims.unwrap_or_default() {
                 claims if security.is_revoked(claims.id) => return Err(Refusal::NoSuchCredential(claims.name)),
                 claims => {
@@ -339,7 +348,7 @@ impl ClusterState {
             if !keys.insert(credential_id(public_key)) || (*node != 0 && !(ids.insert(*node) && is_known())) {
                 return Err(Refusal::NoSuchNode(grant.name()));
             }
-            self.security.check_new(&grant.name(), public_key, now_s)?;
+            self.security.check_new(&grant.name(), public_key, CREDENTIALS_MAX, now_s)?;
         }
         Ok(Some(token))
     }

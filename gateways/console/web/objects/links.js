@@ -4,6 +4,8 @@
 import { messageOf } from "../api.js";
 import { toast } from "../dialog.js";
 import { h, update } from "../dom.js";
+import { time } from "../format.js";
+import { objectRole } from "../sso.js";
 import { button, failure, field } from "../widgets.js";
 import { attachment, keyText, visible } from "./names.js";
 import { presign, send } from "./s3.js";
@@ -36,7 +38,10 @@ export async function download(bucket, entry) {
 /** @type {(bucket: string, entry: Entry) => void} */
 export function share(bucket, entry) {
   const dialog = /** @type {HTMLDialogElement} */ (h("dialog", { "aria-label": "Share a link" }));
-  const options = Object.entries(LIFETIMES_S).map(([label, value]) => h("option", { value }, label));
+  // A link ends with the session that has signed it.
+  const role = objectRole();
+  const lifetimes_s = role ? { [`your login, at ${time(role.until_s * 1000)}`]: LIFETIMES_S["1 day"] } : LIFETIMES_S;
+  const options = Object.entries(lifetimes_s).map(([label, value]) => h("option", { value }, label));
   const lifetime = /** @type {HTMLSelectElement} */ (h("select", { oninput: sign }, options));
   const link = /** @type {HTMLInputElement} */ (h("input", { readonly: true, onclick: () => link.select() }));
   const [problem, status] = [h("div"), h("span.muted", { role: "status" })];
@@ -60,7 +65,7 @@ export function share(bucket, entry) {
     h("h2", {}, "Share a link"),
     h("p", {}, keyText(entry.key)),
     field("Expires after", lifetime),
-    field("Link", link, `Anyone who has it can read ${subject}. Revoking your key ends it early.`),
+    field("Link", link, `Anyone who has it can read ${subject}. ${role ? "Deleting your role" : "Revoking your key"} ends it early.`),
     problem,
     h(
       "footer",

@@ -1,4 +1,4 @@
-// The object browser: all that the session of an S3 key shows.
+// The object browser: all that an S3 key or a role with policies shows.
 
 /** @import { Child, Entry, KeySession } from "../types.js" */
 import { confirmChange, toast } from "../dialog.js";
@@ -6,6 +6,7 @@ import { h, submitted } from "../dom.js";
 import { NONE, counted, number, size, time } from "../format.js";
 import { endSession } from "../login.js";
 import { href, parameter, setParameters } from "../route.js";
+import { objectRole } from "../sso.js";
 import { account, badge, button, failure, field, icon, placeholder } from "../widgets.js";
 import { remove, showRetention, undelete } from "./deletion.js";
 import { download, share } from "./links.js";
@@ -32,8 +33,8 @@ const here = () => ({
 /** @type {(name: string, prefix?: string) => string} */
 const place = (name, prefix = "") => href("objects", { name, prefix, versions: name && parameter("versions") });
 
-/** @type {(session: KeySession, pageKey: string) => Child} */
-export function objectBrowser({ key, endpoint }, pageKey) {
+/** @type {(session: KeySession, pageKey: string, choice: Child) => Child} */
+export function objectBrowser({ key, endpoint }, pageKey, choice) {
   const { bucket } = here();
   document.title = `${bucket || "Buckets"} · Holdfast`;
   const leave = async () => {
@@ -47,7 +48,8 @@ export function objectBrowser({ key, endpoint }, pageKey) {
     h("div.brand", {}, h("img", { src: "logo.svg", alt: "" }), "Holdfast"),
     h("nav", {}, h("a", { href: place(""), "aria-current": "page" }, icon(ICONS.bucket), "Buckets")),
     h("p.about", {}, "S3 endpoint", h("br"), endpoint),
-    account(key, "S3 key", leave),
+    choice,
+    account(key, objectRole()?.name ?? "S3 key", leave),
   );
   const header = h(
     "header",

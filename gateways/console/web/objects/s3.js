@@ -3,6 +3,7 @@
 /** @import { S3Request } from "../types.js" */
 import { request } from "../api.js";
 import { endSession } from "../login.js";
+import { objectRole } from "../sso.js";
 
 /** A request fails after this long without progress. */
 const STALL_MS = 180_000;
@@ -22,8 +23,11 @@ export class S3Error extends Error {
 export const textOf = (parent, name) =>
   [...(parent?.children ?? [])].find((it) => it.localName === name)?.textContent ?? "";
 
-/** @param {S3Request} body */
-export const presign = async (body) => /** @type {{ url: string }} */ (await request("presign", { body })).url;
+/** @param {S3Request} wanted */
+export async function presign(wanted) {
+  const body = { ...wanted, role: objectRole()?.name };
+  return /** @type {{ url: string }} */ (await request("presign", { body })).url;
+}
 
 /**
  * Never used to read an object. Unlike fetch, XMLHttpRequest reports the progress of an upload.

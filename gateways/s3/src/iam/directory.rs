@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use holdfast_common::{OrderedMap, OrderedSet};
+use holdfast_oidc::session::{Seal, Token};
 use holdfast_proto::definitions::{Kind, SESSION_S_MAX};
 use holdfast_proto::pattern_covers;
 use holdfast_proto::security::{AccessKey, Definition, Definitions, S3Session};
 use parking_lot::Mutex;
 use s3s::s3_error;
 
-use super::session::{Seal, Token};
 use super::{ACCOUNT, Principal};
 use crate::error::{Failure, Result};
 use crate::settings::policy::named::{NamedPolicy, Variables};

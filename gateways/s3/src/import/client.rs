@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use holdfast_outbound::{Connection, authority, parse_url};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::{HeaderMap, StatusCode, Uri};
@@ -15,7 +16,6 @@ use tokio::time::timeout;
 use super::Signer;
 use super::element::Element;
 use super::error::{Error, Result};
-use crate::outbound::{Connection, authority, parse_url};
 use crate::transfer::STALL;
 
 /// The pauses double, and take 25 s in all.

@@ -111,7 +111,7 @@ fn requests_about_credentials() {
         ListKeys => "open admin service rival",
         Enable { is_new: true } | Require | Rotate | CreateToken | ListAudit => "admin",
         CreateCredential | RenewCredential { name: "web".into() } | RevokeCredential | ListCredentials => "admin",
-        Enroll => &with_tls,
+        Enroll | DescribeLogin | LogIn => &with_tls,
         RenewCredential | Report => NODES,
         RenewCredential { valid_s: 1 } => "",
         Delegate { volume: NAME.into() } => "service",

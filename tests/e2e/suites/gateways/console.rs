@@ -10,6 +10,7 @@ const CLAIMS: &[Claim] = &claims![
     620 => a_web_application_uploads_to_s3,
     620 => logins_roles_and_origins_are_enforced,
     620 => an_s3_key_browses_its_objects,
+    620 => people_log_in_at_their_issuer,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
@@ -36,4 +37,8 @@ fn logins_roles_and_origins_are_enforced(_: &mut Room) {
 
 fn an_s3_key_browses_its_objects(_: &mut Room) {
     node("objects");
+}
+
+fn people_log_in_at_their_issuer(_: &mut Room) {
+    node("sso");
 }

@@ -13,6 +13,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => versions_lifecycle_policies_and_events_work,
     420 => acls_public_access_conditions_and_encryption_work,
     420 => named_policies_roles_and_sessions_work,
+    420 => people_log_in_for_mounts_and_commands,
     420 => unsafe_and_oversized_requests_are_refused,
     420 => requests_destroy_and_expose_only_what_they_name,
     420 => configured_directories_stay_and_private_ones_are_hidden,
@@ -61,6 +62,10 @@ fn acls_public_access_conditions_and_encryption_work(_: &mut Room) {
 fn named_policies_roles_and_sessions_work(_: &mut Room) {
     let path = format!("{SERVERS}/minio/bin:{SERVERS}/mc/bin:{}", std::env::var("PATH").unwrap());
     eprintln!("{}", crate::pytest::command(&suite_folder!(), "identities").env("PATH", path).ok());
+}
+
+fn people_log_in_for_mounts_and_commands(_: &mut Room) {
+    pytest("logins");
 }
 
 fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {

@@ -22,7 +22,8 @@ impl Manager {
         let is_expiring = |claims: &&Claims| {
             claims.expires_s.saturating_sub_unsigned(WARNING_S.min(claims.lifetime_s() / 3)) <= now_s
         };
-        let mut expiring: Vec<_> = security.unrevoked().filter(is_expiring).collect();
+        // Logins expire whenever their holders stop using them.
+        let mut expiring: Vec<_> = security.unrevoked().filter(|it| it.role().is_none()).filter(is_expiring).collect();
         expiring.order_by_key(|claims| (claims.expires_s < now_s, claims.expires_s));
         // A node may not have received the certificate that is on record.
         let is_outdated = |claims: &&Claims| match claims.node().map(|grant| NodeId(grant.node)) {

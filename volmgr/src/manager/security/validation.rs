@@ -63,8 +63,10 @@ pub(super) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(
             check_access_key(&it.id, &it.secret).map_err(Denial::invalid)?;
             if it.buckets.is_empty() { Ok(()) } else { check_pattern(&it.buckets) }
         }
-        Request::Define(it) => check_definition(it),
+        Request::LogIn(it) => key(&it.public_key),
+        Request::Define(it) => check_definition(state, it),
         Request::RevokeKey(_)
+        | Request::DescribeLogin(_)
         | Request::Undefine(_)
         | Request::ListKeys(_)
         | Request::GetVolumeKey(_)
@@ -87,6 +89,10 @@ fn check_claims(state: &ClusterState, claims: &Claims) -> Result<(), Denial> {
         !["volmgr-", "metanode-", "datanode-"].iter().any(|prefix| claims.name.starts_with(prefix)),
         "names that start with 'volmgr-', 'metanode-' or 'datanode-' are reserved for nodes",
     )?;
+    check_grant(state, claims)
+}
+
+fn check_grant(state: &ClusterState, claims: &Claims) -> Result<(), Denial> {
     match &claims.grant {
         Some(Grant::Admin(_) | Grant::Viewer(_)) => Ok(()),
         Some(Grant::Service(it)) => check_pattern(&it.volumes),
@@ -100,7 +106,7 @@ fn check_claims(state: &ClusterState, claims: &Claims) -> Result<(), Denial> {
 }
 
 /// Only gateways and commands parse policies and keys. A gateway gives no rights by a definition that it cannot parse.
-fn check_definition(it: &Definition) -> Result<(), Denial> {
+fn check_definition(state: &ClusterState, it: &Definition) -> Result<(), Denial> {
     let (kind, name) = Kind::split(&it.path).ok_or_else(|| {
         Denial::invalid("invalid name: use 1 to 64 letters, digits, '+', '=', ',', '.', '@', '_' and '-'")
     })?;
@@ -115,6 +121,13 @@ fn check_definition(it: &Definition) -> Result<(), Denial> {
         (Kind::Key, _) => check_key_name(name),
         (Kind::Role, trust) => {
             require((1..=SESSION_S_MAX).contains(&it.session_s_max), "a session can last from 1 s to 12 hours")?;
+            if let Some(credential) = &it.credential {
+                require(
+                    trust.as_ref().is_some_and(|it| !it.issuer.is_empty()),
+                    "a role that gives credentials needs an issuer",
+                )?;
+                check_grant(state, credential)?;
+            }
             check_trust(trust.as_ref().unwrap_or(&RoleTrust::default()))
         }
         (Kind::Issuer, _) => require(it.issuer.is_some(), "an issuer needs a URL"),

@@ -57,9 +57,10 @@ impl Definitions {
             return Err(Refusal::TooMany("MiB of policies and roles", MIB_MAX));
         }
         // Sessions outlast a change of their policies, but not of who may have them.
-        let url = |it: &Definition| it.issuer.as_ref().map(|issuer| issuer.url.clone());
+        let source =
+            |it: &Definition| it.issuer.as_ref().map(|issuer| [&issuer.url, &issuer.subject_claim].map(String::clone));
         if let Some(former) =
-            self.get(&new.path).filter(|it| !it.is_lost && it.trust == new.trust && url(it) == url(&new))
+            self.get(&new.path).filter(|it| !it.is_lost && it.trust == new.trust && source(it) == source(&new))
         {
             new.secret = former.secret.clone();
         }

@@ -97,14 +97,14 @@ fn a_silent_datanode_is_lost_after_the_grace_period_and_a_crash_of_the_volume_ma
     rig.group(&volume);
     let (silent, others) = nodes.split_last().unwrap();
     rig.live(others, 302_000);
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
     rig.crash();
     rig.live(others, 302_000);
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
     rig.live(others, 2_000);
     assert_eq!(rig.lost(&nodes[0]), silent.disks);
     rig.beat(heartbeat(silent)).unwrap();
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_failed_disk_is_lost_at_once_and_a_disk_that_is_away_or_not_reported_after_t
         let beat = HeartbeatRequest { disks, ..heartbeat(datanode) };
         for _ in 0..after_ms / BEAT_MS {
             rig.beat(beat.clone()).unwrap();
-            assert_eq!(rig.lost(&nodes[0]), []);
+            assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
             rig.live(&others, BEAT_MS);
         }
         rig.pass(1_020);
@@ -138,7 +138,7 @@ fn a_pause_holds_back_all_losses_and_outlives_a_crash() {
     assert_eq!((paused.grace_ms, paused.paused, paused.held_back.as_str()), (300_000, true, "healing is paused"));
     rig.crash();
     rig.beat(beat).unwrap();
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
     assert_eq!(rig.cluster().healing.unwrap(), paused);
     assert_eq!(rig.set_healing(None, Some(false)).held_back, "");
     assert_eq!(rig.lost(&nodes[0]), nodes[5].disks);
@@ -243,7 +243,7 @@ fn a_datanode_that_was_declared_gone_is_lost_at_once_until_it_registers_again() 
     assert!(metanode.is_final() && metanode.detail.contains("still holds volume metadata"), "{}", metanode.detail);
     assert!(remove(&mut rig, 999).unwrap_err().is_final());
     rig.live(others, 4_000);
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
     assert!(matches!(remove(&mut rig, gone.node), Ok(VolmgrResponse::Node(Node { removed: true, .. }))));
     assert_eq!(rig.lost(&nodes[0]), gone.disks);
     rig.crash();
@@ -263,7 +263,7 @@ fn a_datanode_that_was_declared_gone_is_lost_at_once_until_it_registers_again() 
         witness: None,
     };
     rig.call(VolmgrRequest::Register(again)).unwrap();
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
 }
 
 /// A switch between racks is back, and one node is still starting.
@@ -275,9 +275,9 @@ fn time_in_which_many_are_silent_counts_for_nobody() {
     rig.group(&volume);
     let (late, others) = nodes.split_last().unwrap();
     rig.live(&nodes[..nodes.len() - 3], 600_000);
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
     rig.live(others, 290_000);
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
     rig.live(others, 20_000);
     assert_eq!(rig.lost(&nodes[0]), late.disks);
 }
@@ -293,7 +293,7 @@ fn while_many_are_silent_former_losses_stay_and_other_disks_have_their_time() {
     rig.live(others, 310_000);
     assert_eq!(rig.lost(&nodes[0]), lost.disks);
     rig.live(&nodes[..nodes.len() - 3], 10_000);
-    assert_eq!(rig.lost(&nodes[0]), [], "nobody's silence counts now");
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0], "nobody's silence counts now");
     rig.live(others, 2_000);
     assert_eq!(rig.lost(&nodes[0]), lost.disks);
     let beat = HeartbeatRequest { disks: vec![], ..heartbeat(&nodes[3]) };
@@ -323,7 +323,7 @@ fn a_disk_that_was_declared_gone_is_lost_at_once_and_forgotten_until_its_node_fi
     let away =
         HeartbeatRequest { disks: vec![Disk { healthy: false, away: true, ..disk(id) }], ..heartbeat(&datanode) };
     rig.beat(away.clone()).unwrap();
-    assert_eq!(rig.lost(&nodes[0]), []);
+    assert_eq!(rig.lost(&nodes[0]), [0_u64; 0]);
     assert!(matches!(remove(&mut rig, id), Ok(VolmgrResponse::Node(Node { disks, .. })) if disks.is_empty()));
     rig.crash();
     rig.beat(away).unwrap();

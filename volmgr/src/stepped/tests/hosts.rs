@@ -68,19 +68,19 @@ fn a_host_is_lost_after_its_own_grace_period_and_delays_no_other_loss() {
     assert_eq!(site.outlook(), (Some(43_000), vec![]));
     assert_eq!(site.lost_after(3, 42), [3]);
     site.pause(true);
-    assert_eq!(site.lost_after(3, 5), []);
+    assert_eq!(site.lost_after(3, 5), [0_u64; 0]);
     site.pause(false);
     assert_eq!(site.lost_after(3, 1), [1, 2, 3]);
-    assert_eq!(site.lost_after(4, 5), [], "more than a third");
+    assert_eq!(site.lost_after(4, 5), [0_u64; 0], "more than a third");
     assert_eq!(site.lost_after(3, 1), [1, 2, 3]);
 }
 
 #[test]
 fn a_host_or_datanode_that_starts_after_the_others_gets_its_whole_grace_period() {
     let mut site = Site::new();
-    assert_eq!(site.lost_after(5, 80), []);
-    assert_eq!(site.lost_after(2, 55), []);
-    assert_eq!(site.lost_after(1, 10), []);
+    assert_eq!(site.lost_after(5, 80), [0_u64; 0]);
+    assert_eq!(site.lost_after(2, 55), [0_u64; 0]);
+    assert_eq!(site.lost_after(1, 10), [0_u64; 0]);
     assert_eq!(site.lost_after(1, 5), [1]);
 }
 
@@ -94,7 +94,7 @@ fn a_host_waits_for_space_even_if_this_leader_has_never_heard_it() {
     };
     fill(&mut site, 80);
     site.rig.crash();
-    assert_eq!(site.lost_after(2, 70), []);
+    assert_eq!(site.lost_after(2, 70), [0_u64; 0]);
     assert_eq!(site.outlook(), (None, vec!["shared".to_owned()]));
     fill(&mut site, 60);
     assert_eq!(site.lost_after(2, 1), [1, 2]);

@@ -128,7 +128,7 @@ fn what_cannot_be_drained_is_said_and_changes_nothing() {
         let refused = rig.call(VolmgrRequest::Drain(request)).unwrap_err();
         assert!(refused.is_final() && refused.detail.contains(said), "{}", refused.detail);
     }
-    assert_eq!(rig.leaving(&nodes[0]), []);
+    assert_eq!(rig.leaving(&nodes[0]), [0_u64; 0]);
 }
 
 #[test]

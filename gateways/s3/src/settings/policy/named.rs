@@ -173,7 +173,7 @@ impl NamedPolicy {
     }
 
     /// The names of the token claims that it reads.
-    pub(crate) fn claims(&self) -> impl Iterator<Item = &str> {
+    pub fn claims(&self) -> impl Iterator<Item = &str> {
         self.read.iter().filter_map(|it| claim_name(it))
     }
 

@@ -27,16 +27,16 @@ export const incidents = [];
 /**
  * Opens a page of a console, in a profile of its own.
  * @param {string} url
- * @param {string} [gateway] The only other origin that it may contact.
+ * @param {string[]} others The only other origins that it may contact.
  */
-export async function open(url, gateway) {
+export async function open(url, ...others) {
   const page = await browser.newPage({ ignoreHTTPSErrors: true });
   page.setDefaultTimeout(DEADLINE_MS);
   page.on("pageerror", (error) => incidents.push(error.message));
   page.on("console", (it) => /Content Security Policy|Trusted/.test(it.text()) && incidents.push(it.text()));
   page.on(
     "request",
-    (it) => ![new URL(url).origin, gateway].includes(new URL(it.url()).origin) && incidents.push(it.url()),
+    (it) => ![new URL(url).origin, ...others].includes(new URL(it.url()).origin) && incidents.push(it.url()),
   );
   await page.goto(url);
   return page;

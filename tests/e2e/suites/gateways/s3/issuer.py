@@ -2,9 +2,11 @@
 
 import contextlib
 import json
+import re
 import socket
 import subprocess
 from pathlib import Path
+from urllib.parse import urljoin
 
 import requests
 
@@ -35,3 +37,13 @@ class Issuer(contextlib.ExitStack):
         form = {"grant_type": "client_credentials", "resource": AUDIENCE}
         headers = {"x-claims": json.dumps(claims)}
         return requests.post(f"{self.url}/token", form, auth=(client, "secret"), headers=headers).json()["access_token"]
+
+
+def confirm(url: str, account: str) -> None:
+    """Submits the issuer's forms as a browser would, until it has accepted a device."""
+    with requests.Session() as browser:
+        page = browser.get(url)
+        while form := re.search(r'<form[^>]*action="([^"]*)"', page.text):
+            fields = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page.text))
+            page = browser.post(urljoin(page.url, form[1]), fields | {"login": account, "password": "any"})
+            page.raise_for_status()

@@ -1,11 +1,13 @@
-// An OpenID Connect issuer on loopback: `node issuer.js PORT KEYS.json`. The first key of that file signs.
-// A client's ID is the subject of its tokens, and the part of the ID before a "-" is its group.
+// An OpenID Connect issuer on loopback: `node issuer.js PORT KEYS.json [ALGORITHM [CONSOLE_URL]]`. The first key of that file signs.
+// A subject has the form GROUP-NAME. Programs are clients with that ID; people log in through the client "holdfast", with any password.
+// An account is disabled while a file with its name exists beside the keys.
 
 import { createPrivateKey, generateKeyPairSync, randomUUID } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname } from "node:path";
 import Provider from "oidc-provider";
 
-const [port, keysFile, algorithm = "RS256"] = process.argv.slice(2);
+const [port, keysFile, algorithm = "RS256", consoleUrl = "http://127.0.0.1/"] = process.argv.slice(2);
 const CLIENTS = ["staff-ann", "staff-bob", "guests-eve"];
 
 if (!existsSync(keysFile)) {
@@ -27,11 +29,25 @@ const client = (id) => ({
   id_token_signed_response_alg: algorithm,
 });
 
-new Provider(`http://127.0.0.1:${port}`, {
+const people = {
+  client_id: "holdfast",
+  token_endpoint_auth_method: "none",
+  grant_types: ["authorization_code", "refresh_token", "urn:ietf:params:oauth:grant-type:device_code"],
+  redirect_uris: [consoleUrl],
+  id_token_signed_response_alg: algorithm,
+};
+
+const claimsOf = (sub) => ({ groups: [sub.split("-")[0]], preferred_username: sub.split("-")[1] });
+
+const provider = new Provider(`http://127.0.0.1:${port}`, {
   jwks: { keys: JSON.parse(readFileSync(keysFile, "utf8")) },
-  clients: CLIENTS.map(client),
+  clients: [...CLIENTS.map(client), people],
+  claims: { openid: ["sub"], groups: ["groups"], profile: ["preferred_username"] },
+  conformIdTokenClaims: false,
+  findAccount: (_, sub) =>
+    existsSync(`${dirname(keysFile)}/${sub}`) ? undefined : { accountId: sub, claims: () => ({ sub, ...claimsOf(sub) }) },
   features: {
-    devInteractions: { enabled: false },
+    deviceFlow: { enabled: true },
     clientCredentials: { enabled: true },
     resourceIndicators: {
       getResourceServerInfo: (_, audience) => ({
@@ -42,14 +58,17 @@ new Provider(`http://127.0.0.1:${port}`, {
       }),
     },
   },
-  extraTokenClaims: (context, token) => ({
-    groups: [token.clientId.split("-")[0]],
-    preferred_username: token.clientId.split("-")[1],
-  }),
+  extraTokenClaims: (_, token) => claimsOf(token.clientId),
   formats: {
     customizers: {
       jwt: (context, _, jwt) => Object.assign(jwt.payload, JSON.parse(context.get("x-claims") || "{}")),
     },
   },
   ttl: { ClientCredentials: 600 },
-}).listen(Number(port), "127.0.0.1", () => console.log("ready"));
+});
+// Its pages would load a font from the internet.
+provider.use(async (context, next) => {
+  await next();
+  if (typeof context.body === "string") context.body = context.body.replaceAll(/@import url\(.*?\);/g, "");
+});
+provider.listen(Number(port), "127.0.0.1", () => console.log("ready"));

@@ -1,30 +1,36 @@
 //! `holdfast iam ...`: named policies, groups, roles and issuers.
 
+#[cfg(feature = "s3")]
 mod explain;
+#[cfg(feature = "s3")]
+mod policies;
 mod set;
 mod show;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use clap::Subcommand;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use holdfast_admin::Admin;
+use holdfast_admin::cluster::volmgr_list;
 use holdfast_proto::definitions::Kind;
 use holdfast_proto::security::Definition;
+use holdfast_security::fingerprint;
 use serde_json::json;
 
-use crate::common::admin::{Administer, print, print_all};
-use crate::common::output::listing;
+use crate::common::admin::{AdminArgs, Administer, print, print_all};
+use crate::common::output::{listing, shell_quoted};
 
 const HELP: &str = "\
-Policies are attached to keys, groups and roles. A client assumes a role with an access key or an OIDC token, and receives temporary credentials.
+Policies are attached to keys, groups and roles. A client assumes a role with an access key or an OIDC token, and receives temporary credentials for S3. A role can also give credentials for mounts, commands and the console.
 
 Examples:
   holdfast iam set policy readers readers.json
   holdfast iam set key app --policy readers
-  holdfast iam set issuer sso https://login.example.com
-  holdfast iam set role analyst --policy readers --issuer sso --audience holdfast --token-group analysts
+  holdfast iam set issuer sso https://login.example.com --client-id holdfast
+  holdfast iam set role analyst --policy readers --issuer sso --token-group analysts
+  holdfast iam set role ops --admin --issuer sso --token-group ops
   holdfast iam explain --key app s3:GetObject photos/cat.jpg";
 
 #[derive(Debug, Subcommand)]
@@ -41,15 +47,17 @@ pub(crate) enum IamCommand {
     },
     /// Show a definition
     Show(Named),
-    /// Delete a definition; the sessions of a role or an issuer end
+    /// Delete a definition; the sessions and logins of a role or an issuer end, and their mounts lose unflushed writes
     #[command(alias = "remove")]
     Delete(Named),
     /// Import the policies that MinIO has exported
+    #[cfg(feature = "s3")]
     Import {
         /// The file iam-assets/policies.json of 'mc admin cluster iam export'
-        file: PathBuf,
+        file: std::path::PathBuf,
     },
     /// Show whether a request would be allowed, and why
+    #[cfg(feature = "s3")]
     Explain(Box<explain::ExplainArgs>),
 }
 
@@ -84,13 +92,35 @@ impl Named {
     }
 }
 
+/// A role that gives credentials comes with the command that its users need.
+async fn print_one(admin: &Admin, args: &AdminArgs, definition: &Definition, mut text: String) -> Result<()> {
+    let mut value = show::json_of(definition);
+    if let (Some((_, role)), Some(_)) = (Kind::split(&definition.path), &definition.credential) {
+        let cluster = admin.cluster().await?;
+        // The newest CA lasts longest.
+        match cluster.security.as_ref().and_then(|it| it.authorities.last()) {
+            Some(authority) => {
+                let (volmgrs, fingerprint) = (volmgr_list(&cluster), hex::encode(fingerprint(authority)));
+                let (role, volmgrs) = (shell_quoted(role), shell_quoted(&volmgrs));
+                text += &format!("\nto log in: holdfast login {role} --volmgr {volmgrs} --fingerprint {fingerprint}");
+                value["fingerprint"] = fingerprint.into();
+            }
+            None => text += "\nthis cluster is open and needs no credentials, so the role applies only to the console",
+        }
+    }
+    print(args.json, value, text)
+}
+
 pub(crate) async fn run(Administer { command, admin: args }: Administer<IamCommand>) -> Result<()> {
-    let admin = args.connect().await?;
+    let (admin, volume) = match &command {
+        IamCommand::Set(set::SetCommand::Role(role)) => role.grant.connect(&args).await?,
+        _ => (args.connect().await?, None),
+    };
     match command {
         IamCommand::Set(command) => {
-            let definition = command.definition().await?;
+            let definition = Box::pin(command.definition(&admin, &args, volume)).await?;
             admin.define(definition.clone()).await?;
-            print(args.json, show::json_of(&definition), show::confirmation(&definition))
+            print_one(&admin, &args, &definition, show::confirmation(&definition)).await
         }
         IamCommand::List { kind } => {
             let mut all = all(&admin).await?;
@@ -104,7 +134,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<IamComma
         }
         IamCommand::Show(named) => {
             let definition = named.find(&admin).await?;
-            print(args.json, show::json_of(&definition), show::text_of(&definition))
+            print_one(&admin, &args, &definition, show::text_of(&definition)).await
         }
         IamCommand::Delete(named) => {
             let path = named.find(&admin).await?.path;
@@ -115,33 +145,9 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<IamComma
                 format!("deleted {path}; gateways apply the change within a few seconds"),
             )
         }
-        IamCommand::Import { file } => import(&admin, &file, args.json).await,
+        #[cfg(feature = "s3")]
+        IamCommand::Import { file } => policies::import(&admin, &file, args.json).await,
+        #[cfg(feature = "s3")]
         IamCommand::Explain(question) => explain::run(*question, &admin, &args).await,
     }
-}
-
-/// A different policy with the same name is not replaced.
-async fn import(admin: &Admin, file: &Path, json: bool) -> Result<()> {
-    let exported = holdfast_s3::policies_of_minio(&read(file)?, holdfast_s3::ACTIONS);
-    let exported =
-        exported.with_context(|| format!("{} is not the policies.json of a MinIO export", file.display()))?;
-    let (known, mut outcomes) = (all(admin).await?, Vec::new());
-    for (name, document) in exported {
-        let outcome = async {
-            let policy = set::policy(&name, document?)?;
-            let differs = known.iter().any(|it| it.path == policy.path && it.document != policy.document);
-            ensure!(!differs, "a different policy with this name exists; delete it first");
-            Ok(admin.define(policy).await?)
-        };
-        outcomes.push((outcome.await.err().map(|error| format!("{error:#}")), name));
-    }
-    let row = |(error, name): &(Option<String>, String)| {
-        vec![name.escape_debug().to_string(), error.as_ref().map_or("imported".into(), |it| format!("refused: {it}"))]
-    };
-    let value =
-        |(error, name): &(Option<String>, String)| json!({ "name": name, "imported": error.is_none(), "error": error });
-    print_all(json, &outcomes, value, listing(["POLICY", "RESULT"], outcomes.iter().map(row)))?;
-    let refused_count = outcomes.iter().filter(|(error, _)| error.is_some()).count();
-    ensure!(refused_count == 0, "{refused_count} of {} policies were refused", outcomes.len());
-    Ok(())
 }

@@ -1,5 +1,6 @@
 //! Verifies the tokens of OpenID Connect issuers. jsonwebtoken decodes and validates them, and ring checks the signatures.
 
+use holdfast_proto::security::{OidcIssuer, RoleTrust};
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
@@ -7,6 +8,7 @@ use jsonwebtoken::signature::{Error as BadSignature, Verifier};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header, Validation};
 use ring::signature as ring_signature;
 use serde_json::Value;
+use wildmatch::WildMatch;
 
 /// As in AWS.
 const TOKEN_BYTES_MAX: usize = 20_000;
@@ -76,22 +78,53 @@ pub enum Refusal {
     Issuer,
     #[error("The token is for none of the role's audiences.")]
     Audience,
-    #[error("The token lacks a valid exp, iss, aud or sub.")]
+    #[error("The token lacks a valid exp, iss, aud or subject.")]
     Incomplete,
+    #[error("The issuer has not verified the token's email address.")]
+    UnverifiedEmail,
+    #[error("The keys of the issuer cannot be fetched; see the server's log.")]
+    NoKeys,
 }
 
 /// The verified content of a token.
-#[derive(Debug)]
-pub struct Claims(Value);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claims {
+    all: Value,
+    /// The value of the issuer's subject claim.
+    pub subject: String,
+    groups: Vec<String>,
+}
 
 impl Claims {
-    pub(crate) fn subject(&self) -> String {
-        self.0["sub"].as_str().unwrap_or_default().to_owned()
+    fn new(all: Value, issuer: &OidcIssuer) -> Result<Self, Refusal> {
+        let name = Some(issuer.subject_claim.as_str()).filter(|it| !it.is_empty()).unwrap_or("sub");
+        let is_valid = |it: &&str| (1..=SUBJECT_BYTES_MAX).contains(&it.len()) && !it.contains(char::is_control);
+        let subject = all[name].as_str().filter(is_valid).ok_or(Refusal::Incomplete)?.to_owned();
+        let claims = Self { all, subject, groups: Vec::new() };
+        if name == "email" && claims.values("email_verified") == ["false"] {
+            return Err(Refusal::UnverifiedEmail);
+        }
+        Ok(Self { groups: claims.values(&issuer.groups_claim), ..claims })
+    }
+
+    /// Whether a role of its issuer admits it.
+    #[must_use]
+    pub fn is_trusted_by(&self, RoleTrust { audiences, subjects, token_groups, .. }: &RoleTrust) -> bool {
+        self.values("aud").iter().any(|it| audiences.contains(it))
+            && (subjects.is_empty() || subjects.iter().any(|it| WildMatch::new(it).matches(&self.subject)))
+            && (token_groups.is_empty() || token_groups.iter().any(|it| self.groups.contains(it)))
+    }
+
+    /// Its subject and groups, for a person whom no role admits.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        format!("the subject {:?} with the groups {:?}", self.subject, self.groups)
     }
 
     /// A name that the token lacks is tried as a path into its objects, such as `kubernetes.io/namespace`.
-    pub(crate) fn values(&self, name: &str) -> Vec<String> {
-        let found = self.0.get(name).or_else(|| self.0.pointer(&format!("/{name}"))).unwrap_or(&Value::Null);
+    #[must_use]
+    pub fn values(&self, name: &str) -> Vec<String> {
+        let found = self.all.get(name).or_else(|| self.all.pointer(&format!("/{name}"))).unwrap_or(&Value::Null);
         let text = |value: &Value| match value {
             Value::String(text) => Some(text.clone()),
             Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
@@ -151,14 +184,14 @@ impl KeySet {
     ///
     /// # Errors
     /// One of them is wrong.
-    pub fn verify(&self, token: &str, issuer_url: &str, audiences: &[String]) -> Result<Claims, Refusal> {
+    pub fn verify(&self, token: &str, issuer: &OidcIssuer, audiences: &[String]) -> Result<Claims, Refusal> {
         // It fails once it has been done.
         let _ = RING.install_default();
         let header = header_of(token)?;
         let mut validation = Validation::new(header.alg);
         validation.validate_nbf = true;
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-        validation.set_issuer(&[issuer_url]);
+        validation.set_issuer(&[&issuer.url]);
         validation.set_audience(audiences);
         let decoded = self.candidates(&header).map(|key| jsonwebtoken::decode::<Value>(token, key, &validation));
         let mut signed =
@@ -171,10 +204,7 @@ impl KeySet {
             ErrorKind::MissingRequiredClaim(_) | ErrorKind::InvalidClaimFormat(_) => Refusal::Incomplete,
             _ => Refusal::Malformed,
         });
-        let claims = Claims(claims?.claims);
-        let subject = claims.subject();
-        let is_valid = (1..=SUBJECT_BYTES_MAX).contains(&subject.len()) && !subject.contains(char::is_control);
-        if is_valid { Ok(claims) } else { Err(Refusal::Incomplete) }
+        Claims::new(claims?.claims, issuer)
     }
 }
 
@@ -195,6 +225,10 @@ mod tests {
         Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
     }
 
+    fn issuer() -> OidcIssuer {
+        OidcIssuer { url: "https://sso".into(), groups_claim: "groups".into(), ..OidcIssuer::default() }
+    }
+
     fn verify(seed: u8, header: &Value, changes: &Value) -> Result<Claims, Refusal> {
         let mut claims = json!({"iss": "https://sso", "aud": ["other", "s3"], "sub": "ann", "exp": now_s() + 600});
         claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
@@ -202,7 +236,7 @@ mod tests {
         let token = format!("{message}.{}", encoded(pair(seed).sign(message.as_bytes())));
         let key = |seed, purpose| json!({"kty": "OKP", "crv": "Ed25519", "kid": format!("k{seed}"), "use": purpose, "x": encoded(pair(seed).public_key())});
         let keys = json!({"keys": [key(1, "sig"), key(2, "sig"), key(3, "enc"), {"kty": "oct", "kid": "k4", "k": "AAAA"}, {"kty": "new"}]});
-        KeySet::parse(keys.to_string().as_bytes()).unwrap().verify(&token, "https://sso", &["s3".into()])
+        KeySet::parse(keys.to_string().as_bytes()).unwrap().verify(&token, &issuer(), &["s3".into()])
     }
 
     #[test]
@@ -238,6 +272,15 @@ mod tests {
         ] {
             assert_eq!(verify(1, &json!({"alg": "EdDSA"}), &changes).unwrap_err(), expected);
         }
+    }
+
+    #[test]
+    fn an_email_address_is_a_subject_unless_it_is_unverified() {
+        let issuer = OidcIssuer { subject_claim: "email".into(), ..issuer() };
+        let subject = |all| Claims::new(all, &issuer).map(|it| it.subject);
+        assert_eq!(subject(json!({"sub": "1", "email": "a@b"})), Ok("a@b".into()));
+        assert_eq!(subject(json!({"email": "a@b", "email_verified": false})), Err(Refusal::UnverifiedEmail));
+        assert_eq!(subject(json!({"sub": "1"})), Err(Refusal::Incomplete));
     }
 
     #[test]

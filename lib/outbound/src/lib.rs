@@ -1,4 +1,6 @@
 //! HTTP connections to servers that the operator has named. No proxy is used.
+//!
+//! This crate is internal: its API may change in any release.
 
 use std::sync::{Arc, LazyLock};
 
@@ -7,10 +9,12 @@ use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use s3s::StdError;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
+
+/// Any failure of a connection or a request.
+pub type StdError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Each item of an object's user metadata is a header.
 const HEADERS_MAX: usize = 1024;
@@ -26,7 +30,8 @@ fn connector(authorities: Vec<CertificateDer<'_>>) -> TlsConnector {
     Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into()
 }
 
-pub(crate) fn parse_url(text: &str) -> Result<Uri, &'static str> {
+/// Accepts only URLs that [`Connection`] can reach.
+pub fn parse_url(text: &str) -> Result<Uri, &'static str> {
     let is_valid = |uri: &Uri| {
         matches!(uri.scheme_str(), Some("http" | "https"))
             && uri.authority().is_some_and(|it| it.port().is_some() || it.as_str() == it.host())
@@ -36,24 +41,27 @@ pub(crate) fn parse_url(text: &str) -> Result<Uri, &'static str> {
 }
 
 /// The value of the header `Host`.
-pub(crate) fn authority(url: &Uri) -> &str {
+pub fn authority(url: &Uri) -> &str {
     url.authority().map_or("", |it| it.as_str())
 }
 
 /// Dropping it closes the socket.
-pub(crate) struct Connection {
-    pub(crate) sender: SendRequest<String>,
-    pub(crate) is_tls_1_2: bool,
+pub struct Connection {
+    /// Sends one request at a time.
+    pub sender: SendRequest<String>,
+    /// The server does not support TLS 1.3.
+    pub is_tls_1_2: bool,
     _driver: JoinSet<hyper::Result<()>>,
 }
 
 impl Connection {
-    pub(crate) async fn open(url: &Uri) -> Result<Self, StdError> {
+    /// Trusts the system's CAs.
+    pub async fn open(url: &Uri) -> Result<Self, StdError> {
         Self::open_trusting(url, "").await
     }
 
     /// `authorities` in PEM replace the system's, unless there are none.
-    pub(crate) async fn open_trusting(url: &Uri, authorities: &str) -> Result<Self, StdError> {
+    pub async fn open_trusting(url: &Uri, authorities: &str) -> Result<Self, StdError> {
         let (host, has_tls) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
         let port = url.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
         let socket = holdfast_control::connect_tcp(format!("{host}:{port}")).await?;

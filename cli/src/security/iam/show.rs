@@ -6,6 +6,7 @@ use holdfast_security::show_time;
 use serde_json::{Value, json};
 
 use crate::common::output::shell_quoted;
+use crate::security::credential::grant_json;
 
 const LOST: &str = "a restore has lost a later change; set or delete it";
 
@@ -28,6 +29,8 @@ fn options(it: &Definition) -> Vec<(&'static str, Vec<String>)> {
     }
     if let Some(issuer) = &it.issuer {
         all.extend([("jwks-url", one(&issuer.keys_url)), ("groups-claim", one(&issuer.groups_claim))]);
+        all.push(("subject-claim", one(&issuer.subject_claim)));
+        all.extend(issuer.client.iter().flat_map(|it| [("client-id", one(&it.id)), ("scope", it.scopes.clone())]));
     }
     all
 }
@@ -38,7 +41,8 @@ fn settings(it: &Definition) -> String {
     };
     let url = it.issuer.iter().map(|issuer| shell_quoted(&issuer.url));
     let buckets = (!it.buckets.is_empty()).then(|| format!("buckets: {}", it.buckets.join(" ")));
-    url.chain(options(it).into_iter().flat_map(option)).chain(buckets).collect::<Vec<_>>().join(" ")
+    let credential = it.credential.iter().map(|it| format!("credential: {} ({})", it.kind(), it.scope()));
+    url.chain(options(it).into_iter().flat_map(option)).chain(buckets).chain(credential).collect::<Vec<_>>().join(" ")
 }
 
 pub(super) fn row(it: &Definition) -> Vec<String> {
@@ -82,12 +86,16 @@ pub(super) fn json_of(it: &Definition) -> Value {
             "subjects": trust.subjects,
             "token_groups": trust.token_groups,
             "max_duration_s": it.session_s_max,
+            "credential": it.credential.as_deref().map(grant_json),
         }),
         (_, Some(issuer)) => json!({
             "url": issuer.url,
             "jwks_url": Some(&issuer.keys_url).filter(|url| !url.is_empty()),
             "has_own_ca": !issuer.authorities.is_empty(),
             "groups_claim": issuer.groups_claim,
+            "subject_claim": issuer.subject_claim,
+            "client_id": issuer.client.as_ref().map(|it| &it.id),
+            "scopes": issuer.client.as_ref().map(|it| &it.scopes),
         }),
         (_, None) => json!({}),
     };

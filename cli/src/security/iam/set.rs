@@ -3,18 +3,21 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::Result;
 use clap::Subcommand;
+use holdfast_admin::Admin;
 use holdfast_proto::definitions::Kind;
-use holdfast_proto::security::{Definition, OidcIssuer, RoleTrust};
-use holdfast_s3::{ACTIONS, NamedPolicy};
+use holdfast_proto::security::{Claims, Definition, OidcClient, OidcIssuer, RoleTrust};
 
-use super::read;
+use super::{all, read};
+use crate::common::admin::AdminArgs;
 use crate::common::output::parse_duration;
+use crate::security::credential::GrantArgs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SetCommand {
     /// Store a policy
+    #[cfg(feature = "s3")]
     Policy {
         /// Name of the policy
         name: String,
@@ -40,7 +43,7 @@ pub(crate) enum SetCommand {
         #[arg(long = "group", value_name = "NAME")]
         groups: Vec<String>,
     },
-    /// Set the policies of a role, and who may assume it
+    /// Set the policies and the credential of a role, and who may assume it
     Role(Box<RoleArgs>),
     /// Trust an OpenID Connect issuer
     Issuer(Box<IssuerArgs>),
@@ -50,7 +53,7 @@ pub(crate) enum SetCommand {
 pub(crate) struct RoleArgs {
     /// Name of the role; its ARN is arn:aws:iam:::role/NAME
     name: String,
-    /// A policy of its sessions; can be repeated, as can all options but --issuer and --max-duration
+    /// A policy of its sessions; can be repeated, as can --key, --group, --audience, --subject and --token-group
     #[arg(long = "policy", value_name = "NAME")]
     policies: Vec<String>,
     /// Trust the access key with this name
@@ -62,7 +65,7 @@ pub(crate) struct RoleArgs {
     /// Trust tokens of this issuer
     #[arg(long, value_name = "NAME")]
     issuer: Option<String>,
-    /// A token must have one of these audiences
+    /// A token must have one of these audiences [default: the issuer's client ID]
     #[arg(long = "audience", value_name = "AUDIENCE")]
     audiences: Vec<String>,
     /// A token's subject must match one of these; '*' and '?' are wildcards
@@ -71,9 +74,11 @@ pub(crate) struct RoleArgs {
     /// A token must list one of these groups
     #[arg(long = "token-group", value_name = "GROUP")]
     token_groups: Vec<String>,
-    /// Maximum session duration, up to 12h
+    /// Maximum duration of a session, and lifetime of a credential; up to 12h
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     max_duration: Duration,
+    #[command(flatten, next_help_heading = "Credential for 'holdfast login' and the console")]
+    pub(super) grant: GrantArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -94,6 +99,15 @@ pub(crate) struct IssuerArgs {
     /// The claim that lists a token's groups
     #[arg(long, value_name = "CLAIM", default_value = "groups")]
     groups_claim: String,
+    /// The claim that identifies a token's holder, such as email; users must not be able to choose its value
+    #[arg(long, value_name = "CLAIM", default_value = "sub")]
+    subject_claim: String,
+    /// The public client with which people log in, by 'holdfast login' and at the console
+    #[arg(long, value_name = "ID", conflicts_with = "jwks_file", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    client_id: Option<String>,
+    /// A scope of their logins; can be repeated [default: those of email, groups, offline_access and profile that the issuer lists]
+    #[arg(long = "scope", value_name = "SCOPE", requires = "client_id")]
+    scopes: Vec<String>,
 }
 
 fn empty(kind: Kind, name: &str) -> Definition {
@@ -107,22 +121,26 @@ fn sorted(mut all: Vec<String>) -> Vec<String> {
     all
 }
 
-pub(super) fn policy(name: &str, document: String) -> Result<Definition> {
-    Ok(Definition {
-        buckets: NamedPolicy::validate(&document, ACTIONS)?.buckets(),
-        document,
-        ..empty(Kind::Policy, name)
-    })
-}
-
 impl RoleArgs {
-    fn definition(self) -> Definition {
+    async fn definition(mut self, admin: &Admin, args: &AdminArgs, volume: Option<String>) -> Result<Definition> {
+        if let (Some(name), []) = (&self.issuer, &self.audiences[..]) {
+            let issuer = all(admin).await?.into_iter().find(|it| it.path == Kind::Issuer.path(name));
+            self.audiences.extend(issuer.and_then(|it| Some(it.issuer?.client?.id)));
+        }
+        let grant = self.grant.resolve(admin, args, volume).await?;
+        let credential = grant.map(|grant| Box::new(Claims { grant: Some(grant), ..Claims::default() }));
         let [keys, groups, audiences, subjects, token_groups] =
             [self.keys, self.groups, self.audiences, self.subjects, self.token_groups].map(sorted);
         let trust =
             RoleTrust { keys, groups, issuer: self.issuer.unwrap_or_default(), audiences, subjects, token_groups };
         let session_s_max = self.max_duration.as_secs().try_into().unwrap_or(u32::MAX);
-        Definition { policies: self.policies, trust: Some(trust), session_s_max, ..empty(Kind::Role, &self.name) }
+        Ok(Definition {
+            policies: self.policies,
+            trust: Some(trust),
+            session_s_max,
+            credential,
+            ..empty(Kind::Role, &self.name)
+        })
     }
 }
 
@@ -131,21 +149,28 @@ impl IssuerArgs {
         let [keys, authorities] = [self.jwks_file, self.ca_file].map(|file| file.as_deref().map(read).transpose());
         let (keys, authorities) = (keys?.unwrap_or_default(), authorities?.unwrap_or_default());
         let keys_url = self.jwks_url.unwrap_or_default();
-        let given = OidcIssuer { url: self.url, keys_url, keys, authorities, groups_claim: self.groups_claim };
-        let issuer = holdfast_s3::discover(given).await.map_err(|message| anyhow!(message))?;
+        let client = self.client_id.map(|id| Box::new(OidcClient { id, scopes: self.scopes, ..OidcClient::default() }));
+        let (url, groups_claim, subject_claim) = (self.url, self.groups_claim, self.subject_claim);
+        let given = OidcIssuer { url, keys_url, keys, authorities, groups_claim, subject_claim, client };
+        let issuer = Box::pin(holdfast_oidc::discover(given)).await?;
         Ok(Definition { issuer: Some(issuer), ..empty(Kind::Issuer, &self.name) })
     }
 }
 
 impl SetCommand {
-    pub(super) async fn definition(self) -> Result<Definition> {
+    pub(super) async fn definition(
+        self,
+        admin: &Admin,
+        args: &AdminArgs,
+        volume: Option<String>,
+    ) -> Result<Definition> {
         match self {
-            Self::Policy { name, file } => {
-                policy(&name, read(&file)?).with_context(|| format!("cannot use {}", file.display()))
-            }
+            #[cfg(feature = "s3")]
+            Self::Policy { name, file } => super::policies::policy(&name, read(&file)?)
+                .map_err(|it| it.context(format!("cannot use {}", file.display()))),
             Self::Group { name, policies } => Ok(Definition { policies, ..empty(Kind::Group, &name) }),
             Self::Key { name, policies, groups } => Ok(Definition { policies, groups, ..empty(Kind::Key, &name) }),
-            Self::Role(role) => Ok(role.definition()),
+            Self::Role(role) => role.definition(admin, args, volume).await,
             Self::Issuer(issuer) => issuer.definition().await,
         }
     }

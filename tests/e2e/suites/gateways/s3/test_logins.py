@@ -1,0 +1,151 @@
+"""`holdfast login`, with a real issuer."""
+
+import contextlib
+import json
+import os
+import re
+import subprocess
+import time
+
+import pytest
+
+from issuer import AUDIENCE, Issuer, confirm
+from support import BINARY, Cluster, until
+
+
+class User:
+    """Someone with a home directory and no credential."""
+
+    def __init__(self, cluster, home):
+        self.volmgr, self.home = cluster.ready["volmgr"], home
+        self.environment = {"PATH": os.environ["PATH"], "HOME": str(home), "HOLDFAST_VOLMGR": self.volmgr}
+
+    def run(self, *words):
+        return subprocess.run([BINARY, *words], env=self.environment, capture_output=True, text=True, check=False)
+
+    def log_in(self, role, account, *options):
+        command = [BINARY, "login", role["name"], "--fingerprint", role["fingerprint"], "--json", *options]
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        with subprocess.Popen(command, env=self.environment, text=True, **pipes) as login:
+            try:
+                confirm(re.search(r"http\S+", login.stderr.readline())[0], account)
+                printed, errors = login.communicate(timeout=90)
+            finally:
+                login.kill()
+        return json.loads(printed) if login.returncode == 0 else errors
+
+    def expiry(self):
+        return json.loads(self.run("login", "--json").stdout)[0]["expires_s"]
+
+    @contextlib.contextmanager
+    def mounted(self):
+        point = self.home / "mnt"
+        point.mkdir()
+        ended = self.run("mount", f"{self.volmgr}/demo", point)
+        assert ended.returncode == 0, ended.stderr
+        try:
+            yield point
+        finally:
+            self.run("umount", "--force", point)
+
+
+def can_write(path):
+    try:
+        with path.open("w") as file:
+            file.write("data")
+            file.flush()
+            os.fsync(file.fileno())
+    except OSError:
+        return False
+    return True
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster"), "--secure") as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def issuer(cluster, tmp_path_factory):
+    with Issuer(tmp_path_factory.mktemp("issuer") / "keys.json") as issuer:
+        cluster.ask("iam", "set", "issuer", "sso", issuer.url, "--client-id", "holdfast")
+        yield issuer
+
+
+@pytest.fixture
+def user(cluster, tmp_path):
+    return User(cluster, tmp_path)
+
+
+@pytest.fixture
+def role(cluster, issuer):
+    return lambda name, *options: cluster.ask(
+        "iam", "set", "role", name, "--issuer", "sso", "--token-group", "staff", *options
+    )
+
+
+def test_a_mount_renews_its_login_until_the_account_is_disabled_and_resumes_after_another(cluster, issuer, user, role):
+    home = role("home", "--volume", "demo", "--max-duration", "10s")
+    login = user.log_in(home, "staff-cat")
+    assert (login["kind"], login["name"].split("#")[0]) == ("client", "home:staff-cat")
+    with user.mounted() as point, (point / "log").open("ab", buffering=0) as log:
+        sessions = cluster.ask("client", "list", "demo")
+        while time.time() < login["expires_s"] + 3:
+            log.write(b"line\n")
+            os.fsync(log.fileno())
+            time.sleep(0.2)
+        assert login["name"] in [it["credential"] for it in sessions]
+        assert [it["session"] for it in cluster.ask("client", "list", "demo")] == [it["session"] for it in sessions]
+        assert login["name"] not in cluster.run("status", text=True).stdout
+
+        (issuer.keys.parent / "staff-cat").touch()
+        until(lambda: not can_write(point / "late"))
+        assert "run 'holdfast login home' again" in user.run("login", "home", "--renew").stderr
+        (issuer.keys.parent / "staff-cat").unlink()
+        assert user.log_in(home, "staff-cat")["name"] == login["name"]
+        until(lambda: can_write(point / "late"))
+    actions = [it["action"] for it in cluster.ask("audit")]
+    assert actions.count(f"log in as '{login['name']}'") == 1
+
+
+def test_an_administrator_acts_under_their_own_name_until_the_role_is_deleted(cluster, user, role):
+    ops = role("ops", "--admin")
+    assert 'does not trust the subject "guests-eve" with the groups ["guests"]' in user.log_in(ops, "guests-eve")
+    login = user.log_in(ops, "staff-ann")
+    assert user.run("volume", "create", "hers").returncode == 0
+    assert (login["name"], "create volume 'hers'") in [(it["actor"], it["action"]) for it in cluster.ask("audit")]
+    assert b"only its holder" in cluster.run("credential", "renew", login["name"], "--out", user.home / "x").stderr
+    cluster.ask("iam", "delete", "role", "ops")
+    until(lambda: "was revoked" in user.run("volume", "list").stderr)
+    assert user.run("logout", "ops").returncode == 0
+    assert not list((user.home / ".config/holdfast/logins").iterdir())
+
+
+def test_a_token_file_logs_in_without_a_browser_and_a_command_renews_an_expired_login(cluster, issuer, user, role):
+    watch = role("watch", "--viewer", "--audience", AUDIENCE, "--max-duration", "6s")
+    token = user.home / "token"
+
+    def log_in(text, name="watch", fingerprint=watch["fingerprint"]):
+        token.write_text(text)
+        return user.run("login", name, "--token-file", token, "--fingerprint", fingerprint).stderr
+
+    cluster.ask("iam", "set", "role", "objects", "--issuer", "sso", "--subject", "*", "--audience", AUDIENCE)
+    with Issuer(user.home / "foreign.json") as foreign:
+        assert "not signed by a key" in log_in(foreign.token(iss=issuer.url))
+    assert "has expired" in log_in(issuer.token(exp=int(time.time()) - 120))
+    assert "none of the role's audiences" in log_in(issuer.token(aud="urn:other"))
+    assert "gives no credentials" in log_in(issuer.token(), "objects")
+    assert "unknown CA" in log_in(issuer.token(), fingerprint="00" * 32)
+    assert log_in(issuer.token()) == ""
+    first = user.expiry()
+    until(lambda: time.time() > first + 1)
+    assert user.run("volume", "list").returncode == 0
+    assert "may not create this volume" in user.run("volume", "create", "x").stderr
+
+    revoked = json.loads(user.run("login", "--json").stdout)[0]["name"]
+    cluster.ask("credential", "revoke", revoked)
+    assert "revoked" in user.run("login", "watch", "--renew").stderr
+    assert log_in(issuer.token()) == ""
+    assert revoked not in user.run("login").stdout
+    assert token.read_text() not in json.dumps(cluster.ask("audit"))

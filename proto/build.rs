@@ -43,6 +43,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.security.Command.change.define")
         .boxed(".holdfast.security.Definition.credential")
         .boxed(".holdfast.security.OidcIssuer.client")
+        .boxed(".holdfast.meta.Event.actor")
+        .boxed(".holdfast.volume.Trashed.actor")
         .boxed(".holdfast.meta.ChunkRecord.encoding")
         .boxed(".holdfast.data.RepackRequest.rewrite")
         .boxed(".holdfast.data.RepackResponse.header")

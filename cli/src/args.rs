@@ -67,6 +67,7 @@ use crate::roles::serve::ServeArgs;
 use crate::roles::volmgr::VolmgrCommand;
 use crate::security::args::SecurityCommand;
 use crate::security::audit::AuditArgs;
+use crate::security::audit_trail::AuditTrailArgs;
 use crate::security::credential::CredentialCommand;
 #[cfg(feature = "oidc")]
 use crate::security::iam::IamCommand;
@@ -232,6 +233,8 @@ pub(crate) enum Command {
     Key(Administer<MasterKeyCommand>),
     /// Show administrative changes and denied requests
     Audit(AuditArgs),
+    /// Send the changes of a volume, with their authors, to a file or webhook
+    AuditTrail(AuditTrailArgs),
     /// Show cluster health
     Status(StatusArgs),
     /// Test the network paths from this host to all nodes

@@ -115,6 +115,7 @@ fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
         Command::Logout(args) => security::login::log_out(&args),
         Command::Key(args) => block_on(security::key::run(args)),
         Command::Audit(args) => block_on(security::audit::run(args)),
+        Command::AuditTrail(args) => block_on(security::audit_trail::run(args)),
         Command::Scrub(args) => block_on(integrity::scrub::run(args)),
         Command::BlockGroup(args) => block_on(monitoring::blockgroup::run(args)),
         Command::Info(args) => block_on(monitoring::info::run(args)),

@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 pub(crate) mod audit;
+pub(crate) mod audit_trail;
 pub(crate) mod credential;
 #[cfg(feature = "oidc")]
 pub(crate) mod iam;

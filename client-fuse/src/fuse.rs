@@ -127,6 +127,11 @@ impl Adapter {
         if node == NodeId::ROOT { self.root } else { InodeId(node.0) }
     }
 
+    /// The file system for a change, with the call's user if the volume records that.
+    fn acting(&self, call: &Call, may_remove: bool) -> FileSystem {
+        self.file_system.acting_as(self.file_system.records_user(may_remove).then(|| caller::uid(call)).flatten())
+    }
+
     /// Whether a shared mapping may have pages that are not written back.
     pub(crate) fn may_have_dirty_pages(&self) -> bool {
         self.caches.pages.may_have_dirty()
@@ -235,7 +240,7 @@ impl Operations for Adapter {
         let (parent, node) = (self.inode(call.node()), convert::new_node(&request)?);
         let mode = convert::new_mode(request.mode, request.umask);
         let mode = ownership::restrict_new_mode(&self.file_system, call, parent, mode).await?;
-        let made = self.file_system.create_node(parent, &request.name, node, mode, self.owner(call)).await;
+        let made = self.acting(call, false).create_node(parent, &request.name, node, mode, self.owner(call)).await;
         Ok(self.named(call, &request.name, self.entry(&self.changed(call, made.map_err(errno))?)))
     }
 
@@ -253,8 +258,10 @@ impl Operations for Adapter {
         self.check_replaceable(self.inode(new_parent), &new_name).await?;
         let mode = convert::rename_mode(flags, self.owner(call))?;
         let exchanges = matches!(mode, RenameMode::Exchange);
-        let moved =
-            self.file_system.rename(self.inode(call.node()), &name, self.inode(new_parent), &new_name, mode).await;
+        let moved = self
+            .acting(call, true)
+            .rename(self.inode(call.node()), &name, self.inode(new_parent), &new_name, mode)
+            .await;
         if moved.is_ok() {
             self.caches.nodes.lock().rename((call.node(), &name), (new_parent, &new_name), exchanges);
         }
@@ -266,15 +273,18 @@ impl Operations for Adapter {
 
     async fn link(&self, call: &Call, Link { node, name }: Link) -> Result<Entry> {
         self.check_squashed(call, WRITE | SEARCH).await?;
-        let linked = self.file_system.link(self.inode(node), self.inode(call.node()), &name).await;
+        let linked = self.acting(call, false).link(self.inode(node), self.inode(call.node()), &name).await;
         Ok(self.named(call, &name, self.entry(&self.changed(call, linked.map_err(errno))?)))
     }
 
     async fn open(&self, call: &Call, Open { flags, .. }: Open) -> Result<Opened> {
         self.check_squashed(call, squash::to_open(flags)).await?;
         let inode = self.inode(call.node());
-        let file = if flags & convert::OPEN_TO_EXECUTE == 0 {
-            self.file_system.open(inode, convert::open_mode(flags, self.sync_writes)).await
+        let mode = convert::open_mode(flags, self.sync_writes);
+        let file = if mode.write {
+            self.acting(call, false).open(inode, mode).await
+        } else if flags & convert::OPEN_TO_EXECUTE == 0 {
+            self.file_system.open(inode, mode).await
         } else {
             Box::pin(self.file_system.open_program(inode)).await
         };
@@ -288,11 +298,11 @@ impl Operations for Adapter {
         let mode = ownership::restrict_new_mode(&self.file_system, call, parent, mode).await?;
         let created = match &name {
             Some(name) => {
-                self.file_system
+                self.acting(call, false)
                     .create(parent, name, mode, self.owner(call), open.flags & libc::O_EXCL != 0, open_mode)
                     .await
             }
-            None => self.file_system.create_unnamed(parent, mode, self.owner(call), open_mode).await,
+            None => self.acting(call, false).create_unnamed(parent, mode, self.owner(call), open_mode).await,
         };
         let (mut made, file) = self.changed(call, created.map_err(errno))?;
         if name.is_none() {
@@ -358,7 +368,9 @@ impl Operations for Adapter {
         if request.command as libc::Ioctl == crate::questions::COMMAND {
             return Box::pin(self.answer_question(call, request)).await;
         }
-        match chattr::serve(&self.file_system, || self.may_protect(call), self.inode(call.node()), request).await {
+        match chattr::serve(&self.acting(call, false), || self.may_protect(call), self.inode(call.node()), request)
+            .await
+        {
             // Only those that set something have no answer.
             Ok(answer) if answer.is_empty() => self.changed(call, Ok(answer)),
             other => other,

@@ -1,5 +1,6 @@
 //! The file that says which roles a host has, as `holdfast format` and `holdfast serve` read it.
 
+mod audit_trail;
 mod backup;
 mod console;
 mod list;
@@ -22,6 +23,7 @@ use holdfast_process::units::{parse_duration, parse_size};
 use holdfast_volmgr::KeySource;
 use serde::{Deserialize, Deserializer};
 
+pub use self::audit_trail::AuditTrailConfig;
 pub use self::backup::BackupScheduleArgs;
 pub use self::console::ConsoleConfig;
 pub use self::nbd::{NbdConfig, VolumePath};
@@ -58,6 +60,8 @@ pub struct Config {
     pub(crate) console: Option<ConsoleConfig>,
     #[serde(default)]
     pub(crate) replication: Vec<SenderConfig>,
+    #[serde(default)]
+    pub(crate) audit_trail: Vec<AuditTrailConfig>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -172,7 +176,11 @@ impl Config {
     }
 
     fn has_gateways(&self) -> bool {
-        !self.nbd.is_empty() || self.s3.is_some() || self.console.is_some() || !self.replication.is_empty()
+        !self.nbd.is_empty()
+            || self.s3.is_some()
+            || self.console.is_some()
+            || !self.replication.is_empty()
+            || !self.audit_trail.is_empty()
     }
 
     /// The volume managers for nodes and gateways. `volmgrs` overrides the file.

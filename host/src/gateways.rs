@@ -1,4 +1,5 @@
-//! The gateways and replication senders of a host. They are clients of the cluster, so they start after the host's roles and stop before them.
+//! The gateways of a host, and its senders of replications and audit trails.
+//! They are clients of the cluster, so they start after the host's roles and stop before them.
 
 pub mod blob;
 #[cfg(feature = "console")]
@@ -26,6 +27,7 @@ use self::nbd::NbdGateway;
 #[cfg(feature = "s3")]
 use self::s3::S3Gateway;
 pub(crate) use self::supervised::Supervised;
+use crate::audit_trail::{self, AuditTrail};
 use crate::config::{Config, NbdConfig};
 use crate::features;
 #[cfg(feature = "replication")]
@@ -55,6 +57,9 @@ pub(crate) fn configured(config: &Config, volmgrs: Option<String>, is_strict: bo
     for section in &config.replication {
         let volmgr = config.required_volmgrs(section.source.volmgr.clone().or_else(|| volmgrs.clone()))?;
         all.push(Box::new(Sender::new(section.clone(), &volmgr, |_, _| ())));
+    }
+    for section in &config.audit_trail {
+        all.push(Box::new(AuditTrail::new(section.clone(), volmgr()?).context("[[audit_trail]] section")?));
     }
     #[cfg(feature = "s3")]
     if let Some(section) = config.s3.clone() {
@@ -103,6 +108,7 @@ pub(crate) fn files(config: &Config) -> OrderedSet<PathBuf> {
         identities.push(End::new(section.source.clone(), "", section.credential.as_deref()).identity);
         identities.extend(section.destination_credential.as_deref().map(|file| MountIdentity::find(Some(file), "")));
     }
+    identities.extend(config.audit_trail.iter().map(audit_trail::identity_of));
     if let Some(section) = &config.s3 {
         tls.extend([&section.tls_cert, &section.tls_key]);
         identities.push(identity_or(section.credential.clone(), S3_CREDENTIAL_DEFAULT.into()));

@@ -11,6 +11,7 @@
 #[macro_use]
 extern crate holdfast_process;
 
+pub mod audit_trail;
 mod check;
 pub mod config;
 pub mod daemon;

@@ -229,7 +229,7 @@ mod tests {
                 quota_bytes: index << 20,
                 ..Configure::default()
             };
-            let mutation = Some(Mutation { op: Some(Op::Configure(configure)) });
+            let mutation = Some(Mutation { op: Some(Op::Configure(configure)), uid: None });
             let command =
                 TableCommand { version: holdfast_table::COMMAND_VERSION, mutation, ..TableCommand::default() }
                     .encode_to_vec();

@@ -64,7 +64,7 @@ impl SteppedLeader {
     pub fn apply(&mut self, session: u64, op: Op) -> MutateResponse {
         self.sequence += 1;
         let sequence = if session == 0 { 0 } else { self.sequence };
-        let encoded = encode(&self.parts().0, op, Place { session, sequence, acknowledged_below: sequence });
+        let encoded = encode(&self.parts().0, op, Place { session, sequence, acknowledged_below: sequence, uid: None });
         let command = TableCommand::decode_shared(&encoded).expect("it was just encoded");
         self.table.apply(&command).expect("the table's invariants hold")
     }

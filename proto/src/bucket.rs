@@ -1,6 +1,10 @@
 //! The paths at which a volume stores a bucket's escaped keys and older versions, and the keys that such paths stand for
 //! ([formats](../../docs/internals/formats/objects.md)). Paths start at the volume's root.
 
+/// The S3 event of an object that was written in one piece.
+pub const CREATED_EVENT: &str = "ObjectCreated:Put";
+/// The S3 event of a permanent deletion.
+pub const REMOVED_EVENT: &str = "ObjectRemoved:Delete";
 /// The gateway's directory. Its record has the bucket's settings.
 pub const STORE: &str = ".s3";
 /// The index of older versions. It has a directory for each key.

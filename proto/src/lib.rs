@@ -98,7 +98,7 @@ impl meta::Batch {
     /// The commit that follows its changes.
     #[must_use]
     pub fn commit(&self) -> Option<meta::mutation::Op> {
-        let commit = || meta::Commit { chunks: Vec::new(), files: self.files.clone() };
+        let commit = || meta::Commit { chunks: Vec::new(), files: self.files.clone(), closed: Vec::new() };
         (!self.files.is_empty()).then(commit).map(meta::mutation::Op::Commit)
     }
 }

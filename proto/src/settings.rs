@@ -90,6 +90,17 @@ const CHANGE_FEED: Setting = Setting {
     set: |policy, value| policy.has_feed = value != 0,
 };
 
+const S3_EVENTS: Setting = Setting {
+    option: "s3-events",
+    help: "Whether changes through mounts raise the S3 events of the bucket",
+    label: "S3 events",
+    key: "s3_events",
+    unit: Unit::Switch,
+    own_bit: 128,
+    get: |policy| policy.raises_events().into(),
+    set: |policy, value| policy.raises_events = Some(value != 0),
+};
+
 /// The silence after which a session is suspended.
 pub const SESSION_TIMEOUT: Setting = Setting {
     option: "session-timeout",
@@ -115,7 +126,8 @@ pub const SESSION_LIMIT: Setting = Setting {
 };
 
 /// All of them, in the order in which they are shown.
-pub const ALL: &[Setting] = &[TRASH, TRASH_SIZE, TRASH_WHEN_FULL, CHANGE_FEED, SESSION_TIMEOUT, SESSION_LIMIT];
+pub const ALL: &[Setting] =
+    &[TRASH, TRASH_SIZE, TRASH_WHEN_FULL, CHANGE_FEED, S3_EVENTS, SESSION_TIMEOUT, SESSION_LIMIT];
 
 const _: () = {
     let (mut used, mut index) = (Replica::OWN_RATES, 0);
@@ -165,6 +177,7 @@ mod tests {
             trash_limit_bytes,
             trash_yields,
             has_feed,
+            raises_events,
             sessions,
             has_trash_limits: _,
             rates: _,
@@ -174,6 +187,7 @@ mod tests {
             replications: _,
         } = policy;
         assert_eq!((trash_s, trash_limit_bytes, trash_yields, has_feed), (1, 1, true, true));
+        assert_eq!(raises_events, Some(true));
         assert_eq!(sessions, Some(crate::volume::SessionPolicy { timeout_s: 1, limit_s: 1 }));
     }
 

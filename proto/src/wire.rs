@@ -138,7 +138,7 @@ wire_of! {
     record: TableCommand,
     snapshot: Governance InodeRecord LockRecord SnapshotRecord,
     storage: Encoding Storage,
-    volume: Policy Question Quota Report Schedule SettingsPart Snapshot Trashed TrashEntry TreeEntry,
+    volume: Actor Policy Question Quota Report Schedule SettingsPart Snapshot Trashed TrashEntry TreeEntry,
 }
 
 #[cfg(test)]

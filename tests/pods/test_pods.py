@@ -69,6 +69,27 @@ def test_a_pod_uses_s3_with_the_key_of_the_chart(data):
     assert re.findall("<Name>(.*?)</Name>", pod.s3("")) == [data.bucket]
 
 
+def test_a_pod_reaches_its_bucket_with_only_its_service_account(data):
+    own = f"arn:aws:s3:::{data.bucket}/${{jwt:kubernetes.io/pod/name}}/*"
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*Object", "Resource": own}]}
+    issuer = json.loads(kubectl("get", "--raw", "/.well-known/openid-configuration"))["issuer"]
+    for line, given in [
+        (f"issuer kubernetes {issuer} --jwks-file /dev/stdin", kubectl("get", "--raw", "/openid/v1/jwks")),
+        ("policy own /dev/stdin", json.dumps(policy)),
+        ("role pods --policy own --issuer kubernetes --audience s3 --subject system:serviceaccount:*:default", ""),
+    ]:
+        kubectl("exec", "--stdin", "holdfast-server-0", "--", "holdfast", "iam", "set", *line.split(), input=given)
+    pod = Pod(audience="s3")
+    form = "-d Action=AssumeRoleWithWebIdentity -d RoleArn=arn:aws:iam:::role/pods"
+    session = dict(
+        re.findall(r"<(\w+)>([^<]+)", pod.curl(f"{form} --data-urlencode WebIdentityToken@/token/jwt holdfast-s3:9000"))
+    )
+    signed = f"--aws-sigv4 aws:amz:us-east-1:s3 -u {session['AccessKeyId']}:{session['SecretAccessKey']}"
+    signed += f" -H x-amz-security-token:{session['SessionToken']} -H x-amz-content-sha256:UNSIGNED-PAYLOAD"
+    put = f"curl -s -o /dev/null -w %{{http_code}} {signed} -T /etc/passwd holdfast-s3:9000/{data.bucket}"
+    assert [pod.run(f"{put}/{folder}/a") for folder in (pod.name, "other")] == ["200", "403"]
+
+
 def test_the_console_accepts_the_token_of_the_chart(data):
     pod, login = Pod(), json.dumps({"user": "admin", "token": secret("holdfast-console-login")["token"]})
     assert "Holdfast" in pod.curl("holdfast-console:7480")

@@ -44,9 +44,9 @@ def claim(name, mode="ReadWriteMany", **fields):
 
 
 class Pod:
-    """An unprivileged pod, with the claim at /data and the chart's S3 key. It is never restarted."""
+    """An unprivileged pod, with the claim at /data, and the chart's S3 key or else a token for `audience`. It is never restarted."""
 
-    def __init__(self, claim=None, script="sleep infinity", host_users=True, **security):
+    def __init__(self, claim=None, script="sleep infinity", host_users=True, audience=None, **security):
         self.name = f"pod-{uuid.uuid4().hex[:8]}"
         container = {
             "name": "main",
@@ -63,6 +63,11 @@ class Pod:
             "restartPolicy": "Never",
             "terminationGracePeriodSeconds": 1,
         }
+        if audience:
+            del container["envFrom"]
+            container["volumeMounts"].append({"name": "token", "mountPath": "/token"})
+            token = {"serviceAccountToken": {"audience": audience, "path": "jwt"}}
+            spec["volumes"].append({"name": "token", "projected": {"sources": [token]}})
         apply("Pod", {"name": self.name, "labels": {"workload": ""}}, spec=spec)
         wait_for(f"the start of {self.name}", lambda: self.phase() != "Pending")
 

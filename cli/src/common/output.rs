@@ -6,16 +6,18 @@ pub(crate) use holdfast_process::units::{NoDuration, NoSize, parse_duration, par
 use std::fmt::Write as _;
 use std::path::Path;
 
-use serde_json::Value;
+use holdfast_proto::volume::Actor;
 
-/// Adds a path from a volume's root to a JSON object, with a leading slash. Unless it is UTF-8, `KEY_hex` has its exact bytes.
-pub(crate) fn with_path(mut object: Value, key: &str, path: &Path) -> Value {
-    let path = Path::new("/").join(path);
-    object[key] = path.to_string_lossy().into();
-    if path.to_str().is_none() {
-        object[format!("{key}_hex")] = hex::encode(path.as_os_str().as_encoded_bytes()).into();
-    }
-    object
+pub(crate) use holdfast_volume::with_path;
+
+/// The author of a change, such as `ann,uid=1000,host:/mnt`. Clients choose its parts, so control characters are escaped.
+pub(crate) fn show_actor(Actor { credential, client, uid, principal }: &Actor) -> String {
+    let parts = match uid {
+        _ if !principal.is_empty() => vec![format!("s3:{principal}")],
+        Some(uid) => vec![credential.clone(), format!("uid={uid}"), client.clone()],
+        None => vec![credential.clone(), client.clone()],
+    };
+    show_path(Path::new(&Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join(",")))
 }
 
 /// RFC 3339, in whole seconds.

@@ -20,7 +20,7 @@ use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::objects::{shown, with_key};
-use crate::common::output::{listing, show_path, show_size, show_time_ns};
+use crate::common::output::{listing, show_actor, show_path, show_size, show_time_ns};
 use crate::common::own::{OwnPlace, suggest_mine};
 use crate::common::place::{Place, Sessions, with_sessions};
 use crate::common::progress::{Progress, bar};
@@ -177,6 +177,7 @@ fn list<'a>(scope: &Scope<'_, impl Store>, entries: impl Iterator<Item = &'a Ent
             "id": id, "deleted_ns": removed_ns, "inode": inode.0, "is_directory": is_directory, "uid": uid, "size_bytes": size_bytes,
             "program": remover.as_ref().map(|it| String::from_utf8_lossy(&it.program)),
             "pid": remover.as_ref().map(|it| it.pid), "replaced": was_replaced,
+            "actor": entry.actor.as_deref().map(holdfast_volume::feed::actor_json),
         });
         with_key(scope.with_path(value, path), &entry.role())
     };
@@ -196,13 +197,14 @@ fn list<'a>(scope: &Scope<'_, impl Store>, entries: impl Iterator<Item = &'a Ent
             } else {
                 cell(it.program().map(|name| show_path(as_path(name))))
             },
+            cell(it.actor.as_deref().map(show_actor)),
             scope.show(name) + slash + suffix,
         ])
     };
     if json {
         (entries.map(value).collect(), String::new())
     } else {
-        (Value::Null, listing(["ID", "DELETED", "UID", "SIZE", "BY", "PATH"], entries.filter_map(row)))
+        (Value::Null, listing(["ID", "DELETED", "UID", "SIZE", "BY", "ACTOR", "PATH"], entries.filter_map(row)))
     }
 }
 

@@ -24,9 +24,9 @@ Without a role, lists your logins. Your administrator gets the first command fro
 Commands and mounts find the credential, and renew it for as long as the issuer and the role allow.
 
 Examples:
-  holdfast login staff --volmgr hf1.example.com --fingerprint 9f86d0...
+  holdfast login staff --volmgr hf1.example.com --fingerprint 5f0c9a7e21d4b8366ac1e07d93f2584b1c6e8a0d47b35f92e6d18c04a7b9f3e5
   holdfast login staff
-  holdfast login builds --token-file /var/run/secrets/token --out /run/builds.pem --fingerprint 9f86d0...";
+  holdfast login builds --token-file /var/run/secrets/token --out /run/builds.pem";
 /// More than any token that a cluster accepts.
 const TOKEN_FILE_BYTES_MAX: u64 = 64 << 10;
 

@@ -22,6 +22,15 @@ pub(super) fn ids(call: &Call) -> Option<(u32, u32)> {
     call.ids().or_else(|| Caller::of(call).map(|caller| (caller.uid, caller.gid)))
 }
 
+/// The caller's user alone, for which less is read than for [`ids`].
+pub(super) fn uid(call: &Call) -> Option<u32> {
+    let of_thread = || {
+        let status = fs::read(format!("/proc/{}/status", call.thread())).ok()?;
+        Some(Caller::parse(&String::from_utf8_lossy(&status), None)?.uid)
+    };
+    call.ids().map(|(uid, _)| uid).or_else(of_thread)
+}
+
 /// Root is taken to have all capabilities.
 pub(super) fn is_root(call: &Call) -> bool {
     ids(call).is_some_and(|(uid, _)| uid == 0)

@@ -180,7 +180,10 @@ impl Adapter {
         let kills = self.kills_suid_sgid(call, &known);
         let may_extend = request.mode & libc::FALLOC_FL_KEEP_SIZE == 0;
         let _extending = may_extend.then(|| self.extend(&known, request.offset.saturating_add(request.length_bytes)));
-        self.file_system.fallocate(file, request.offset, request.length_bytes, mode, kills).await.map_err(errno)?;
+        self.acting(call, false)
+            .fallocate(file, request.offset, request.length_bytes, mode, kills)
+            .await
+            .map_err(errno)?;
         self.finish_change(call, file, kills).await
     }
 
@@ -190,7 +193,8 @@ impl Adapter {
         let (_, known) = self.file_system.open_file(target).map_err(errno)?;
         let kills = self.kills_suid_sgid(call, &known);
         let _extending = self.extend(&known, to.1.saturating_add(length_bytes));
-        let copied = self.file_system.copy_range((handle(from.0), from.1), (target, to.1), length_bytes, kills);
+        let file_system = self.acting(call, false);
+        let copied = file_system.copy_range((handle(from.0), from.1), (target, to.1), length_bytes, kills);
         match copied.await.map_err(errno) {
             // The kernel then reads and writes. After 0 some kernels would drop the target's dirty pages; EINVAL is an older metanode's.
             Ok(0) | Err(Errno::EINVAL) => Err(Errno::EOPNOTSUPP),

@@ -21,7 +21,7 @@ impl Adapter {
         inode: InodeId,
         set: SetAttributes,
     ) -> Result<Attributes> {
-        let file_system = &self.file_system;
+        let file_system = &self.acting(call, false);
         let gives_away = set.uid.is_some() || set.gid.is_some();
         let gives_time = [set.atime, set.mtime].iter().any(|time| matches!(time, Some(SetTime::At(_))));
         if !(gives_away || gives_time || set.mode.is_some()) {
@@ -55,7 +55,7 @@ impl Adapter {
 
     /// An empty value removes the ACL.
     pub(super) async fn set_acl(&self, call: &Call, (kind, value): (AclKind, Bytes), kill_sgid: bool) -> Result<()> {
-        let (file_system, inode) = (&self.file_system, self.inode(call.node()));
+        let (file_system, inode) = (&self.acting(call, false), self.inode(call.node()));
         let unjudged = |if_owner| file_system.set_acl(inode, kind, value.clone(), kill_sgid, if_owner);
         if let Some(outcome) = self.change_unjudged(call, inode, false, unjudged).await {
             return outcome;

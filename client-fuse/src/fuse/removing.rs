@@ -64,7 +64,8 @@ impl Adapter {
     pub(super) async fn remove(&self, call: &Call, name: &[u8], is_directory: bool) -> Result<()> {
         let parent = self.inode(call.node());
         self.check_squashed_removal(call, parent, name).await?;
-        let removed = self.file_system.remove_by(parent, name, is_directory, self.removers.of(call.thread())).await;
+        let removed =
+            self.acting(call, true).remove_by(parent, name, is_directory, self.removers.of(call.thread())).await;
         if removed.is_ok() {
             self.caches.nodes.lock().bind(call.node(), name, None);
         }

@@ -79,7 +79,7 @@ impl Adapter {
             return self.set_acl(call, (kind, value), kill_sgid).await;
         }
         let capabilities = (name == CAPABILITY_XATTR).then(|| Bytes::copy_from_slice(&value));
-        self.file_system.set_xattr(self.inode(call.node()), &name, value, mode).await.map_err(errno)?;
+        self.acting(call, false).set_xattr(self.inode(call.node()), &name, value, mode).await.map_err(errno)?;
         capabilities.into_iter().for_each(|it| self.copy_ups.lock().set_capabilities(call.node(), call.thread(), it));
         Ok(())
     }
@@ -90,7 +90,7 @@ impl Adapter {
         }
         match acl_or_plain(name)? {
             Some(kind) => self.set_acl(call, (kind, Bytes::new()), false).await,
-            None => self.file_system.remove_xattr(self.inode(call.node()), name).await.map_err(errno),
+            None => self.acting(call, false).remove_xattr(self.inode(call.node()), name).await.map_err(errno),
         }
     }
 

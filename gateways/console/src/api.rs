@@ -16,9 +16,9 @@ use crate::endpoint::Endpoint;
 use crate::error::{Error, Result, within};
 use crate::listing::Query;
 use crate::monitor::QUERY_TIMEOUT;
-use crate::presign::Wanted;
+use crate::presign::{S3Key, Wanted};
 use crate::secret::{self, Digest};
-use crate::sessions::{Login, S3Key};
+use crate::sessions::Login;
 use crate::sso::{Code, Person};
 use crate::users::{Role, User};
 use crate::views;
@@ -169,6 +169,8 @@ async fn log_in(console: &Console, proof: Proof, call: Call<'_>) -> Result<Value
         }
         Proof::Code(code) => {
             let _permit = console.logins.try_acquire().map_err(|_| Error::Busy)?;
+            // The role may just have been created.
+            console.sso.refresh(&console.admin).await;
             let admitted = |person: Person| match has_rights(console, call, &person)? {
                 true => Ok(Login::Person(person.into())),
                 false => Err(Error::NoRole(person.claims.describe())),

@@ -1,6 +1,7 @@
 //! Presigns the requests of the object browser with Signature Version 4. The gateway authorizes them. Pure.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::SystemTime;
 
 use holdfast_security::sigv4::{ALGORITHM, Stamp, UNSIGNED};
@@ -9,7 +10,6 @@ use urlencoding::encode;
 
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Result};
-use crate::sessions::S3Key;
 
 /// A request must begin within this time, which allows for the clocks of the console and the gateway to differ.
 const REQUEST_S: u32 = 900;
@@ -33,6 +33,22 @@ const PARAMETERS: [&str; 15] = [
     "versionId",
     "versions",
 ];
+
+/// The key that signs the requests of an object browser.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct S3Key {
+    pub(crate) name: String,
+    pub(crate) id: String,
+    pub(crate) secret: String,
+    /// Present if it is the session of a role.
+    pub(crate) token: Option<String>,
+}
+
+impl fmt::Debug for S3Key {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("S3Key").field("name", &self.name).finish_non_exhaustive()
+    }
+}
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

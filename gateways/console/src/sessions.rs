@@ -1,9 +1,9 @@
 //! Login sessions and the one-time link, in memory. Pure: times and secrets are passed in.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
+use crate::presign::S3Key;
 use crate::secret::Digest;
 use crate::sso::Person;
 use crate::users::User;
@@ -13,22 +13,6 @@ const LINK_LIFETIME_S: i64 = 3600;
 const IDLE_S_MAX: i64 = 12 * 3600;
 /// A further login ends the user's least recently used session.
 const USER_SESSIONS_MAX: usize = 32;
-
-/// The key that signs the requests of an object browser.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct S3Key {
-    pub(crate) name: String,
-    pub(crate) id: String,
-    pub(crate) secret: String,
-    /// Present if it is the session of a role.
-    pub(crate) token: Option<String>,
-}
-
-impl fmt::Debug for S3Key {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("S3Key").field("name", &self.name).finish_non_exhaustive()
-    }
-}
 
 /// How a session began.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,8 +16,8 @@ use serde::Deserialize;
 
 use crate::error::{Error, Result, within};
 use crate::monitor::QUERY_TIMEOUT;
+use crate::presign::S3Key;
 use crate::secret::Digest;
-use crate::sessions::S3Key;
 use crate::users::Role;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -131,7 +131,10 @@ impl Sso {
         if admin.may_administer()
             && let Ok(listed) = within(QUERY_TIMEOUT, admin.keys_and_definitions(known.0.digest)).await
         {
-            *self.latest.lock() = (listed.definitions.map_or(known, |it| Arc::new(Defined(it))), Some(asked));
+            let mut latest = self.latest.lock();
+            if latest.1 < Some(asked) {
+                *latest = (listed.definitions.map_or(known, |it| Arc::new(Defined(it))), Some(asked));
+            }
         }
     }
 

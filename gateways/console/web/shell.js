@@ -33,7 +33,8 @@ const MENU = /** @type {const} */ ([
 export const pageKey = () => `${route().page}/${parameter("name")}/${parameter("prefix")}`;
 
 export function shell() {
-  const { data: session, error } = /** @type {{ data?: Session | KeySession | (Session & KeySession), error?: string }} */ (use("session"));
+  const { data: session, error } =
+    /** @type {{ data?: Session | KeySession | (Session & KeySession), error?: string }} */ (use("session"));
   if (!session) return h("main.login", {}, placeholder(error));
   const choice = chooseRole(("key" in session && session.roles) || [], "health" in session);
   if (!("health" in session)) return objectBrowser(session, pageKey(), choice);

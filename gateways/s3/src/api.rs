@@ -32,11 +32,13 @@ use s3s::access::{S3Access, S3AccessContext};
 use s3s::{S3, S3Request, S3Response, S3Result, dto, s3_error};
 
 use crate::access::{Caller, for_version};
+use crate::access_log::Access;
 use crate::auth::Identity;
 use crate::error::require;
 use crate::gateway::Gateway;
 use crate::guard::{self, header, parameter};
 use crate::pacing::Reservation;
+use crate::payload::Slot;
 use crate::payload::{Delivery, Trailers};
 use crate::settings::{acl, encryption};
 use crate::store::{Actor, Bucket, Condition};
@@ -212,7 +214,9 @@ impl S3Access for Api {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let address = request.extensions_mut().get::<SocketAddr>().expect("the server sets it").ip();
         let identity: Identity = request.extensions_mut().remove().expect("the server sets it");
+        let slot = request.extensions_mut().remove::<Slot<Access>>();
         let (gateway, operation, uri) = (&self.0, request.s3_op().name(), request.uri());
+        slot.iter().for_each(|slot| slot.put(Access::of(request, &identity.principal)));
         let action =
             action_of(operation).ok_or_else(|| s3_error!(NotImplemented, "{} is not supported.", operation))?;
         let version = parameter(uri, "versionId");

@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use holdfast_client::DiskCache;
 use holdfast_client::tree::Tree;
+use holdfast_outbound::{Sink, Webhook};
 use holdfast_proto::control::CreateVolumeRequest;
 use holdfast_security::{CredentialError, Keyring};
-
-use crate::webhook::Webhook;
 
 /// The buffers of a connection.
 const CONNECTION_BYTES: usize = 128 << 10;
@@ -43,6 +42,8 @@ pub struct Config {
     pub open_buckets: usize,
     /// The targets of notifications, by name.
     pub webhooks: OrderedMap<String, Webhook>,
+    /// It gets a line for each request.
+    pub access_log: Option<Sink>,
     /// The volumes of the blob API, with their names.
     pub blob_volumes: Vec<(String, Tree)>,
     /// The length of a day in lifecycle rules. Only tests shorten it.

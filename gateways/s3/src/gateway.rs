@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use hyper::HeaderMap;
 
+use crate::access_log::AccessLog;
 use crate::buckets::Buckets;
 use crate::config::Config;
 use crate::error::Result;
@@ -25,6 +26,7 @@ pub(crate) struct Gateway {
     pub(crate) keys: Arc<Keys>,
     pub(crate) issuers: Issuers,
     pub(crate) duties: Duties,
+    pub(crate) access_log: Option<Arc<AccessLog>>,
     pub(crate) buckets: Buckets,
     pub(crate) pacing: Pacing,
     pub(crate) loans: Loans,
@@ -40,11 +42,13 @@ impl Gateway {
     }
 
     pub(crate) fn new(config: Arc<Config>, admin: Admin) -> Self {
+        let access_log = config.access_log.clone().map(|sink| Arc::new(AccessLog::new(sink)));
         let keys = Arc::new(Keys::new(admin.clone()));
         let (buckets, pacing) =
             (Buckets::new(Arc::clone(&config), admin.clone(), Arc::clone(&keys)), Pacing::new(config.transfer_bytes()));
         let loans = Loans::new(config.transfer_bytes());
         Self {
+            access_log,
             config,
             admin,
             keys,

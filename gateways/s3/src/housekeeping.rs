@@ -1,31 +1,25 @@
 //! Background work: events, lifecycle rules, and what a dead gateway has left behind. Every gateway takes part, and each step may be repeated.
 
+pub(crate) mod events;
 mod position;
 mod rules;
 mod slices;
 
-use holdfast_common::{InodeId, OrderedMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
-use holdfast_client::{Error, Lock};
 use holdfast_control::{Outcome, Periodic};
-use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_proto::duties::{Duty, PassState};
-use holdfast_proto::meta::Event;
 use holdfast_proto::volume::Mode;
 use s3s::{S3ErrorCode, StdError};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
 
+use self::events::{EVENTS, deliver_or_report};
 use crate::gateway::Gateway;
 use crate::settings::lifecycle::transition;
-use crate::settings::notification;
 use crate::store::Bucket;
 
 const LIFECYCLE: Duty = Duty::new("s3_lifecycle", "applying lifecycle rules").tolerating_ms(60_000);
-const EVENTS: Duty = Duty::new("s3_events", "event delivery").tolerating_ms(15_000);
 /// A sweep may take a week. That suffices for a billion versions at 2,000 a second.
 const SWEEP_LIMIT_MS: u64 = 7 * 86_400_000;
 /// A slice that takes this long hangs.
@@ -34,123 +28,7 @@ const SLICE_OVERDUE_MS: u64 = 3_600_000;
 const REPEAT_PAUSE: Duration = Duration::from_secs(20);
 const REPEAT_FACTOR: u32 = 10;
 const ROUND: Duration = Duration::from_secs(1);
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const SWEEPS_PER_DAY: u32 = 24;
-/// Fewer events than any full page has.
-const IGNORED_MAX: usize = 32;
-/// The file in `.s3` that has the lock and the position of delivery.
-const DELIVERY: &str = "delivery";
-
-/// Delivers the events of the open buckets, and closes those that are idle or gone.
-pub(crate) async fn tend(gateway: Arc<Gateway>) {
-    let (mut tasks, mut running) = (JoinSet::new(), OrderedMap::<_, AbortHandle>::new());
-    let mut periodic = Periodic::new(&gateway.duties, ROUND);
-    while periodic.next_round().await {
-        while tasks.try_join_next().is_some() {}
-        running.retain(|_, task| !task.is_finished());
-        for bucket in gateway.buckets.all() {
-            running
-                .entry(bucket.fs.identity().1)
-                .or_insert_with(|| tasks.spawn(tend_bucket(Arc::clone(&gateway), bucket)));
-        }
-    }
-}
-
-async fn tend_bucket(gateway: Arc<Gateway>, bucket: Arc<Bucket>) {
-    if !gateway.buckets.verify_if_due(&bucket).await {
-        gateway.duties.idle(EVENTS.on_volume(&bucket.name));
-    } else if !deliver_or_report(&gateway, &bucket, usize::MAX).await {
-        drop(bucket);
-        sleep(RETRY_PAUSE).await;
-    }
-}
-
-/// False after a failure.
-async fn deliver_or_report(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> bool {
-    let remedy = "start the receiver, or correct its URL in the gateway's option --webhook";
-    let work = Box::pin(deliver(gateway, bucket, pages_max)).map_ok(|()| Outcome::Unchanged);
-    gateway.duties.attempt(EVENTS.on_volume(&bucket.name), remedy, work).await
-}
-
-async fn deliver(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> Result<(), StdError> {
-    // A position that cannot be stored would have the same events sent again and again.
-    if bucket.known_settings().stored.notification.is_empty() || bucket.fs.is_frozen(InodeId::ROOT) {
-        gateway.duties.idle(EVENTS.on_volume(&bucket.name));
-        return Ok(());
-    }
-    let state = bucket.task_file(DELIVERY).await?;
-    if can_wait(&bucket.fs.events_after(state.record.delivered).await?) {
-        gateway.duties.idle(EVENTS.on_volume(&bucket.name));
-        return Ok(());
-    }
-    gateway.buckets.touch(&bucket.name);
-    let Some(file) = bucket.open(&state).await? else { return Ok(()) };
-    let handle = file.handle().0;
-    let lock = Lock {
-        inode: file.inode().0,
-        owner: handle,
-        handle,
-        is_flock: true,
-        is_exclusive: true,
-        last: i64::MAX.unsigned_abs(),
-        ..Lock::default()
-    };
-    match bucket.fs.try_lock(lock).await {
-        Err(Error::Lock(_)) => return Ok(()),
-        locked => locked?,
-    }
-    for _ in 0..pages_max {
-        let mut state = bucket.task_file(DELIVERY).await?;
-        let (position, events) = (state.record.delivered, bucket.fs.events_after(state.record.delivered).await?);
-        if can_wait(&events) {
-            break;
-        }
-        let outcome = post(gateway, bucket, &events, &mut state.record.delivered).await;
-        if state.record.delivered == position || !bucket.store_record(&state).await? || outcome.is_err() {
-            return outcome;
-        }
-        gateway.duties.succeeded(EVENTS.on_volume(&bucket.name));
-    }
-    Ok(())
-}
-
-/// The position is not stored for a few events of the change feed: storing it is a change too.
-fn can_wait(events: &[Event]) -> bool {
-    events.len() <= IGNORED_MAX && events.iter().all(|event| event.object.is_none())
-}
-
-/// Stops at the first failure, so that the order is kept.
-async fn post(gateway: &Gateway, bucket: &Bucket, events: &[Event], delivered: &mut u64) -> Result<(), StdError> {
-    let settings = bucket.settings().await?;
-    let rules: Vec<_> = notification::rules(&settings.notification).collect();
-    for event in events {
-        if event.sequence > *delivered + 1 {
-            drop(Stopwatch::start(Layer::S3, "event_overflow"));
-            tracing::error!(
-                bucket = bucket.name,
-                lost = event.sequence - *delivered - 1,
-                "the event queue has overflowed"
-            );
-            *delivered = event.sequence - 1;
-        }
-        for rule in &rules {
-            if event.object.as_ref().is_some_and(|it| rule.matches(&it.name, &it.key)) {
-                let _measuring = Stopwatch::start(Layer::S3, "webhook");
-                let webhook = gateway
-                    .config
-                    .webhooks
-                    .get(rule.webhook)
-                    .ok_or_else(|| format!("this gateway has no webhook '{}'", rule.webhook))?;
-                webhook
-                    .deliver(&bucket.name, rule.id, event)
-                    .await
-                    .map_err(|error| format!("webhook '{}': {error}", rule.webhook))?;
-            }
-        }
-        *delivered = event.sequence;
-    }
-    Ok(())
-}
 
 /// Visits all buckets, at the start and then every hour, and continues the sweeps that take more than one slice.
 pub(crate) async fn sweep_all(gateway: Arc<Gateway>) {

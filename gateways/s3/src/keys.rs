@@ -34,6 +34,7 @@ pub(crate) struct Keys {
     directory: RwLock<Arc<Directory>>,
     bindings: RwLock<Bindings>,
     answered: RwLock<Option<Instant>>,
+    raising_events: RwLock<Vec<String>>,
     /// Otherwise an older answer could be stored last.
     refreshing: Mutex<()>,
     wanted: Notify,
@@ -42,8 +43,8 @@ pub(crate) struct Keys {
 
 impl Keys {
     pub(crate) fn new(admin: Admin) -> Self {
-        let (directory, bindings, answered, refreshing, wanted, refreshed) = Default::default();
-        Self { admin, directory, bindings, answered, refreshing, wanted, refreshed }
+        let (directory, bindings, answered, raising_events, refreshing, wanted, refreshed) = Default::default();
+        Self { admin, directory, bindings, answered, raising_events, refreshing, wanted, refreshed }
     }
 
     /// Concurrent calls share a request.
@@ -60,9 +61,15 @@ impl Keys {
         }
         let directories = list.bound_directories.iter().map(|it| (it.volume, it.inode)).collect();
         *self.bindings.write() = Bindings { directories, as_of: list.has_credentials.then_some(asked) };
+        *self.raising_events.write() = list.raising_events;
         *self.answered.write() = Some(Instant::now());
         self.refreshed.notify_waiters();
         Ok(())
+    }
+
+    /// The buckets whose files raise events.
+    pub(crate) fn raising_events(&self) -> Vec<String> {
+        self.raising_events.read().clone()
     }
 
     /// Whether a volume manager has answered recently.

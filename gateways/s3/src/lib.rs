@@ -6,6 +6,7 @@
 //! This crate is internal: its API may change in any release.
 
 mod access;
+mod access_log;
 mod api;
 pub mod auth;
 mod blobs;
@@ -48,7 +49,6 @@ pub use settings::cors::is_origin;
 pub use settings::policy::Policy;
 pub use settings::policy::minio::policies_of_minio;
 pub use settings::policy::named::NamedPolicy;
-pub use webhook::Webhook;
 
 /// The `Server` header of the gateway, by which an import recognizes it.
 const SERVER_NAME: &str = "Holdfast";

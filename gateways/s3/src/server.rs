@@ -71,7 +71,11 @@ impl Server {
             tasks.spawn::<Boxed>(Box::pin(async move { shared.keys.follow().await }));
             let shared = Arc::clone(&gateway);
             tasks.spawn::<Boxed>(Box::pin(async move { shared.buckets.balance().await }));
-            tasks.spawn::<Boxed>(Box::pin(housekeeping::tend(Arc::clone(&gateway))));
+            tasks.spawn::<Boxed>(Box::pin(housekeeping::events::tend(Arc::clone(&gateway))));
+            tasks.spawn::<Boxed>(Box::pin(housekeeping::events::keep_open(Arc::clone(&gateway))));
+            if let Some((log, duties)) = gateway.access_log.clone().zip(Some(gateway.duties.clone())) {
+                tasks.spawn::<Boxed>(Box::pin(async move { log.follow(&duties).await }));
+            }
             tasks.spawn::<Boxed>(Box::pin(housekeeping::sweep_all(Arc::clone(&gateway))));
             tasks.spawn::<Boxed>(Box::pin(housekeeping::repeat_failed_sweeps(Arc::clone(&gateway))));
             let config = Arc::clone(&gateway.config);
@@ -113,6 +117,12 @@ impl Server {
     pub async fn shutdown(mut self) {
         self.tasks.shutdown().await;
         self.acceptor.drain().await;
+        if let Some(log) = &self.gateway.access_log {
+            log.mark("stop");
+            if !matches!(tokio::time::timeout(DRAIN, Box::pin(log.flush())).await, Ok(Ok(_))) {
+                tracing::warn!("cannot write the last lines of the access log");
+            }
+        }
         let mut all: Vec<_> = self.gateway.buckets.all().iter().map(|bucket| bucket.fs.clone()).collect();
         all.extend(self.gateway.config.blob_volumes.iter().map(|(_, tree)| tree.file_system().clone()));
         JoinSet::from_iter(all.into_iter().map(|fs| async move { fs.shutdown_within(Duration::ZERO).await }))

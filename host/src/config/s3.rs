@@ -56,6 +56,9 @@ pub struct S3Config {
     /// Define a target for event notifications; may be repeated
     #[arg(long = "webhook", value_name = "NAME=URL")]
     pub(crate) webhooks: Vec<String>,
+    /// Send a JSON line for each request to this file or webhook
+    #[arg(long, value_name = "FILE|URL")]
+    pub(crate) access_log: Option<String>,
     /// Serve the blob API from this volume, which may be in another cluster; may be repeated
     #[arg(long = "blob-volume", value_name = "[VOLMGR/]VOLUME[=CREDENTIAL]")]
     pub(crate) blob_volumes: Vec<String>,

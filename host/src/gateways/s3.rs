@@ -85,6 +85,12 @@ impl S3Gateway {
                 ..Default::default()
             },
             webhooks: section.webhooks.iter().map(webhook).collect::<Result<_>>()?,
+            access_log: section
+                .access_log
+                .as_deref()
+                .map(str::parse)
+                .transpose()
+                .map_err(|why| anyhow!("access log: {why}"))?,
             blob_volumes: Vec::new(),
             disk_cache: None,
             day: holdfast_common::switches::S3_DAY

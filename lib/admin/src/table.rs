@@ -128,7 +128,8 @@ impl Table {
         timeout: Duration,
         expected: &[Code],
     ) -> Result<MutateResponse> {
-        let (volume, incarnation, mutation) = (self.volume, self.incarnation, Some(Mutation { op: Some(op) }));
+        let (volume, incarnation, mutation) =
+            (self.volume, self.incarnation, Some(Mutation { op: Some(op), uid: None }));
         let request = MutateRequest { volume, incarnation, session, sequence: 1, mutation, ..Default::default() };
         let request = |unreached_replicas| MutateRequest { unreached_replicas, ..request.clone() };
         let judge = |answer: &MutateResponse| {

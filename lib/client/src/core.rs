@@ -352,9 +352,9 @@ impl Core {
         match input {
             Input::Tick => {}
             Input::Resize(budget) => self.resize(budget),
-            Input::Begin { op, call } => {
+            Input::Begin { op, call, uid } => {
                 needs_tick = !matches!(call, Call::Ask(_) | Call::Mutate(_) | Call::Lock(_));
-                self.begin(op, call);
+                self.begin(op, call, uid);
                 self.out.own_sends = self.out.sends.len();
             }
             Input::Undelivered { outcome } => self.undelivered(outcome),

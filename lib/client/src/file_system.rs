@@ -1,5 +1,6 @@
 //! The file system as callers see it: one method an operation, none of them names FUSE.
 
+mod actors;
 mod builder;
 mod cached;
 mod data;
@@ -50,6 +51,8 @@ const SHUTDOWN_CLOSE_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct FileSystem {
     mounted: Arc<Mounted>,
+    /// The user to whom the volume attributes its changes.
+    uid: Option<u32>,
 }
 
 impl std::fmt::Debug for FileSystem {
@@ -291,7 +294,7 @@ impl FileSystem {
             let wall_ns = self.mounted.shell.runtime.wall_ns();
             self.mounted.shell.with(|core, _| core.clock.set_host(wall_ns));
         }
-        self.mounted.shell.run(call)
+        self.mounted.shell.run_as(call, self.uid)
     }
 
     /// No `async`: the question is asked now unless rates are limited, and no future holds it.

@@ -154,11 +154,16 @@ impl Shell {
     /// Begins an operation, now, and answers what waits for its outcome. Dropped, it is abandoned, and what it has sent goes on.
     /// No `async`: the future would hold the call as long as it waits, and whatever it is put into would be moved with it.
     pub(crate) fn run(self: &Arc<Self>, call: Call) -> Running<'_> {
+        self.run_as(call, None)
+    }
+
+    /// The same for a known user.
+    pub(crate) fn run_as(self: &Arc<Self>, call: Call, uid: Option<u32>) -> Running<'_> {
         let (op, ended, receiver, mut stepped) = self.inner.with(|inner| {
             let op = OpId(inner.next_op);
             inner.next_op += 1;
             let now = self.now();
-            let mut effects = inner.core.step(now, Input::Begin { op, call });
+            let mut effects = inner.core.step(now, Input::Begin { op, call, uid });
             let at = effects.outcomes.iter().position(|(ended, _)| *ended == op);
             let ended = at.map(|at| effects.outcomes.swap_remove(at).1);
             let receiver = ended.is_none().then(|| {

@@ -2,6 +2,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod sink;
+
 use std::sync::{Arc, LazyLock};
 
 use hyper::Uri;
@@ -12,6 +14,8 @@ use rustls::pki_types::pem::PemObject as _;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
+
+pub use sink::{Sink, Webhook};
 
 /// Any failure of a connection or a request.
 pub type StdError = Box<dyn std::error::Error + Send + Sync>;

@@ -4,6 +4,7 @@
 
 mod cache;
 mod credentials;
+pub mod feed;
 mod lookalikes;
 mod opener;
 mod paths;
@@ -21,7 +22,7 @@ pub use holdfast_process::identity::MountIdentity;
 pub use holdfast_proto::meta::{SessionKind, Tenure};
 pub use lookalikes::Lookalike;
 pub use opener::{Opener, close};
-pub use paths::{as_path, find, names_within_grant};
+pub use paths::{as_path, find, names_within_grant, with_path};
 pub use refusals::{describe, explain, unless};
 pub use sessions::Sessions;
 pub use tasks::{Rest, each, walk, walk_by};

@@ -31,3 +31,14 @@ pub fn names_within_grant<'a>(fs: &FileSystem, path: &'a str) -> Option<Vec<&'a 
 pub fn as_path(bytes: &[u8]) -> &Path {
     OsStr::from_bytes(bytes).as_ref()
 }
+
+/// Adds a path from a volume's root to a JSON object, with a leading slash. Unless it is UTF-8, `KEY_hex` has its exact bytes.
+#[must_use]
+pub fn with_path(mut object: serde_json::Value, key: &str, path: &Path) -> serde_json::Value {
+    let path = Path::new("/").join(path);
+    object[key] = path.to_string_lossy().into();
+    if path.to_str().is_none() {
+        object[format!("{key}_hex")] = hex::encode(path.as_os_str().as_encoded_bytes()).into();
+    }
+    object
+}

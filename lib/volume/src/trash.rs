@@ -17,7 +17,7 @@ use crate::as_path;
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::bucket::{Role, key_below};
-use holdfast_proto::volume::{Remover, TrashEntry, Trashed};
+use holdfast_proto::volume::{Actor, Remover, TrashEntry, Trashed};
 
 pub use plan::{Left, Plan, Request};
 pub use rebuild::Report;
@@ -47,6 +47,8 @@ pub struct Entry {
     pub size_bytes: u64,
     /// Unknown for gateways, earlier releases, and processes that their mount could not see.
     pub remover: Option<Remover>,
+    /// The credential, client and user that removed it; unknown below feature level 23.
+    pub actor: Option<Box<Actor>>,
     /// An S3 gateway removed it.
     pub is_by_gateway: bool,
     /// A rename took its name.
@@ -82,7 +84,7 @@ impl Entry {
 
 impl From<TrashEntry> for Entry {
     fn from(TrashEntry { trashed, is_directory, uid, size_bytes }: TrashEntry) -> Self {
-        let Trashed { id, removed_ns, inode, path, parent, remover, was_replaced, follows_purged, .. } =
+        let Trashed { id, removed_ns, inode, path, parent, remover, was_replaced, follows_purged, actor, .. } =
             trashed.unwrap_or_default();
         let size_bytes = if is_directory { 0 } else { size_bytes };
         Self {
@@ -98,6 +100,7 @@ impl From<TrashEntry> for Entry {
             remover: remover.filter(|it| it.pid != 0),
             was_replaced,
             follows_purged,
+            actor,
         }
     }
 }

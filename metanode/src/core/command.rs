@@ -16,6 +16,8 @@ pub(crate) struct Place {
     pub(crate) session: u64,
     pub(crate) sequence: u64,
     pub(crate) acknowledged_below: u64,
+    /// The caller on the client's host.
+    pub(crate) uid: Option<u32>,
 }
 
 /// An entry of the log, stamped with this node's clock; the table makes its time rise.
@@ -27,7 +29,7 @@ pub(crate) fn encode(view: &impl View, op: Op, place: Place) -> Bytes {
         session: place.session,
         sequence: place.sequence,
         acknowledged_below: place.acknowledged_below,
-        mutation: Some(Mutation { op: Some(op) }),
+        mutation: Some(Mutation { op: Some(op), uid: place.uid }),
     };
     command.encode_to_vec().into()
 }

@@ -119,7 +119,8 @@ pub(crate) fn conclude(
 }
 
 fn place_of(request: &MutateRequest) -> Place {
-    Place { session: request.session, sequence: request.sequence, acknowledged_below: request.acknowledged_below }
+    let uid = request.mutation.as_ref().and_then(|it| it.uid);
+    Place { session: request.session, sequence: request.sequence, acknowledged_below: request.acknowledged_below, uid }
 }
 
 /// Prepares the entry to propose for a client, and the note for when it is answered.

@@ -214,6 +214,7 @@ pub(crate) fn table_report(
         is_damaged: matches!(status.stopped, Some(StopReason::Damaged(_))),
         is_cramped: status.is_cramped,
         replications: table.policy().replication_reports(),
+        raises_events: table.policy().raises_events(),
         dedupe: table.dedupe_state().map(Box::new),
         storage_version: table.storage().version,
         usage: table.chunks().usage(),

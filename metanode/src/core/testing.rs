@@ -39,7 +39,7 @@ pub(crate) fn request(volume: VolumeId, session: u64, sequence: u64, op: Op) -> 
         session,
         sequence,
         acknowledged_below: sequence,
-        mutation: Some(Mutation { op: Some(op) }),
+        mutation: Some(Mutation { op: Some(op), uid: None }),
         ..MutateRequest::default()
     }
 }
@@ -139,7 +139,7 @@ pub(crate) fn commit_of(inode: u64, chunk: u64, file_offset: u64) -> Commit {
     };
     let extents = vec![Extent { file_offset, length_bytes: 9, chunk, chunk_offset: 0 }];
     let file = FileCommit { inode, extents, size_at_least: file_offset + 9, ..FileCommit::default() };
-    Commit { chunks: vec![record], files: vec![file] }
+    Commit { chunks: vec![record], files: vec![file], closed: Vec::new() }
 }
 
 pub(crate) fn assignment() -> TableAssignment {

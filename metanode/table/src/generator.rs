@@ -134,7 +134,7 @@ impl Generator {
             session: self.session,
             sequence: self.sequence,
             acknowledged_below: self.sequence,
-            mutation: Some(Mutation { op: Some(op) }),
+            mutation: Some(Mutation { op: Some(op), uid: None }),
         };
         self.log_bytes += command.encoded_len() as u64;
         self.recorded.iter_mut().for_each(|recorded| recorded.push(command.encode_to_vec().into()));
@@ -222,7 +222,7 @@ impl Generator {
             let extents = vec![Extent { file_offset: 0, length_bytes, chunk: chunk.chunk, chunk_offset }];
             FileCommit { inode: file.inode, extents, size_at_least: length_bytes, ..FileCommit::default() }
         });
-        self.apply(Op::Commit(Commit { files: commits.collect(), chunks: vec![chunk] }));
+        self.apply(Op::Commit(Commit { files: commits.collect(), chunks: vec![chunk], closed: Vec::new() }));
         for file in files {
             let (atime_ns, mtime_ns) = (Some(START_NS - YEAR_NS), Some(START_NS - 3 * YEAR_NS));
             self.apply(Op::SetAttr(SetAttr { inode: file.inode, atime_ns, mtime_ns, ..SetAttr::default() }));

@@ -89,6 +89,8 @@ pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
 pub(crate) const ORDERED_LEVEL: u32 = 22;
 /// The right to lock a file locally. A metanode that relays a watch must know the field that returns it.
 const LOCAL_LOCKS_LEVEL: u32 = 22;
+/// The change feed and the trash name actors, and changes of files can raise S3 events.
+pub(crate) const ACTORS_LEVEL: u32 = 23;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {
@@ -158,6 +160,7 @@ impl Table {
             Op::Transact(op) if !op.locked().is_empty() => LOCK_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
             Op::MarkSessions(_) => SESSION_POLICY_LEVEL,
+            Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if it.raises_events()) => ACTORS_LEVEL,
             Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if session_policy(it).is_some()) => {
                 SESSION_POLICY_LEVEL
             }

@@ -1,6 +1,7 @@
 //! The changes that an entry can make. Each checks its preconditions, and then changes the [owners](crate::state) that it spans.
 
 pub(crate) mod acl;
+pub(crate) mod actors;
 pub(crate) mod allocate;
 pub(crate) mod attributes;
 pub(crate) mod batch;
@@ -8,6 +9,7 @@ pub(crate) mod commit;
 pub(crate) mod copy;
 pub(crate) mod extents;
 pub(crate) mod feed;
+pub(crate) mod file_events;
 pub(crate) mod holds;
 pub(crate) mod journal;
 pub(crate) mod manage;
@@ -33,8 +35,8 @@ use holdfast_common::{InodeId, OrderedMap, OrderedSet, SessionId};
 use holdfast_proto::effects::Effect;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Locking, MutateResponse};
-use holdfast_proto::volume::Manage;
 use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Actor, Manage};
 
 impl Table {
     /// Runs the operation; a refusal becomes its response.
@@ -43,7 +45,8 @@ impl Table {
         let before = (self.is_limited(&effects) && !ignores_quotas).then(|| self.clone());
         self.scratch.ignores_quotas = ignores_quotas;
         let outcome = self.dispatch(op, &effects, session, now_ns);
-        let Scratch { footprints, trashed, .. } = std::mem::take(&mut self.scratch);
+        let Scratch { footprints, trashed, actor, .. } = std::mem::take(&mut self.scratch);
+        self.scratch.actor = actor;
         trashed.into_iter().for_each(|inode| self.recount_trashed(inode));
         if !self.book(footprints)?
             && outcome.is_ok()
@@ -125,7 +128,7 @@ impl Table {
             Op::ExpireHolds(op) => self.expire_holds(op, now_ns),
             Op::Import(_) => Ok(broken("an import has a session")?),
         }?;
-        self.feed(effects, &response, now_ns);
+        self.feed(op, effects, &response, session, now_ns);
         Ok(response)
     }
 }
@@ -133,6 +136,8 @@ impl Table {
 /// State of the entry that is being applied; empty between entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Scratch {
+    /// Its author, if anything records that.
+    pub(crate) actor: Option<Box<Actor>>,
     /// The time of a batch's entry. Data that its changes free is kept from then on, although they are dated earlier (R5).
     pub(crate) batch_ns: Option<i64>,
     /// The entry moves data without changing any file.

@@ -1,6 +1,7 @@
 //! Tests of the table: against a plain model of a file system, and one scenario for each rule.
 
 mod access;
+mod actors;
 mod allocations;
 mod batch;
 mod bounds;
@@ -166,13 +167,13 @@ impl Fixture {
 
     /// Commits one chunk of one file and answers the file's result.
     pub(super) fn commit_one(&mut self, chunk: ChunkRecord, file: FileCommit) -> Code {
-        let response = self.ok(Op::Commit(Commit { chunks: vec![chunk], files: vec![file] }));
+        let response = self.ok(Op::Commit(Commit { chunks: vec![chunk], files: vec![file], closed: Vec::new() }));
         response.commits[0].code()
     }
 }
 
 pub(super) fn command(op: Op, time_ns: i64, session: u64, sequence: u64) -> TableCommand {
-    let mutation = Some(Mutation { op: Some(op) });
+    let mutation = Some(Mutation { op: Some(op), uid: None });
     TableCommand {
         version: COMMAND_VERSION,
         time_ns,
@@ -251,5 +252,6 @@ pub(super) fn file_commit(inode: u64, file_offset: u64, length_bytes: u64, chunk
         payer: None,
         inline: None,
         more_inline: Vec::new(),
+        uid: None,
     }
 }

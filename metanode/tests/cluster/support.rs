@@ -317,7 +317,7 @@ impl MetaClient {
             session: self.session,
             sequence: self.sequence,
             acknowledged_below: self.sequence,
-            mutation: Some(Mutation { op: Some(op) }),
+            mutation: Some(Mutation { op: Some(op), uid: None }),
             sent_before: false,
         };
         self.ask(cluster, META_MUTATE, &request, |response: &MutateResponse| response.code()).await
@@ -342,7 +342,7 @@ impl MetaClient {
 
     /// One request to one node.
     pub(crate) async fn mutate_at(&self, address: SocketAddr, op: Op) -> MutateResponse {
-        let mutation = Some(Mutation { op: Some(op) });
+        let mutation = Some(Mutation { op: Some(op), uid: None });
         let request = MutateRequest { volume: VOLUME, incarnation: 1, mutation, ..MutateRequest::default() };
         self.transport.unary(address, META_MUTATE, &request, PATIENCE).await.unwrap()
     }

@@ -45,7 +45,7 @@ is_healthy() {
 holdfast() {
     case "$*" in
         *--check-config*) env holdfast "$@" ;;
-        "up "* | console | "console --"* | *" serve "*) start holdfast "$@" ;;
+        "up "* | console | "console --"* | *" serve "* | "audit-trail "*) start holdfast "$@" ;;
         status) retry is_healthy ;;
         *) env holdfast "$@" ;;
     esac

@@ -166,7 +166,7 @@ fn write(table: &Table, inode: u64, input: &mut Input<'_>) -> Op {
         is_written_through: true,
         ..FileCommit::default()
     };
-    Op::Commit(Commit { chunks: Vec::new(), files: vec![file] })
+    Op::Commit(Commit { chunks: Vec::new(), files: vec![file], closed: Vec::new() })
 }
 
 fn background_work(table: &Table, input: &mut Input<'_>) -> Op {

@@ -22,7 +22,7 @@ const NAMES: [&[u8]; 12] =
     [b"a", b"b", b"c", b"user.a", b"user.b", b"user.", b"security.capability", b".", b"..", b"", b"a/b", &[b'x'; 256]];
 
 pub(crate) fn command(op: Op, session: u64, sequence: u64) -> TableCommand {
-    let mutation = Some(Mutation { op: Some(op) });
+    let mutation = Some(Mutation { op: Some(op), uid: u32::try_from(sequence / 3).ok() });
     TableCommand {
         version: COMMAND_VERSION,
         time_ns: 1,
@@ -128,7 +128,7 @@ fn transaction(input: &mut Input<'_>) -> Op {
 
 fn deferred(input: &mut Input<'_>) -> Deferred {
     let choice = input.byte();
-    let mutation = Some(Mutation { op: Some(single(input, choice)) });
+    let mutation = Some(Mutation { op: Some(single(input, choice)), uid: None });
     Deferred { mutation, time_ns: signed(input.number()), new_inode: input.inode() }
 }
 
@@ -179,7 +179,10 @@ fn single(input: &mut Input<'_>, choice: u8) -> Op {
         10 => Op::RemoveXattr(RemoveXattr { inode: input.inode(), name: name(input) }),
         11 => Op::ReserveChunks(ReserveChunks { count: input.number32() }),
         12 => Op::ReserveQuota(ReserveQuota { bytes: input.number(), ..ReserveQuota::default() }),
-        _ => Op::Commit(Commit { chunks: input.list(3, chunk), files: input.list(3, file) }),
+        _ => {
+            let (chunks, files) = (input.list(3, chunk), input.list(3, file));
+            Op::Commit(Commit { chunks, closed: files.iter().map(|file| file.inode).collect(), files })
+        }
     }
 }
 
@@ -312,6 +315,7 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         inline: None,
         more_inline: Vec::new(),
         payer: None,
+        uid: None,
     };
     // Chunk 0 stands for inline data. It is too short for a long extent.
     let mut inlines = file.extents.iter().take_while(|extent| extent.chunk == 0).map(|extent| {

@@ -30,6 +30,7 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
             mode: i32::from(input.byte() % 5),
             trash_s: input.number(),
             has_feed: input.is_set(),
+            raises_events: Some(true),
             replica: input
                 .maybe()
                 .map(|receiver| Box::new(Replica { receiver, shown: input.number(), ..Replica::default() })),

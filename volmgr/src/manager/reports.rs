@@ -43,6 +43,8 @@ pub(super) struct Reports {
     pub(super) broken_paths: OrderedMap<TableKey, Vec<BrokenPath>>,
     /// The tables that have a state of deduplication.
     pub(super) deduplicated: OrderedSet<TableKey>,
+    /// The tables whose files raise S3 events.
+    pub(super) raising_events: OrderedSet<TableKey>,
 }
 
 impl Reports {
@@ -73,6 +75,7 @@ impl Reports {
         *self.counts.entry(node).or_default() += 1;
         self.unreached.extend((!report.unreached.is_empty()).then(|| (key, report.unreached.clone())));
         self.broken_paths.extend((!report.broken_paths.is_empty()).then(|| (key, report.broken_paths.clone())));
+        self.raising_events.extend(report.raises_events.then_some(key));
         self.deduplicated.extend(report.dedupe.is_some().then_some(key));
         true
     }
@@ -90,6 +93,7 @@ impl Reports {
             self.unreached.remove(key);
             self.broken_paths.remove(key);
             self.deduplicated.remove(key);
+            self.raising_events.remove(key);
         }
     }
 }

@@ -294,7 +294,7 @@ impl Manager {
             Request::CreateKey(_) | Request::RevokeKey(_) | Request::Define(_) | Request::Undefine(_) => {
                 VolmgrResponse::Keys(Default::default())
             }
-            Request::ListKeys(it) => VolmgrResponse::Keys(keys::list(state, peer, it)),
+            Request::ListKeys(it) => VolmgrResponse::Keys(keys::list(state, &self.tables, peer, it)),
             Request::GetVolumeKey(it) => VolmgrResponse::VolumeKey(self.volume_key(state, VolumeId(it.volume))?),
             Request::ListAudit(_) => VolmgrResponse::Audit(AuditList { records: security.audit.records() }),
             Request::Report(it) => {

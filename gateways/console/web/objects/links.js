@@ -65,7 +65,11 @@ export function share(bucket, entry) {
     h("h2", {}, "Share a link"),
     h("p", {}, keyText(entry.key)),
     field("Expires after", lifetime),
-    field("Link", link, `Anyone who has it can read ${subject}. ${role ? "Deleting your role" : "Revoking your key"} ends it early.`),
+    field(
+      "Link",
+      link,
+      `Anyone who has it can read ${subject}. ${role ? "Deleting your role" : "Revoking your key"} ends it early.`,
+    ),
     problem,
     h(
       "footer",

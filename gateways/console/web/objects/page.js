@@ -129,7 +129,7 @@ function newFolder() {
 
 function breadcrumbs() {
   const { bucket, prefix } = here();
-  if (!bucket) return h("h2", {}, "Buckets of this key");
+  if (!bucket) return h("h2", {}, `Buckets of this ${objectRole() ? "role" : "key"}`);
   const folders = [...prefix.matchAll(/[^/]*\//g)].map(({ 0: name, index }) =>
     h("a", { href: place(bucket, prefix.slice(0, index) + name) }, keyText(name.slice(0, -1) || "/")),
   );

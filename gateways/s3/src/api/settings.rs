@@ -138,6 +138,7 @@ pub(super) async fn put_notification(context: &Context<'_>) -> Result<dto::PutBu
     let rules = context.take_document()?;
     notification::check(&rules, |name| context.gateway.config.webhooks.contains_key(name))?;
     let document = to_xml(&rules)?;
+    Box::pin(crate::housekeeping::events::discard_pending(context.bucket())).await?;
     change(context, |it| it.notification = document.clone()).await
 }
 

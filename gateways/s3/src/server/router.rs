@@ -17,6 +17,7 @@ use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::validation::NameValidation;
 use s3s::{Body, S3Result, StdError, s3_error};
 
+use crate::access_log::Access;
 use crate::api::{Annotations, Api, Recorder, VersionOrder, XML_BYTES_MAX};
 use crate::auth::{Claim, Identity, Service};
 use crate::blobs::{BlobRoute, ROUTE};
@@ -145,5 +146,8 @@ pub(super) fn put_for(
     }
     put.extensions.insert(*origin.extensions.get::<SocketAddr>().expect("the front sets it"));
     put.extensions.insert(origin.extensions.get::<Identity>().cloned().unwrap_or_default());
+    if let Some(slot) = origin.extensions.get::<Slot<Access>>() {
+        put.extensions.insert(slot.clone());
+    }
     Ok(put)
 }

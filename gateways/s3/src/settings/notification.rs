@@ -1,17 +1,18 @@
 //! Which events of a bucket go to which webhook.
 
+use holdfast_proto::bucket::{CREATED_EVENT, REMOVED_EVENT};
 use s3s::dto::{Event, FilterRule, NotificationConfiguration};
 use wildmatch::WildMatch;
 
 use crate::error::{Result, require};
 use crate::key;
 
-pub(crate) const PUT: &str = "ObjectCreated:Put";
+pub(crate) const PUT: &str = CREATED_EVENT;
 pub(crate) const POST: &str = "ObjectCreated:Post";
 pub(crate) const COPY: &str = "ObjectCreated:Copy";
 pub(crate) const COMPLETE: &str = "ObjectCreated:CompleteMultipartUpload";
 /// Each pair is for a permanent deletion, and for a new delete marker.
-pub(crate) const REMOVED: [&str; 2] = ["ObjectRemoved:Delete", "ObjectRemoved:DeleteMarkerCreated"];
+pub(crate) const REMOVED: [&str; 2] = [REMOVED_EVENT, "ObjectRemoved:DeleteMarkerCreated"];
 pub(crate) const EXPIRED: [&str; 2] = ["LifecycleExpiration:Delete", "LifecycleExpiration:DeleteMarkerCreated"];
 
 pub(crate) struct Rule<'a> {

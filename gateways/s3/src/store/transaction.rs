@@ -203,8 +203,9 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Adds an event, if a rule wants it.
+    /// Names the author, and adds an event if a rule wants it.
     pub(super) fn announce(&mut self, name: &str, principal: &str, entry: &Entry) {
+        principal.clone_into(&mut self.request.principal);
         let is_wanted = notification::rules(&self.settings.notification).any(|rule| rule.matches(name, &entry.key));
         self.request.event = is_wanted.then(|| {
             Box::new(ObjectEvent {
@@ -214,6 +215,7 @@ impl<'a> Transaction<'a> {
                 etag: entry.record.etag.clone(),
                 version: entry.record.version.clone(),
                 principal: principal.to_owned(),
+                is_from_file: false,
             })
         });
     }

@@ -140,7 +140,7 @@ impl Core {
         }
         let is_paused = |place: &Place| self.asyncdirs.paused.contains_key(&InodeId(place.inode));
         match self.predict(&change) {
-            Ok(prediction) => self.defer(change, prediction, asker),
+            Ok(prediction) => self.defer(change, self.operations.uid(op), prediction, asker),
             Err(Obstacle::Unleased) if !places.iter().any(is_paused) => {
                 let question = read_request::Op::Acquire(Acquire { places: self.wanted(&change) });
                 self.ask(question, Asker::Acquire(op, Box::new((change, asker))));
@@ -166,7 +166,7 @@ impl Core {
             self.mutate(Op::ReserveInodes(ReserveInodes { count: RESERVED_INODES_MAX }), Asker::Inodes);
         }
         let is_plain = matches!(asker, Asker::Op(_));
-        let id = self.mutate(change, asker);
+        let id = self.mutate_as(self.operations.uid(op), change, asker);
         if is_plain {
             self.operations.set(op, State::Asked(Some(id), None));
         }
@@ -180,7 +180,7 @@ impl Core {
         }
     }
 
-    fn defer(&mut self, mut change: Op, prediction: Prediction, asker: Asker) {
+    fn defer(&mut self, mut change: Op, uid: Option<u32>, prediction: Prediction, asker: Asker) {
         let Prediction { attrs, names, created, xattrs, covered_bytes, joined, time_ns } = prediction;
         let (attr, mut new_inode) = (attrs.last().copied(), 0);
         if let (Op::Create(create), Some(attr), Some((rights, parent))) = (&mut change, attr, created) {
@@ -203,7 +203,7 @@ impl Core {
             _ => {}
         }
         self.cache.loans.follow_rename(&change, self.now);
-        let change = Deferred { mutation: Some(Mutation { op: Some(change) }), time_ns, new_inode };
+        let change = Deferred { mutation: Some(Mutation { op: Some(change), uid }), time_ns, new_inode };
         let inodes = attrs.iter().map(|attr| InodeId(attr.inode)).collect();
         self.asyncdirs.journal.push(Entry::new(change, inodes, data, self.now));
         joined.into_iter().for_each(|inode| self.asyncdirs.journal.join_creation_of(inode));

@@ -180,7 +180,7 @@ pub(crate) enum Input {
     /// [`Effects::wake`] has come.
     Tick,
     /// A caller begins.
-    Begin { op: OpId, call: Call },
+    Begin { op: OpId, call: Call, uid: Option<u32> },
     /// A caller does not wait any more. What was sent goes on.
     Abandon { op: OpId },
     /// An operation ended, and its caller was gone before it could be told.

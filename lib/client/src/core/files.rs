@@ -40,6 +40,10 @@ pub(crate) struct OpenFile {
     has_reported: bool,
     /// See [`crate::FileSystem::label_handle`].
     label: u64,
+    /// The user who opened it, if the volume records that.
+    pub(crate) uid: Option<u32>,
+    /// The version of the content that it found, unless the file was empty.
+    first_version: Option<u64>,
 }
 
 /// Most closed files that are kept for an unreported lost write, at about 500 bytes each.
@@ -88,7 +92,9 @@ impl Files {
         if is_inherited {
             self.remembered.retain(|remembered| *remembered != id);
         }
-        self.handles.insert(handle, OpenFile { inode: id, mode, error, is_inherited, ..OpenFile::default() });
+        let first_version = Some(attributes.data_version).filter(|_| attributes.size_bytes > 0);
+        self.handles
+            .insert(handle, OpenFile { inode: id, mode, error, is_inherited, first_version, ..OpenFile::default() });
         self.touched.extend([Key::Mount, Key::Handle(handle)]);
         (FileHandle(handle), inode)
     }

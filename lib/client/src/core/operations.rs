@@ -21,6 +21,7 @@ struct Operation {
     is_extended: bool,
     is_read: bool,
     position: u64,
+    uid: Option<u32>,
     state: State,
 }
 
@@ -39,6 +40,11 @@ impl Operations {
     /// The end of the journal when the operation began.
     pub(super) fn position(&self, op: OpId) -> Option<u64> {
         Some(self.0.get(&op)?.position)
+    }
+
+    /// Its caller, if the volume records that.
+    pub(super) fn uid(&self, op: OpId) -> Option<u32> {
+        self.0.get(&op)?.uid
     }
 
     pub(super) fn state(&self, op: OpId) -> Option<&State> {

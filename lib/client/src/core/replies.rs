@@ -24,12 +24,16 @@ impl Core {
             return self.request_as(SessionId(0), Body::Question(op, None), asker);
         }
         let extras = self.extras_for(&op, &asker);
-        self.request(Body::Question(op, extras), asker, Changed::new())
+        self.request(Body::Question(op, extras), None, asker, Changed::new())
     }
 
     pub(super) fn mutate(&mut self, op: mutation::Op, asker: Asker) -> RequestId {
+        self.mutate_as(None, op, asker)
+    }
+
+    pub(super) fn mutate_as(&mut self, uid: Option<u32>, op: mutation::Op, asker: Asker) -> RequestId {
         let changed = self.cache.begin_changes(&op, self.asyncdirs.is_on(), self.now);
-        self.request(Body::Mutation(op), asker, changed)
+        self.request(Body::Mutation(op), uid, asker, changed)
     }
 
     /// A request in the session of another process, or in none.
@@ -41,9 +45,9 @@ impl Core {
     }
 
     /// Sends a request once the table has the deferred changes that it depends on.
-    fn request(&mut self, body: Body, asker: Asker, changed: Changed) -> RequestId {
+    fn request(&mut self, body: Body, uid: Option<u32>, asker: Asker, changed: Changed) -> RequestId {
         let position = self.position_before(&body);
-        let id = self.requests.hold(body, Asked { asker, question: self.files.questions.begin(), changed });
+        let id = self.requests.hold_as(uid, body, Asked { asker, question: self.files.questions.begin(), changed });
         if self.asyncdirs.journal.has_applied(position) {
             self.requests.release(id, self.now, &self.cluster.members, &mut self.out);
         } else {

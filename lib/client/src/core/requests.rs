@@ -45,6 +45,8 @@ pub(crate) enum Body {
 struct Request<A> {
     asker: A,
     body: Body,
+    /// The caller of a mutation.
+    uid: Option<u32>,
     sequence: Option<u64>,
     /// Session of the last attempt.
     session: SessionId,
@@ -166,6 +168,7 @@ impl<A> Requests<A> {
         let request = Request {
             asker,
             body,
+            uid: None,
             sequence: None,
             session: SessionId(0),
             is_foreign: false,
@@ -176,6 +179,13 @@ impl<A> Requests<A> {
             sent_to: None,
         };
         self.requests.insert(id, Box::new(request));
+        id
+    }
+
+    /// The same for the mutation of a known user.
+    pub(crate) fn hold_as(&mut self, uid: Option<u32>, body: Body, asker: A) -> RequestId {
+        let id = self.hold(body, asker);
+        self.requests.get_mut(&id).into_iter().for_each(|request| request.uid = uid);
         id
     }
 
@@ -285,7 +295,7 @@ impl<A> Requests<A> {
                 sequence: request.sequence.unwrap_or(0),
                 // Its own number is outstanding, so that the floor is never above it.
                 acknowledged_below: request.sequence.map_or(0, |own| floor.unwrap_or(own).min(own)),
-                mutation: Some(Mutation { op: Some(op.clone()) }),
+                mutation: Some(Mutation { op: Some(op.clone()), uid: request.uid }),
                 sent_before: request.attempts > 1,
                 caches: self.caches,
                 unreached_replicas,

@@ -44,7 +44,7 @@ impl VolumeRules {
         self.current.mode() <= if adds { Mode::AppendOnly } else { Mode::ReadWrite } && !self.current.expects_outage
     }
 
-    pub(super) fn current(&self) -> Rules {
+    pub(crate) fn current(&self) -> Rules {
         self.current
     }
 

@@ -41,7 +41,7 @@ impl Core {
         let charge_bytes = if self.admission.quotas.of(&payer).is_limited() { charge_bytes } else { 0 };
         let (length, now) = (data.len(), self.now);
         let (file, inode) = self.files.opened(handle)?;
-        let (id, sync, losses_count) = (inode.id, file.mode.sync, inode.losses_count);
+        let (id, sync, uid, losses_count) = (inode.id, file.mode.sync, file.uid, inode.losses_count);
         let inode = self.files.get(id).expect("a handle keeps its inode");
         let buffering = if is_tentative { Buffering::Through } else { self.buffering(inode, at, length) };
         let (is_in_range, is_through) = (buffering == Buffering::Range, buffering == Buffering::Through);
@@ -51,12 +51,15 @@ impl Core {
         // It becomes the time of change too, which must rise.
         let mtime_ns = if is_held { mtime_ns.max(inode.attributes().ctime_ns.saturating_add(1)) } else { mtime_ns };
         let appends = is_through && self.recalls.has_leases() && matches!(at, WriteAt::End { .. });
-        if appends || is_tentative || inode.is_dirty_in_range != is_in_range || inode.dirty_target != target {
+        if appends
+            || is_tentative
+            || (inode.is_dirty_in_range, inode.dirty_target, inode.dirty_uid) != (is_in_range, target, uid)
+        {
             self.writeback.freeze(id, Freeze::All, &mut self.files);
         }
         self.cache.note_use(id);
         let inode = self.files.inode(id).expect("a handle keeps its inode");
-        (inode.is_dirty_in_range, inode.dirty_target) = (is_in_range, target);
+        (inode.is_dirty_in_range, inode.dirty_target, inode.dirty_uid) = (is_in_range, target, uid);
         inode.lane = inode.kept_lane().unwrap_or(target.layout);
         let (offset, generation) = (inode.offset_of(at), inode.frozen_through());
         let written = inode.write(offset, data, mtime_ns, kill_suid_sgid, charge_bytes, now)?;

@@ -237,7 +237,14 @@ impl FileSystem {
 
     /// The last close. The handle and its locks are gone after it.
     pub async fn release(&self, handle: FileHandle) -> Result<(), Error> {
-        let unlocked = self.tell_of_handle(LockAction::Release, self.open_file(handle)?.1.inode, handle).await;
+        let (mode, file) = self.open_file(handle)?;
+        let unlocked = self.tell_of_handle(LockAction::Release, file.inode, handle).await;
+        if mode.write
+            && self.mounted.shell.with(|core, _| core.rules.current().raises_events)
+            && let Err(error) = Box::pin(self.announce_close(handle)).await
+        {
+            tracing::warn!(inode = file.inode.0, %error, "cannot raise the S3 event of a closed file");
+        }
         self.run(Call::Release { handle }).await.and(unlocked)
     }
 

@@ -18,7 +18,8 @@ impl FileSystem {
     /// Removes names with one entry, also from the kernel's cache. Returns an errno for each, or 0.
     pub async fn remove_names(&self, removal: Removal) -> Result<Vec<i32>, Error> {
         let (names, shell) = (removal.names.clone(), &self.mounted.shell);
-        let response = self.mutate(mutation::Op::Manage(Change::RemoveNames(removal).into())).await?;
+        let acting = self.acting_as(removal.requester.as_ref().map(|it| it.uid).or(self.uid));
+        let response = acting.mutate(mutation::Op::Manage(Change::RemoveNames(removal).into())).await?;
         let mut errnos = vec![0; names.len()];
         for refusal in &response.refusals {
             let error = Error::Refused { code: refusal.code(), detail: refusal.reason().labeled("") };

@@ -262,7 +262,7 @@ impl State {
             session,
             sequence,
             acknowledged_below,
-            mutation: Some(Mutation { op: Some(op) }),
+            mutation: Some(Mutation { op: Some(op), uid: None }),
         };
         self.table.apply(&command).expect("the table holds")
     }

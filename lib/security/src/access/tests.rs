@@ -122,7 +122,7 @@ fn requests_about_credentials() {
 fn mutations() {
     use mutation::Op;
     let check = |op, allowed| {
-        let mutation = Some(meta::Mutation { op: Some(op) });
+        let mutation = Some(meta::Mutation { op: Some(op), uid: None });
         check(
             Action::Meta(&MetaRequest::Mutate(MutateRequest { volume: VOLUME, mutation, ..Default::default() })),
             allowed,
@@ -149,7 +149,7 @@ fn a_service_manages_only_snapshots_and_initial_settings_and_only_in_its_volume(
     let service = Peer::Holder(Claims { grant, ..Claims::default() }.into());
     let check = |change: Change, is_allowed| {
         for volume in [VOLUME, VOLUME + 1] {
-            let mutation = Some(meta::Mutation { op: Some(mutation::Op::Manage(change.clone().into())) });
+            let mutation = Some(meta::Mutation { op: Some(mutation::Op::Manage(change.clone().into())), uid: None });
             let request = MetaRequest::Mutate(MutateRequest { volume, mutation, ..Default::default() });
             check(Action::Meta(&request), ADMINS);
             assert_eq!(authorize(&service, Action::Meta(&request)).is_ok(), is_allowed && volume == VOLUME);
@@ -174,7 +174,7 @@ fn a_requester_opens_only_restores_removals_and_personal_queries_to_limited_clie
     let restore = Change::Restore(Restore { requester: Some(Requester::default()), ..Restore::default() });
     let removal = Change::RemoveNames(Removal { requester: Some(Requester::default()), ..Removal::default() });
     for change in [restore, removal] {
-        let mutation = Some(meta::Mutation { op: Some(mutation::Op::Manage(change.into())) });
+        let mutation = Some(meta::Mutation { op: Some(mutation::Op::Manage(change.into())), uid: None });
         check(
             Action::Meta(&MetaRequest::Mutate(MutateRequest { volume: VOLUME, mutation, ..Default::default() })),
             WRITERS,

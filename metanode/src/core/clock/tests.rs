@@ -57,7 +57,8 @@ impl World {
 
     fn run(&mut self, op: Op) -> holdfast_proto::meta::MutateResponse {
         let sequence = self.rig.request(self.session, op.clone()).sequence;
-        let place = crate::core::command::Place { session: self.session, sequence, acknowledged_below: sequence };
+        let place =
+            crate::core::command::Place { session: self.session, sequence, acknowledged_below: sequence, uid: None };
         let command = crate::core::command::encode(&self.rig.view(), op, place);
         let response = self.rig.apply_encoded(&command);
         assert_eq!(response.code, 0);

@@ -34,7 +34,7 @@ fn table_with_freed_chunks() -> Table {
 
 fn apply(table: &mut Table, sequence: u64, op: Op) {
     let session = u64::from(sequence > 0);
-    let mutation = Some(Mutation { op: Some(op) });
+    let mutation = Some(Mutation { op: Some(op), uid: None });
     let command = TableCommand {
         version: COMMAND_VERSION,
         time_ns: 5,

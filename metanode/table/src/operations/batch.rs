@@ -87,7 +87,8 @@ impl Table {
                 Some(_) if change.time_ns.saturating_sub(now_ns) > CORRECTION_NS_MIN => now_ns.max(self.last_time_ns()),
                 _ => change.time_ns.min(now_ns.saturating_add(CLOCK_SKEW_NS_MAX)),
             };
-            if let Err(fault) = self.apply_deferred(change, session, time_ns) {
+            let uid = change.mutation.as_ref().and_then(|it| it.uid);
+            if let Err(fault) = self.as_user(uid, |table| table.apply_deferred(change, session, time_ns)) {
                 if let Some(before) = before {
                     *self = before;
                 }
@@ -121,7 +122,7 @@ impl Table {
             Op::CopyRange(op) => self.deferred_copy(op, time_ns),
             _ => Err(Code::Invalid.into()),
         }?;
-        self.feed(&effects, &response, time_ns);
+        self.feed(op, &effects, &response, session, time_ns);
         Ok(())
     }
 

@@ -4,20 +4,40 @@ use crate::Table;
 use crate::level::LIMITS_LEVEL;
 use crate::state::{PATH_BYTES_MAX, View, is_upload};
 use bytes::Bytes;
-use holdfast_common::InodeId;
+use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::effects::{Effect, Use};
+use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Attr, Code, Event, Kind, MutateResponse, Rename};
 use holdfast_proto::volume::{Change, ChangeKind};
 
 impl Table {
-    pub(crate) fn feed(&mut self, effects: &[Effect<'_>], response: &MutateResponse, time_ns: i64) {
-        if !self.policy().has_feed {
+    pub(crate) fn feed(
+        &mut self,
+        op: &Op,
+        effects: &[Effect<'_>],
+        response: &MutateResponse,
+        session: SessionId,
+        time_ns: i64,
+    ) {
+        let (has_feed, raises_events) = (self.policy().has_feed, self.raises_events_for(session));
+        if !has_feed && !raises_events {
             return;
         }
-        for change in changes_of(self.view(), effects, response, time_ns) {
+        let changes = changes_of(self.view(), effects, response, time_ns);
+        if raises_events {
+            self.raise_events(op, &changes, session, time_ns);
+        }
+        let files = if let Op::Commit(op) = op { &op.files[..] } else { &[] };
+        let mut writers =
+            files.iter().zip(&response.commits).filter(|(_, it)| it.code() == Code::Ok).map(|(file, _)| file);
+        for change in changes.into_iter().filter(|_| has_feed) {
+            let mut actor = self.scratch.actor.clone();
+            if let Some((actor, file)) = actor.as_mut().zip(writers.find(|file| file.inode == change.inode)) {
+                actor.uid = file.uid;
+            }
             if !is_upload(&change.path) || !change.old_path.is_empty() {
                 let change = Some(change).filter(|it| it.path.len().max(it.old_path.len()) <= PATH_BYTES_MAX);
-                self.events.append(Event { time_ns, change, ..Event::default() });
+                self.events.append(Event { time_ns, change, actor, ..Event::default() });
             }
         }
     }

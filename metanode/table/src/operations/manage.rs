@@ -26,6 +26,9 @@ impl Table {
             expects_outage: false,
             assigned_rates: self.assigned_rates(session),
             shared_rates: None,
+            has_feed: self.names_actors() && self.policy().has_feed,
+            has_trash: self.names_actors() && self.policy().trash_s > 0,
+            raises_events: self.raises_events_for(session),
         })
     }
 

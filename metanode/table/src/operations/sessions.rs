@@ -137,7 +137,9 @@ impl Table {
             Ok(Some(reply)) if !self.breaks(Sabotage::RepliesForgotten) => return Ok(Answer::Remembered(reply)),
             Ok(_) => {}
         }
+        self.scratch.actor = self.actor_of(command, op);
         let response = self.execute_with_commit(op, id, now_ns)?;
+        self.scratch.actor = None;
         if response.code() == Code::Unavailable {
             // Not remembered: it is to be tried again once the leader has caught up.
             return Ok(Answer::Fresh(response));

@@ -51,6 +51,7 @@ impl Table {
                 was_replaced,
                 payer,
                 follows_purged,
+                actor: self.scratch.actor.clone(),
             });
         }
     }

@@ -9,9 +9,10 @@ use crate::records::Inode;
 use crate::tree::{Digest, Hasher, PackedTree};
 use bytes::Bytes;
 use holdfast_common::InodeId;
-use holdfast_proto::volume::{Purge, Remover, Trashed};
+use holdfast_proto::Wire as _;
+use holdfast_proto::volume::{Actor, Purge, Remover, Trashed};
 use ledger::{Charge, Ledger, Usage, WHOLE};
-use std::ops::Bound::{Included, Unbounded};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// Entries that one command purges.
 pub const PURGED_MAX: usize = holdfast_proto::volume::Purge::IDS_MAX;
@@ -19,6 +20,8 @@ pub const PURGED_MAX: usize = holdfast_proto::volume::Purge::IDS_MAX;
 const PROGRAM_BYTES_MAX: usize = 15;
 /// Entries this close may belong to one deletion, which `trash restore` allows the same pause.
 const PAUSE_NS: u64 = 30_000_000_000;
+/// Marks the keys of `removers` that hold actors. A checkpoint identifies trees by position, so it cannot take another.
+const ACTOR: u64 = 1 << 63;
 
 /// The time, the inode with its former parent, and the path.
 type Entry = ((i64, (InodeId, u64)), Bytes);
@@ -27,7 +30,8 @@ type Entry = ((i64, (InodeId, u64)), Bytes);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trash {
     entries: PackedTree<u64, Entry>,
-    /// The process id and program of the entries that have one.
+    /// The process id and program of the entries that have one. Under [`ACTOR`], the encoded actor of each entry that has
+    /// another one than its predecessor.
     removers: PackedTree<u64, (u64, Bytes)>,
     /// The entries that a rename replaced.
     replaced: PackedTree<u64, ()>,
@@ -87,7 +91,29 @@ impl Trash {
             was_replaced: self.replaced.contains(&id),
             payer: self.payers.get(&id).unwrap_or_default(),
             follows_purged: self.truncated.contains(&id),
+            actor: Some(self.actor_of(id))
+                .filter(|it| !it.is_empty())
+                .and_then(|it| Actor::decode_shared(&it).ok())
+                .map(Box::new),
         })
+    }
+
+    /// Empty if there is none.
+    fn actor_of(&self, id: u64) -> Bytes {
+        let found = self.removers.at_or_before(&(id | ACTOR)).filter(|(key, _)| key & ACTOR != 0);
+        found.map(|(_, (_, actor))| actor).unwrap_or_default()
+    }
+
+    /// Sets the actor of an entry, or forgets the entry. The next one keeps its own.
+    fn set_actor(&mut self, id: u64, actor: Option<Bytes>) {
+        let next = self.entries.range(Excluded(&id), Unbounded).next().map(|(next, _)| (next, self.actor_of(next)));
+        self.removers.remove(&(id | ACTOR));
+        for (id, actor) in actor.map(|it| (id, it)).into_iter().chain(next) {
+            self.removers.remove(&(id | ACTOR));
+            if self.actor_of(id) != actor {
+                self.removers.insert(id | ACTOR, (0, actor));
+            }
+        }
     }
 
     pub(crate) fn newest_ns(&self) -> Option<i64> {
@@ -114,10 +140,12 @@ impl Trash {
         self.entries.get(&id).map(|((_, (inode, _)), _)| inode)
     }
 
-    /// `None` if the id is in use.
+    /// `None` if the id is in use or too large.
     pub(crate) fn insert(&mut self, trashed: Trashed) -> Option<()> {
-        let Trashed { id, removed_ns, inode, path, parent, remover, was_replaced, payer, follows_purged } = trashed;
-        (!self.entries.contains(&id)).then(|| {
+        let Trashed { id, removed_ns, inode, path, parent, remover, was_replaced, payer, follows_purged, actor } =
+            trashed;
+        (id < ACTOR && !self.entries.contains(&id)).then(|| {
+            self.set_actor(id, Some(actor.map(|it| it.encode_to_vec().into()).unwrap_or_default()));
             self.entries.insert(id, ((removed_ns, (InodeId(inode), parent)), path));
             if let Some(Remover { pid, mut program }) = remover {
                 program.truncate(PROGRAM_BYTES_MAX);
@@ -140,6 +168,7 @@ impl Trash {
     pub(crate) fn remove(&mut self, id: u64) -> Option<i64> {
         let ((removed_ns, (inode, _)), _) = self.entries.remove(&id)?;
         self.removers.remove(&id);
+        self.set_actor(id, None);
         self.replaced.remove(&id);
         self.payers.remove(&id);
         self.truncated.remove(&id);
@@ -226,5 +255,24 @@ mod tests {
         let trash = trash_of(&[7, 8, 9]);
         let due = |retention_s| trash.expired(retention_s, |removed_ns| 10_000_000_000 - removed_ns).map(|it| it.ids);
         assert_eq!([due(10), due(9)], [None, Some(vec![1])]);
+    }
+
+    #[test]
+    fn entries_keep_their_actors_and_store_one_for_each_run() {
+        let (mut trash, mut random) = (Trash::default(), holdfast_common::Random::new(1));
+        let mut expected = holdfast_common::OrderedMap::new();
+        for _ in 0..2000 {
+            let (id, uid) = (random.below(12), u32::try_from(random.below(3)).unwrap());
+            let actor = (uid > 0).then(|| Box::new(Actor { uid: Some(uid), ..Actor::default() }));
+            if trash.insert(Trashed { id, actor: actor.clone(), ..Trashed::default() }).is_some() {
+                expected.insert(id, actor);
+            } else {
+                (_, _) = (trash.remove(id), expected.remove(&id));
+            }
+            assert!(trash.entries_from(0).map(|it| it.actor).eq(expected.values().cloned()));
+            let mut runs = Vec::from_iter([None].into_iter().chain(expected.values().cloned()));
+            runs.dedup();
+            assert_eq!(trash.removers.len(), runs.len() - 1);
+        }
     }
 }

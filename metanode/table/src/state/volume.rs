@@ -58,6 +58,7 @@ const FIRST_POLICY: &Policy = &Policy {
     replications: Vec::new(),
     rates: None,
     sessions: None,
+    raises_events: None,
 };
 
 /// The stored [`Governance`] is read through [`Deref`].
@@ -236,6 +237,7 @@ impl Volume {
             rates: self.rates_to_store(new),
             // An earlier release drops the field.
             sessions: session_policy(if new.sessions.is_some() { new } else { self.policy() }),
+            raises_events: new.raises_events.or(self.policy().raises_events).filter(|is_on| *is_on),
             ..self.with_trash_limits(new)
         });
         Ok(())

@@ -110,7 +110,7 @@ fn a_badly_split_range_is_allocated_in_parts_that_the_client_asks_for() {
             |i| Extent { file_offset: (half * 4096 + i) * 2 * PAGE, length_bytes: 1, chunk: id, chunk_offset: 0 };
         let extents: Vec<Extent> = (0..4096).map(extent).collect();
         let commit = FileCommit { extents, size_at_least: 16_384 * PAGE, ..file_commit(inode, 0, 1, id) };
-        fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 10)], files: vec![commit] }));
+        fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 10)], files: vec![commit], closed: Vec::new() }));
     }
     let (mut offset, mut rounds) = (0, 0);
     while offset < 16_384 * PAGE {

@@ -7,7 +7,8 @@ use holdfast_proto::meta::{
 
 fn batch(changes: Vec<(Op, u64)>, time_ns: i64) -> Op {
     let inodes = changes.iter().map(|(_, inode)| *inode).chain([ROOT]).collect();
-    let deferred = |(op, new_inode)| Deferred { mutation: Some(Mutation { op: Some(op) }), time_ns, new_inode };
+    let deferred =
+        |(op, new_inode)| Deferred { mutation: Some(Mutation { op: Some(op), uid: None }), time_ns, new_inode };
     Op::Batch(Batch { changes: changes.into_iter().map(deferred).collect(), inodes, ..Batch::default() })
 }
 
@@ -101,7 +102,11 @@ fn a_deferred_truncation_frees_chunks_at_the_time_of_its_entry() {
     let (mut fixture, _) = with_reservation();
     let inode = fixture.create(ROOT, b"a", Kind::File);
     let id = fixture.ok(Op::ReserveChunks(ReserveChunks { count: 1 })).first_chunk;
-    fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 9)], files: vec![file_commit(inode, 0, 9, id)] }));
+    fixture.ok(Op::Commit(Commit {
+        chunks: vec![chunk(id, 9)],
+        files: vec![file_commit(inode, 0, 9, id)],
+        closed: Vec::new(),
+    }));
     let before_ns = fixture.table.last_time_ns();
     fixture.ok(batch(vec![(Op::SetAttr(SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() }), inode)], 1));
     let freed = fixture.table.freed_chunks(Default::default(), 9);

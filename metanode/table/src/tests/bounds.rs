@@ -21,7 +21,7 @@ fn badly_split() -> (Fixture, u64) {
         let extent = |i| Extent { file_offset: 2 * i, length_bytes: 1, chunk: id, chunk_offset: 0 };
         let extents: Vec<Extent> = (first..PIECES.min(first + BOUND as u64)).map(extent).collect();
         let commit = FileCommit { extents, size_at_least: 2 * PIECES, ..file_commit(inode, 0, 1, id) };
-        fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 10)], files: vec![commit] }));
+        fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 10)], files: vec![commit], closed: Vec::new() }));
     }
     (fixture, inode)
 }

@@ -50,7 +50,8 @@ fn a_commit_of_many_files_is_atomic_per_file() {
         file_commit(999, 0, 10, unused),
         file_commit(good, 5, 20, 777),
     ];
-    let response = fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 10), chunk(unused, 10)], files }));
+    let response =
+        fixture.ok(Op::Commit(Commit { chunks: vec![chunk(id, 10), chunk(unused, 10)], files, closed: Vec::new() }));
     let codes: Vec<Code> = response.commits.iter().map(|commit| commit.code()).collect();
     assert_eq!(codes, [Code::Ok, Code::Truncated, Code::Invalid, Code::Stale, Code::Invalid]);
     assert_eq!(fixture.attr(truncated).size_bytes, 5);
@@ -69,7 +70,7 @@ fn a_refused_file_of_a_commit_is_answered_with_its_present_attributes() {
         let new = |chunk| FileCommit { truncate_generation: 1, ..file_commit(inode, 0, 10, chunk) };
         let files = vec![new(id), file_commit(inode, 0, 10, id), new(lost), file_commit(999, 0, 10, id), new(777)];
         let chunks = vec![chunk(id, 10), ChunkRecord { epoch: 9, ..chunk(lost, 10) }];
-        let results = fixture.ok(Op::Commit(Commit { chunks, files })).commits;
+        let results = fixture.ok(Op::Commit(Commit { chunks, files, closed: Vec::new() })).commits;
         let codes: Vec<Code> = results.iter().map(|result| result.code()).collect();
         assert_eq!(codes, [Code::Ok, Code::Truncated, Code::RewriteChunk, Code::Stale, Code::Invalid]);
         let now = Some(fixture.attr(inode));
@@ -249,7 +250,7 @@ fn a_file_whose_content_or_owner_changes_loses_its_capabilities() {
     let truncate = SetAttr { inode, size_bytes: Some(0), ..SetAttr::default() };
     let chmod = SetAttr { inode, mode: Some(0o755), ..SetAttr::default() };
     let id = fixture.reserve_chunk();
-    let commit = Commit { chunks: vec![chunk(id, 10)], files: vec![file_commit(inode, 0, 10, id)] };
+    let commit = Commit { chunks: vec![chunk(id, 10)], files: vec![file_commit(inode, 0, 10, id)], closed: Vec::new() };
     let punch = Fallocate { inode, length_bytes: 4096, mode: 1, keep_size: true, ..Fallocate::default() };
     for op in [Op::Commit(commit), Op::SetAttr(chown), Op::Fallocate(punch), Op::SetAttr(truncate)] {
         for name in [CAPABILITY_XATTR, b"user.kept"] {

@@ -122,7 +122,11 @@ fn a_change_of_one_extent_over_many_saved_pieces_takes_bounded_entries() {
         };
         let (op, wanted) = match change {
             "write" => (
-                Op::Commit(Commit { chunks: vec![chunk(id, 100)], files: vec![file_commit(inode, 0, 100, id)] }),
+                Op::Commit(Commit {
+                    chunks: vec![chunk(id, 100)],
+                    files: vec![file_commit(inode, 0, 100, id)],
+                    closed: Vec::new(),
+                }),
                 Some(id),
             ),
             "copy" => (copy(0), Some(new)),

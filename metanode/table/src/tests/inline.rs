@@ -16,7 +16,7 @@ fn inline(inode: u64, offset: u64, data: &[u8]) -> FileCommit {
 }
 
 fn commit_of(file: FileCommit) -> Op {
-    Op::Commit(Commit { chunks: Vec::new(), files: vec![file] })
+    Op::Commit(Commit { chunks: Vec::new(), files: vec![file], closed: Vec::new() })
 }
 
 fn commit(fixture: &mut Fixture, file: FileCommit) -> Code {
@@ -158,7 +158,7 @@ fn the_memory_of_a_table_and_the_data_of_a_map_are_bounded() {
     let (data, length) = (vec![7; INLINE_BYTES_MAX], INLINE_BYTES_MAX as u64);
     let files = (0..INLINE_ROOM_BYTES / length).map(|index| inline(inode, index * length, &data)).collect();
     assert!(!fixture.table.chunks.is_inline_crowded());
-    let answer = fixture.ok(Op::Commit(Commit { chunks: Vec::new(), files }));
+    let answer = fixture.ok(Op::Commit(Commit { chunks: Vec::new(), files, closed: Vec::new() }));
     assert!(fixture.table.chunks.is_inline_crowded());
     assert_eq!(answer.commits.last().unwrap().code(), Code::RewriteChunk);
     assert!((INLINE_ROOM_BYTES - 2 * length..=INLINE_ROOM_BYTES).contains(&fixture.table.inline_bytes()));

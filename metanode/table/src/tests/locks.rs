@@ -120,7 +120,7 @@ impl Bucket {
             10 => {
                 let id = self.fixture.reserve_chunk();
                 let file = meta::FileCommit { appends: flag, ..file_commit(inode, 5, 10, id) };
-                Op::Commit(meta::Commit { chunks: vec![chunk(id, 10)], files: vec![file] })
+                Op::Commit(meta::Commit { chunks: vec![chunk(id, 10)], files: vec![file], closed: Vec::new() })
             }
             11 => Op::Manage(manage::Change::Restore(Restore { id, parent, name, requester: None }).into()),
             12 => Op::Manage(manage::Change::Purge(Purge { ids: vec![id] }).into()),
@@ -148,7 +148,7 @@ impl Bucket {
             (0 | 1, Op::Unlink(op)) => transact(Change::Unlink(op), self.random_locking(random)),
             (0 | 1, Op::Link(op)) => transact(Change::Link(op), self.random_locking(random)),
             (2, op @ (Op::Rename(_) | Op::Unlink(_) | Op::SetAttr(_))) => {
-                let (mutation, time_ns) = (Some(Mutation { op: Some(op) }), self.fixture.time_ns);
+                let (mutation, time_ns) = (Some(Mutation { op: Some(op), uid: None }), self.fixture.time_ns);
                 let inodes = (1..self.fixture.table.next_inode().0).collect();
                 Op::Batch(meta::Batch {
                     changes: vec![meta::Deferred { mutation, time_ns, new_inode: 0 }],

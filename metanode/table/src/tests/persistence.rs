@@ -263,7 +263,7 @@ fn every_flipped_or_missing_byte_of_a_snapshot_is_found() {
 fn commands_that_are_not_understood_halt_the_replica() {
     let mut fixture = Fixture::new();
     let mut unknown = fixture.next_command(create(ROOT, b"a", Kind::File));
-    unknown.mutation = Some(Mutation { op: None });
+    unknown.mutation = Some(Mutation { op: None, uid: None });
     assert!(fixture.table.apply(&unknown).is_err());
     let newer = TableCommand { version: 2, ..fixture.next_command(create(ROOT, b"a", Kind::File)) };
     assert!(fixture.table.apply(&newer).is_err());

@@ -368,7 +368,7 @@ impl Run {
         let mut chunks: Vec<ChunkRecord> = (0..=self.random.below(2)).filter_map(|_| self.random_chunk()).collect();
         chunks.dedup_by_key(|chunk| chunk.chunk);
         let files = (0..=self.random.below(2)).map(|_| self.random_file(&chunks)).collect();
-        Op::Commit(Commit { chunks, files })
+        Op::Commit(Commit { chunks, files, closed: Vec::new() })
     }
 
     fn random_chunk(&mut self) -> Option<ChunkRecord> {
@@ -405,9 +405,6 @@ impl Run {
         }
         let end = extents.last().map_or(0, |extent| extent.file_offset + extent.length_bytes);
         FileCommit {
-            appends: false,
-            was_held_back: false,
-            is_written_through: false,
             inode,
             truncate_generation: generation,
             extents,
@@ -415,9 +412,7 @@ impl Run {
             mtime_ns: self.fixture.time_ns - 500 + self.random.below(1000).cast_signed(),
             quota_bytes: self.random.below(4) * 4096,
             kill_suid_sgid: self.random.one_in(5),
-            inline: None,
-            more_inline: Vec::new(),
-            payer: None,
+            ..FileCommit::default()
         }
     }
 

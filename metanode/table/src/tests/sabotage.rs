@@ -16,7 +16,7 @@ fn unchecked(fixture: &mut Fixture, op: Op) -> MutateResponse {
 }
 
 fn commit_code(fixture: &mut Fixture, id: u64, inode: u64, offset: u64) -> i32 {
-    let op = Commit { chunks: vec![chunk(id, 9)], files: vec![file_commit(inode, offset, 9, id)] };
+    let op = Commit { chunks: vec![chunk(id, 9)], files: vec![file_commit(inode, offset, 9, id)], closed: Vec::new() };
     unchecked(fixture, Op::Commit(op)).commits[0].code
 }
 

@@ -131,7 +131,11 @@ fn chunk_ids_belong_to_one_session_and_are_used_once() {
     let inode = fixture.create(ROOT, b"f", Kind::File);
     let first = fixture.ok(Op::ReserveChunks(ReserveChunks { count: 3 })).first_chunk;
     let foreign = fixture.open_session(b"other");
-    let op = Op::Commit(Commit { chunks: vec![chunk(first, 9)], files: vec![file_commit(inode, 0, 9, first)] });
+    let op = Op::Commit(Commit {
+        chunks: vec![chunk(first, 9)],
+        files: vec![file_commit(inode, 0, 9, first)],
+        closed: Vec::new(),
+    });
     let answer = fixture.table.apply(&command(op, 0, foreign, 1)).unwrap();
     assert_eq!(answer.commits[0].code(), Code::RewriteChunk);
     assert_eq!(fixture.commit_one(chunk(first, 9), file_commit(inode, 0, 9, first)), Code::Ok);

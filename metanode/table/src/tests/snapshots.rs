@@ -157,6 +157,7 @@ impl Run {
                 Op::Commit(Commit {
                     chunks: Vec::from_iter((!flip).then(|| chunk(id, length_bytes.try_into().unwrap()))),
                     files: vec![file],
+                    closed: Vec::new(),
                 })
             }
         }

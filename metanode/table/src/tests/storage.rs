@@ -101,10 +101,13 @@ fn an_encrypted_volume_takes_no_plaintext() {
     assert_eq!(codes, [Code::Invalid, Code::Invalid, Code::Ok]);
     let file = fixture.create(ROOT, b"g", Kind::File);
     let files = vec![FileCommit { inline: Some(Inline::of("x".into())), ..file_commit(file, 0, 1, 0) }];
-    assert_eq!(fixture.ok(Op::Commit(Commit { chunks: Vec::new(), files })).commits[0].code(), Code::Invalid);
+    assert_eq!(
+        fixture.ok(Op::Commit(Commit { chunks: Vec::new(), files, closed: Vec::new() })).commits[0].code(),
+        Code::Invalid
+    );
     let sealed = Inline { is_sealed: true, ..Inline::of(vec![1; 1 + Inline::SEAL_BYTES].into()) };
     let files = vec![FileCommit { inline: Some(sealed), ..file_commit(file, 0, 1, 0) }];
-    let op = Op::Commit(Commit { chunks: Vec::new(), files });
+    let op = Op::Commit(Commit { chunks: Vec::new(), files, closed: Vec::new() });
     assert_eq!(fixture.table.check_level(&op), Err(Code::NotSupported));
     fixture.lead(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: crate::level::FIRST_SYNC_LEVEL }));
     assert_eq!(fixture.ok(op).commits[0].code(), Code::Ok);
@@ -158,7 +161,7 @@ fn a_map_of_the_longest_chunk_records_fits_a_frame() {
     let chunks: Vec<_> = (0..4096).map(|_| ChunkRecord { chunk: fixture.reserve_chunk(), ..record.clone() }).collect();
     let extents = (0..).zip(&chunks).flat_map(|(at, it)| file_commit(inode, at, 1, it.chunk).extents).collect();
     let files = vec![FileCommit { extents, ..file_commit(inode, 0, 4096, 0) }];
-    assert_eq!(fixture.ok(Op::Commit(Commit { chunks, files })).commits[0].code(), Code::Ok);
+    assert_eq!(fixture.ok(Op::Commit(Commit { chunks, files, closed: Vec::new() })).commits[0].code(), Code::Ok);
     let (_, map) = fixture.table.read_map(inode.into(), holdfast_common::FileOffset(0), 4096, 0).unwrap();
     assert!(holdfast_proto::Wire::encoded_len(&map) < holdfast_transport::HEADER_BYTES_MAX as usize);
     assert_eq!(map.covered_bytes, map.extents.len() as u64);

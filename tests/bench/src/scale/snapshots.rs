@@ -45,7 +45,7 @@ impl Volume {
             session: 1,
             sequence: self.sequence,
             acknowledged_below: self.sequence,
-            mutation: Some(meta::Mutation { op: Some(op) }),
+            mutation: Some(meta::Mutation { op: Some(op), uid: None }),
             reading: None,
         };
         let begun = Instant::now();
@@ -101,7 +101,7 @@ impl Volume {
             size_at_least: offsets.last().map_or(0, |last| last + PAGE),
             ..Default::default()
         };
-        self.apply(Op::Commit(meta::Commit { chunks: vec![record], files: vec![file] })).map(drop)
+        self.apply(Op::Commit(meta::Commit { chunks: vec![record], files: vec![file], closed: Vec::new() })).map(drop)
     }
 
     fn clone_oldest(&mut self, keep_count: u32) -> Result<Row> {

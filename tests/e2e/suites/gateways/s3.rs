@@ -14,6 +14,7 @@ const CLAIMS: &[Claim] = &claims![
     420 => acls_public_access_conditions_and_encryption_work,
     420 => named_policies_roles_and_sessions_work,
     420 => people_log_in_for_mounts_and_commands,
+    420 => the_record_says_who_did_what,
     420 => unsafe_and_oversized_requests_are_refused,
     420 => requests_destroy_and_expose_only_what_they_name,
     420 => configured_directories_stay_and_private_ones_are_hidden,
@@ -66,6 +67,10 @@ fn named_policies_roles_and_sessions_work(_: &mut Room) {
 
 fn people_log_in_for_mounts_and_commands(_: &mut Room) {
     pytest("logins");
+}
+
+fn the_record_says_who_did_what(_: &mut Room) {
+    pytest("audit");
 }
 
 fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {

@@ -58,6 +58,12 @@ fn run(script: &str) {
     eprintln!("{}", machine().host(1).ok(&manual::script(script)));
 }
 
+fn run_with_issuer(script: &str) {
+    let path = concat!("PATH=", env!("CARGO_MANIFEST_DIR"), "/../../target/python/bin:$PATH");
+    let issuer = concat!("ISSUER_SCRIPT=", env!("CARGO_MANIFEST_DIR"), "/suites/gateways/console/oidc/issuer.js");
+    eprintln!("{}", machine().host(1).ok(&format!("{path}\n{issuer}\n{}", manual::script(script))));
+}
+
 fn every_command_of_the_manual_is_run_by_a_test(_: &mut Room) {
     assert_eq!(
         manual::untested_commands(&[
@@ -89,7 +95,7 @@ fn the_lines_of_the_readme_work(_: &mut Room) {
 }
 
 fn the_commands_of_the_security_pages_work(_: &mut Room) {
-    run(SECURITY);
+    run_with_issuer(SECURITY);
 }
 
 fn the_commands_for_snapshots_trash_and_quotas_work(_: &mut Room) {
@@ -109,9 +115,7 @@ fn the_commands_of_the_console_page_work(_: &mut Room) {
 }
 
 fn the_commands_of_the_s3_pages_work(_: &mut Room) {
-    let path = concat!("PATH=", env!("CARGO_MANIFEST_DIR"), "/../../target/python/bin:$PATH");
-    let issuer = concat!("ISSUER_SCRIPT=", env!("CARGO_MANIFEST_DIR"), "/suites/gateways/console/oidc/issuer.js");
-    eprintln!("{}", machine().host(1).ok(&format!("{path}\n{issuer}\n{}", manual::script(S3))));
+    run_with_issuer(S3);
 }
 
 fn a_volume_is_recovered_to_the_state_before_an_entry_that_panics(_: &mut Room) {

@@ -65,7 +65,7 @@ fn commit(desk: &mut Desk, volume: &Volume) -> Option<MutateRequest> {
         size_at_least: length_bytes,
         ..FileCommit::default()
     };
-    let op = Op::Commit(Commit { chunks: vec![record], files: vec![file] });
+    let op = Op::Commit(Commit { chunks: vec![record], files: vec![file], closed: Vec::new() });
     Some(MutateRequest {
         caches: false,
         unreached_replicas: Vec::new(),
@@ -74,7 +74,7 @@ fn commit(desk: &mut Desk, volume: &Volume) -> Option<MutateRequest> {
         session,
         sequence: STRANGE_SEQUENCES | sequence,
         acknowledged_below: 0,
-        mutation: Some(Mutation { op: Some(op) }),
+        mutation: Some(Mutation { op: Some(op), uid: None }),
         sent_before: false,
     })
 }

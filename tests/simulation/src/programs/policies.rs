@@ -78,6 +78,7 @@ pub(crate) async fn work_on_trash(mut desk: Desk) {
     while desk.goes_on() {
         let (trash_s, has_feed) = ([0, 2, 3600, 3600][desk.random.index(4)], desk.random.chance(80));
         let _ = set_policy(&desk, |policy| (policy.trash_s, policy.has_feed) = (trash_s, has_feed)).await;
+        let _ = set_policy(&desk, |policy| policy.raises_events = Some(trash_s == 2)).await;
         if desk.random.chance(40) {
             let limits = ([0, 8192, 100_000][desk.random.index(3)], desk.random.chance(20));
             let _ = set_policy(&desk, |policy| (policy.trash_limit_bytes, policy.trash_yields) = limits).await;

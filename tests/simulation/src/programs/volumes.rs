@@ -70,7 +70,8 @@ async fn restore(desk: &Desk, ask: &Ask, lines: &Lines, name: &str) -> Option<()
         .expect("it is of the incarnation before");
     let pieces: Vec<_> = copy.pieces().map(|piece| Op::Import(piece.expect("it reads back"))).collect();
     for piece in pieces {
-        let (volume, incarnation, mutation) = (next.volume, next.incarnation, Some(Mutation { op: Some(piece) }));
+        let (volume, incarnation, mutation) =
+            (next.volume, next.incarnation, Some(Mutation { op: Some(piece), uid: None }));
         let request = MutateRequest { volume, incarnation, mutation, ..MutateRequest::default() };
         for replica in next.metanodes.iter().cycle() {
             match (lines.mutate)(NodeId(replica.node), request.clone()).await.map(|answer| answer.code()) {
@@ -87,8 +88,11 @@ async fn restore(desk: &Desk, ask: &Ask, lines: &Lines, name: &str) -> Option<()
 fn empty_table(of: &Volume) -> Table {
     let Volume { volume, incarnation, data_shards, parity_shards, .. } = *of;
     let op = Op::Configure(Configure { volume, incarnation, data_shards, parity_shards, ..Configure::default() });
-    let command =
-        TableCommand { version: COMMAND_VERSION, mutation: Some(Mutation { op: Some(op) }), ..Default::default() };
+    let command = TableCommand {
+        version: COMMAND_VERSION,
+        mutation: Some(Mutation { op: Some(op), uid: None }),
+        ..Default::default()
+    };
     let mut table = Table::new();
     table.apply(&command).expect("a first entry");
     table

@@ -401,7 +401,7 @@ mod tests {
     fn a_rename_that_finds_no_room_for_its_reply_is_executed_later() {
         let (mut table, mut names, mut index) = (Table::new(), Names::default(), LogIndex::ZERO);
         let mut apply = |(session, sequence, acknowledged_below), op| {
-            let (version, mutation) = (COMMAND_VERSION, Some(Mutation { op: Some(op) }));
+            let (version, mutation) = (COMMAND_VERSION, Some(Mutation { op: Some(op), uid: None }));
             let command =
                 TableCommand { version, session, sequence, acknowledged_below, mutation, ..Default::default() };
             let answer = table.apply(&command).unwrap();

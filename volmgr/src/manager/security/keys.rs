@@ -12,6 +12,7 @@ use holdfast_proto::security::{
 use holdfast_security::Peer;
 
 use crate::manager::levels::abridged;
+use crate::manager::reports::Reports;
 use crate::manager::{Denial, Manager};
 use crate::state::{ClusterState, SECURITY_LEVEL};
 
@@ -42,7 +43,7 @@ impl Manager {
 }
 
 /// A service must not learn a secret that another gateway would accept for more volumes than its own. Policies and roles can reach any volume.
-pub(super) fn list(state: &ClusterState, peer: &Peer, request: ListKeysRequest) -> KeyList {
+pub(super) fn list(state: &ClusterState, reports: &Reports, peer: &Peer, request: ListKeysRequest) -> KeyList {
     let ListKeysRequest { with_buckets, knows_policies, definitions_digest } = request;
     let covers = |pattern: &str| match peer.claims().and_then(|claims| claims.grant.as_ref()) {
         Some(Grant::Service(service)) => pattern_covers(&service.volumes, pattern),
@@ -65,11 +66,20 @@ pub(super) fn list(state: &ClusterState, peer: &Peer, request: ListKeysRequest) 
         .map(|grant| BoundDirectory { volume: grant.volume, inode: grant.limits.unwrap_or_default().directory })
         .filter(|it| it.inode != 0 && state.volumes().get(&VolumeId(it.volume)).is_some_and(|it| is_bucket(&it.name)))
         .collect();
+    let raising = reports.raising_events.iter().filter_map(|(volume, _)| state.volumes().get(volume));
+    let raising_events = raising.map(|it| it.name.clone()).filter(|name| is_bucket(name)).collect();
     let digest = if sees_policies { defined.digest() } else { 0 };
     let definitions = definitions_digest.filter(|known| *known != digest).map(|_| Definitions {
         digest,
         all: defined.all().filter(|_| sees_policies).cloned().collect(),
         buckets: named,
     });
-    KeyList { keys, buckets, has_credentials: state.security().mode() != Mode::Open, bound_directories, definitions }
+    KeyList {
+        keys,
+        buckets,
+        has_credentials: state.security().mode() != Mode::Open,
+        bound_directories,
+        definitions,
+        raising_events,
+    }
 }

@@ -32,7 +32,9 @@ impl Core {
             Body::Question(Read::Query(op), _) if op.subject.is_some_and(|it| it.is_tree()) => end,
             Body::Question(Read::Walk(_) | Read::Resolve(_) | Read::ListKeys(_) | Read::StatFs(_), _) => end,
             Body::Question(..) => 0,
-            Body::Mutation(Op::Commit(op)) => op.files.iter().map(|file| of(file.inode)).max().unwrap_or(0),
+            Body::Mutation(Op::Commit(op)) => {
+                op.files.iter().map(|file| file.inode).chain(op.closed.iter().copied()).map(of).max().unwrap_or(0)
+            }
             Body::Mutation(Op::Batch(_) | Op::OpenSession(_) | Op::ReserveChunks(_) | Op::ReserveQuota(_)) => 0,
             Body::Mutation(_) if self.settings.sabotage == Sabotage::JournalOvertaken => 0,
             Body::Mutation(_) => end,

@@ -35,6 +35,13 @@ impl Files {
         Ok((mode, self.inode(inode).ok_or(Error::BadHandle)?.attributes()))
     }
 
+    /// Whether a flushed file has changed since this handle was opened, and has lost no write.
+    pub(crate) fn has_new_content(&mut self, handle: FileHandle) -> bool {
+        self.opened(handle).is_ok_and(|(file, inode)| {
+            file.error.is_none() && file.first_version != Some(inode.attributes().data_version)
+        })
+    }
+
     /// A bad handle is left for the reads to report.
     pub(crate) fn announce_reads(&mut self, handle: FileHandle, range: Range<u64>) {
         if let Ok(file) = self.file(handle) {
@@ -114,6 +121,8 @@ impl Core {
         state.name = name.or(state.name.take());
         // The lease may be newer than the reply, and reads rely on it.
         self.cache.last_attributes(inode).into_iter().for_each(|leased| _ = state.refresh(leased));
+        let uid = self.operations.uid(op);
+        self.files.file(handle).into_iter().for_each(|file| file.uid = uid);
         Some((handle, attr))
     }
 

@@ -63,6 +63,7 @@ impl Files {
             revoked: lost_file.or(flags.contains(Flags::LOCK_LOST).then_some(Error::LockLost)),
             has_reported: flags.contains(Flags::REPORTED),
             label,
+            ..Default::default()
         };
         self.restored(file.inode).handles.insert(handle);
         self.handles.insert(handle, file);

@@ -49,6 +49,8 @@ pub(crate) struct Inode {
     pub(crate) is_dirty_due: bool,
     /// Dirty data keeps the target for which its space was reserved.
     pub(crate) dirty_target: Target,
+    /// The user who has written all the dirty data, if the volume records that.
+    pub(crate) dirty_uid: Option<u32>,
     /// The lane of all its unflushed data.
     pub(crate) lane: u32,
     /// Wall-clock time of the last write.
@@ -238,6 +240,7 @@ impl Inode {
                 ranges: Arc::new(ranges),
                 mtime_ns: self.mtime_ns,
                 kill_suid_sgid: std::mem::take(&mut self.kill_suid_sgid),
+                uid: self.dirty_uid,
                 charged_bytes,
                 tentative: None,
                 appends: false,

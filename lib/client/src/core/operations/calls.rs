@@ -6,11 +6,12 @@ use crate::{Error, FileHandle};
 use holdfast_proto::meta::{CloseSession, mutation};
 
 impl Core {
-    pub(in crate::core) fn begin(&mut self, op: OpId, call: Call) {
+    pub(in crate::core) fn begin(&mut self, op: OpId, call: Call, uid: Option<u32>) {
         let (begun, deadline) = (self.now, self.now + self.settings.timeout);
         let position = self.asyncdirs.journal.end();
         let is_read = matches!(call, Call::Ask(_) | Call::Open { .. } | Call::Plan { .. } | Call::Seek { .. });
-        let operation = Operation { begun, deadline, is_extended: false, is_read, position, state: State::Starting };
+        let operation =
+            Operation { begun, deadline, is_extended: false, is_read, position, uid, state: State::Starting };
         self.operations.0.insert(op, Box::new(operation));
         self.dispatch(op, call).unwrap_or_else(|error| self.finish(op, Err(error)));
     }

@@ -287,7 +287,7 @@ impl Bench {
     pub(crate) fn begin(&mut self, call: Call) -> OpId {
         let op = OpId(self.next_op);
         self.next_op += 1;
-        self.step(Input::Begin { op, call });
+        self.step(Input::Begin { op, call, uid: None });
         op
     }
 

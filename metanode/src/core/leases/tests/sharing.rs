@@ -73,7 +73,10 @@ fn write(rig: &mut Rig, session: u64, inode: u64, file_offset: u64) -> Option<Gr
     let extents = vec![Extent { file_offset, length_bytes: 10, ..Extent::default() }];
     let files = vec![FileCommit { inode, extents, ..FileCommit::default() }];
     rig.view().leases(|leases| {
-        let claim = leases.claim(SessionId(session), &mutation::Op::Commit(Commit { files, chunks: Vec::new() }))?;
+        let claim = leases.claim(
+            SessionId(session),
+            &mutation::Op::Commit(Commit { files, chunks: Vec::new(), closed: Vec::new() }),
+        )?;
         leases.conclude(claim, Some(&MutateResponse::default()))?.grants.pop()
     })
 }

@@ -26,7 +26,7 @@ fn commit_page(world: &mut World, page: u64, inline: Inline) {
         inline: Some(inline),
         ..FileCommit::default()
     };
-    let commit = Commit { chunks: Vec::new(), files: vec![file] };
+    let commit = Commit { chunks: Vec::new(), files: vec![file], closed: Vec::new() };
     assert_eq!(world.rig.mutate(world.session, Op::Commit(commit)).commits[0].code, 0);
 }
 

@@ -97,7 +97,7 @@ impl Session {
             session: self.id,
             sequence: self.sequence,
             acknowledged_below: self.sequence,
-            mutation: Some(Mutation { op: Some(op) }),
+            mutation: Some(Mutation { op: Some(op), uid: None }),
             ..MutateRequest::default()
         };
         let until = Instant::now() + TIMEOUT;

@@ -135,7 +135,7 @@ impl Volume {
             shard_length_bytes: length_bytes / 4,
             ..ChunkRecord::default()
         };
-        self.apply(Op::Commit(Commit { chunks: vec![record], files: vec![file] })).map(drop)
+        self.apply(Op::Commit(Commit { chunks: vec![record], files: vec![file], closed: Vec::new() })).map(drop)
     }
 
     /// A new file of full chunks.

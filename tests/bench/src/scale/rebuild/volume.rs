@@ -109,7 +109,7 @@ impl Volume {
             self.size_bytes += length_bytes;
         }
         let file = FileCommit { inode: self.inode, extents, size_at_least: self.size_bytes, ..FileCommit::default() };
-        self.apply(self.session, Op::Commit(Commit { chunks, files: vec![file] })).map(drop)
+        self.apply(self.session, Op::Commit(Commit { chunks, files: vec![file], closed: Vec::new() })).map(drop)
     }
 
     pub(super) fn report(&self) -> TableReport {

@@ -89,7 +89,7 @@ impl<'a> Direct<'a> {
     fn mutate(&mut self, op: Op) -> MutateResponse {
         self.sequence += u64::from(self.session != 0);
         let Self { volume: Volume { volume, incarnation, .. }, session, sequence, .. } = *self;
-        let mutation = Some(meta::Mutation { op: Some(op) });
+        let mutation = Some(meta::Mutation { op: Some(op), uid: None });
         let request = meta::MutateRequest { volume, incarnation, session, sequence, mutation, ..Default::default() };
         self.call("metanode", method::META_MUTATE, &request).unwrap()
     }

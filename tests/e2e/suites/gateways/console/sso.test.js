@@ -8,6 +8,7 @@ import { writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { createInterface } from "node:readline";
 import { after, describe, it } from "node:test";
+import { fileURLToPath } from "node:url";
 import { browser, button, card, go, incidents, logIn, open, see, seeRow } from "./browser.js";
 import { Cluster, until } from "./cluster.js";
 
@@ -20,7 +21,8 @@ await once(free, "listening");
 const { port } = /** @type {AddressInfo} */ (free.address());
 await once(free.close(), "close");
 const issuerUrl = `http://127.0.0.1:${port}`;
-const options = [`${import.meta.dirname}/oidc/issuer.js`, `${port}`, `${cluster.root}/keys.json`, "RS256", `${url}/`];
+const script = fileURLToPath(new URL("oidc/issuer.js", import.meta.url));
+const options = [script, `${port}`, `${cluster.root}/keys.json`, "RS256", `${url}/`];
 const issuer = spawn("node", options, { stdio: ["ignore", "pipe", "inherit"] });
 for await (const line of createInterface(issuer.stdout)) if (line === "ready") break;
 
@@ -56,8 +58,6 @@ describe("single sign-on", () => {
   });
 
   it("makes an admin of a group's member, until the role is deleted", async () => {
-    // The console may have read the issuer before the last role.
-    await until(async () => (await logInAs("wall-bob")).getByText("sso:wall-bob").waitFor({ timeout: 5000 }).then(() => true, () => false));
     const page = await logInAs("ops-ann");
     await go(page, "Audit log");
     await seeRow(page, "sso:ops-ann", "log in");
@@ -67,7 +67,7 @@ describe("single sign-on", () => {
     await page.getByLabel("Role").selectOption("Cluster");
     await go(page, "Volumes");
     cluster.ask("iam delete role ops");
-    await page.getByRole("heading", { name: "Buckets" }).waitFor();
+    await page.getByRole("heading", { name: "Buckets", level: 1 }).waitFor();
   });
 
   it("gives a viewer no changes, and a stranger nothing", async () => {
@@ -78,7 +78,7 @@ describe("single sign-on", () => {
       fetch(`${url}/api/${name}`, { method: "POST", headers: { authorization }, body: JSON.stringify(body) });
     assert.equal((await post("change", { action: "take_snapshot", volume: "demo", name: "a" })).status, 403);
     assert.equal((await post("presign", { method: "GET", role: "home" })).status, 401);
-    await see(await logInAs("guests-eve"), /no role gives access .* "guests-eve"/);
+    await see(await logInAs("guests-eve"), /No role gives access .* "guests-eve"/);
   });
 
   it("browses objects with the policies of a role and the claims of the token", async () => {
@@ -95,7 +95,7 @@ describe("single sign-on", () => {
     await upload("cat/");
     await see(card(page, "Objects"), "notes.txt");
     await upload("ann/");
-    await see(card(page, "Uploads"), "access denied");
+    await see(card(page, "Uploads"), /access denied/i);
   });
 
   it("refuses a code that another tab has asked for", async () => {

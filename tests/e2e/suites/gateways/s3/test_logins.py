@@ -49,6 +49,10 @@ class User:
             self.run("umount", "--force", point)
 
 
+def sessions_of(cluster, login):
+    return [it["id"] for it in cluster.ask("client", "list", "demo") if it["credential"] == login["name"]]
+
+
 def can_write(path):
     try:
         with path.open("w") as file:
@@ -90,13 +94,12 @@ def test_a_mount_renews_its_login_until_the_account_is_disabled_and_resumes_afte
     login = user.log_in(home, "staff-cat")
     assert (login["kind"], login["name"].split("#")[0]) == ("client", "home:staff-cat")
     with user.mounted() as point, (point / "log").open("ab", buffering=0) as log:
-        sessions = cluster.ask("client", "list", "demo")
+        sessions = sessions_of(cluster, login)
         while time.time() < login["expires_s"] + 3:
             log.write(b"line\n")
             os.fsync(log.fileno())
             time.sleep(0.2)
-        assert login["name"] in [it["credential"] for it in sessions]
-        assert [it["session"] for it in cluster.ask("client", "list", "demo")] == [it["session"] for it in sessions]
+        assert sessions_of(cluster, login) == sessions != []
         assert login["name"] not in cluster.run("status", text=True).stdout
 
         (issuer.keys.parent / "staff-cat").touch()

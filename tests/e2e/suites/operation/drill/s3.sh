@@ -46,6 +46,10 @@ follow docs/access/s3-api.md#versioning
 follow docs/access/s3-api.md#lifecycle
 follow docs/access/s3-api.md#bucket-policies
 follow docs/access/s3-api.md#cors
+follow docs/access/s3-api.md#events-of-files
+follow docs/protect/audit-trail.md#log-s3-requests
+retry grep start access.jsonl
+stop $!
 
 holdfast up --dir /srv/new --no-mount --listen 127.0.0.1:7500
 (

@@ -41,6 +41,9 @@ test ! -e /mnt/demo/build
 follow docs/access/change-feed.md#watch-a-directory
 follow docs/access/change-feed.md#resume
 grep -F /inbox/new changes.json
+follow docs/protect/audit-trail.md#send-the-trail
+retry grep -F /inbox/new trail.jsonl
+stop $!
 
 follow docs/protect/backup.md#back-up
 follow docs/protect/backup.md#restore

@@ -14,6 +14,31 @@ follow docs/protect/credentials.md#use-a-credential
 query 'any(.credential == "web")' client list demo
 follow docs/operate/monitoring.md#metrics-in-a-secure-cluster
 
+(
+    export URL=http://127.0.0.1:9400 HOME=$PWD
+    node "$ISSUER_SCRIPT" 9400 keys.json &
+    issuer=$!
+    retry curl -fs "$URL/jwks"
+    follow docs/protect/single-sign-on.md#set-it-up 1
+    sender=$!
+    FINGERPRINT=$(holdfast iam show role staff --json | jq -r .fingerprint)
+    export FINGERPRINT
+    unset HOLDFAST_CREDENTIAL
+    mkdir /mnt/staff
+    {
+        retry grep -o 'http://[^ ]*user_code[^ ]*' login.log > url
+        env -C "${ISSUER_SCRIPT%/console/*}/s3" python -B -c 'import issuer; issuer.confirm(input(), "staff-ann")' < url
+    } &
+    {
+        follow docs/protect/single-sign-on.md#set-it-up 2
+    } 2> login.log
+    touch /mnt/staff/hers
+    retry grep 'staff:staff-ann#.*/hers' demo.jsonl
+    umount /mnt/staff
+    kill "$issuer"
+    stop "$sender"
+)
+
 follow docs/protect/credentials.md#restrictions
 echo hello > /mnt/web/public/file
 grep hello /mnt/public/file

@@ -20,7 +20,9 @@ halt console
 within 60 'any(.problems[]; .duty == "gateway_stopped" and .grade == "healthy" and (.text | contains("has been offline")))'
 
 eval "$(holdfast s3 key create test --buckets '*')"
-HOLDFAST_S3_DAY=24s start holdfast s3 serve --listen 127.0.0.1:9000 --webhook sink=http://127.0.0.1:9001/
+HOLDFAST_S3_DAY=24s start holdfast s3 serve --listen 127.0.0.1:9000 --webhook sink=http://127.0.0.1:9001/ --access-log http://127.0.0.1:9001/
+holdfast volume set demo --change-feed on
+holdfast audit-trail demo --to http://127.0.0.1:9001/ --cursor-file cursor &
 # put PATH BODY
 put() {
     curl -sS --fail-with-body --noproxy '*' -X PUT --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \
@@ -30,6 +32,8 @@ put 'demo?notification=' '<NotificationConfiguration><QueueConfiguration><Queue>
     <Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>'
 put demo/object data
 reported s3_events sink
+reported s3_access_log webhook
+reported audit_trail webhook
 python3 -c 'from http.server import *
 class Sink(BaseHTTPRequestHandler):
     def do_POST(self):

@@ -16,6 +16,7 @@ pub(crate) struct Frozen {
     pub(super) end: FileOffset,
     pub(crate) mtime_ns: i64,
     pub(crate) kill_suid_sgid: bool,
+    pub(crate) uid: Option<u32>,
     /// The table places it at the end of the file. Its offsets mean nothing, and nobody sees it before.
     pub(crate) appends: bool,
     /// It was buffered in the leased range of a shared file.
@@ -39,7 +40,9 @@ impl super::Inode {
     /// Makes the second oldest generation a part of the oldest, if it continues that. Not if anybody waits for the oldest alone:
     /// that may be a truncation, which later data must not precede (R9).
     pub(crate) fn merge_into_oldest(&mut self, generation: u64) -> bool {
-        let continues = |next: &Frozen| next.generation == generation && self.flushing[0].is_continued_by(next);
+        let continues = |next: &Frozen| {
+            next.generation == generation && next.uid == self.flushing[0].uid && self.flushing[0].is_continued_by(next)
+        };
         if !self.flushing.get(1).is_some_and(continues)
             || self.waiters.iter().any(|(through, _)| *through <= generation)
         {

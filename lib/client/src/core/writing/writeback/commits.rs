@@ -90,9 +90,9 @@ impl Core {
         let asker = if batch.is_some() { Asker::Batch(Some(id)) } else { Asker::Commit(id) };
         let change = match batch.or_else(|| renaming.map(|_| Batch::default())) {
             Some(batch) => mutation::Op::Batch(Batch { files, rename, ..batch }),
-            None => mutation::Op::Commit(Commit { chunks, files }),
+            None => mutation::Op::Commit(Commit { chunks, files, closed: Vec::new() }),
         };
-        self.mutate(change, asker);
+        self.mutate_as(renaming.and_then(|op| self.operations.uid(op)), change, asker);
     }
 
     fn file_commit(&self, work: &Work, extents: Vec<Extent>, is_inline: bool) -> FileCommit {
@@ -116,6 +116,7 @@ impl Core {
             is_written_through: self.recalls.has_leases() && !was_held_back,
             inline: inlines.next(),
             more_inline: inlines.collect(),
+            uid: frozen.uid,
         }
     }
 

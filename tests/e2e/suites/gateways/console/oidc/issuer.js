@@ -45,7 +45,9 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
   claims: { openid: ["sub"], groups: ["groups"], profile: ["preferred_username"] },
   conformIdTokenClaims: false,
   findAccount: (_, sub) =>
-    existsSync(`${dirname(keysFile)}/${sub}`) ? undefined : { accountId: sub, claims: () => ({ sub, ...claimsOf(sub) }) },
+    existsSync(`${dirname(keysFile)}/${sub}`)
+      ? undefined
+      : { accountId: sub, claims: () => ({ sub, ...claimsOf(sub) }) },
   features: {
     deviceFlow: { enabled: true },
     clientCredentials: { enabled: true },

@@ -44,5 +44,5 @@ pub(super) fn commit_of(inode: u64) -> Commit {
     };
     let extents = vec![Extent { length_bytes: 9, chunk: 1, ..Extent::default() }];
     let file = FileCommit { inode, extents, size_at_least: 9, ..FileCommit::default() };
-    Commit { chunks: vec![record], files: vec![file] }
+    Commit { chunks: vec![record], files: vec![file], closed: Vec::new() }
 }

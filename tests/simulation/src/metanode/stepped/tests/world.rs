@@ -286,7 +286,7 @@ impl World {
     }
 
     pub(crate) fn mutation(&self, session: u64, sequence: u64, op: Op) -> MutateRequest {
-        let (volume, mutation) = (VOLUME.0, Some(Mutation { op: Some(op) }));
+        let (volume, mutation) = (VOLUME.0, Some(Mutation { op: Some(op), uid: None }));
         MutateRequest {
             volume,
             incarnation: 1,

@@ -1,0 +1,147 @@
+//! Sends a volume's change feed to a file or a webhook. The cursor is stored only after its lines, so each arrives at least once.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use futures::future::BoxFuture;
+use holdfast_common::Pauses;
+use holdfast_control::{Duties, Outcome, Periodic};
+use holdfast_outbound::Sink;
+use holdfast_process::identity::MountIdentity;
+use holdfast_proto::duties::Duty;
+use holdfast_security::Keyring;
+use holdfast_volume::Sessions;
+use holdfast_volume::feed::{Cursor, Line, POLL_INTERVAL, Reader};
+use serde_json::json;
+
+use crate::config::AuditTrailConfig;
+use crate::duties::publishing;
+use crate::service::{Context, Service};
+
+const AUDIT_TRAIL: Duty = Duty::new("audit_trail", "sending the audit trail").tolerating_ms(15_000);
+const REMEDY: &str =
+    "start the receiver, or correct 'holdfast audit-trail --to'; the volume keeps only its last 65,536 events";
+const RETRY_PAUSES: Pauses = Pauses::from_ms(500, 5_000);
+/// A batch takes no further page beyond this.
+const BATCH_BYTES_MAX: usize = 512 << 10;
+
+/// The sender of one volume's audit trail.
+pub struct AuditTrail {
+    volmgr: String,
+    volume: String,
+    identity: MountIdentity,
+    sink: Sink,
+    cursor_file: PathBuf,
+}
+
+pub(crate) fn identity_of(AuditTrailConfig { volume, credential, .. }: &AuditTrailConfig) -> MountIdentity {
+    credential
+        .as_deref()
+        .map_or_else(|| MountIdentity::of_command(volume), |file| MountIdentity::find(Some(file), volume))
+}
+
+impl AuditTrail {
+    /// Changes nothing, and does not contact the cluster.
+    pub fn new(config: AuditTrailConfig, volmgr: String) -> Result<Self> {
+        let (identity, sink) =
+            (identity_of(&config), config.to.parse().map_err(|why| anyhow!("invalid destination: {why}"))?);
+        let cursor_file = match (config.cursor_file, &sink) {
+            (Some(file), _) => std::path::absolute(file)?,
+            (None, Sink::File(file)) => file.with_added_extension("cursor"),
+            (None, Sink::Webhook(_)) => bail!("a webhook needs a cursor file; see 'holdfast audit-trail --help'"),
+        };
+        Ok(Self { volmgr, volume: config.volume, identity, sink, cursor_file })
+    }
+
+    fn stored_cursor(&self) -> Result<Option<Cursor>> {
+        let read = match std::fs::read_to_string(&self.cursor_file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            text => text.map_err(anyhow::Error::from).and_then(|it| it.trim().parse().map_err(anyhow::Error::msg)),
+        };
+        read.map(Some).with_context(|| format!("cannot read {}", self.cursor_file.display()))
+    }
+
+    async fn store(&self, cursor: Cursor) -> Result<()> {
+        let path = self.cursor_file.clone();
+        let stored = tokio::task::spawn_blocking(move || {
+            holdfast_storage::replace_file(&path, format!("{cursor}\n").as_bytes())
+        });
+        stored.await?.with_context(|| format!("cannot write {}", self.cursor_file.display()))
+    }
+
+    fn text_of(&self, (cursor, line): (Cursor, Line)) -> String {
+        let mut value = line.json(cursor);
+        value["volume"] = self.volume.clone().into();
+        format!("{value}\n")
+    }
+
+    /// Returns only after a failure. `is_sent` is called after each batch.
+    async fn send(&self, sessions: &Sessions, mut is_sent: impl FnMut()) -> Result<Outcome> {
+        let fs = Box::pin(sessions.open(&self.volmgr, &self.volume, &self.identity)).await?;
+        let (mut reader, mut stored) = (Reader::open(&fs, &self.volume).await?, self.stored_cursor()?);
+        // A new trail, and that of a restored volume, begin with the oldest event that is kept.
+        let oldest = Cursor { sequence: 0, ..reader.cursor };
+        let first = reader.resume(stored.unwrap_or(oldest));
+        if matches!(first, Line::Gap { .. }) {
+            reader.resume(oldest);
+        }
+        let mut batch = self.text_of((reader.cursor, first));
+        loop {
+            let before = reader.cursor;
+            let page = reader.read().await;
+            let is_more = reader.cursor != before;
+            let failure = page.map(|lines| batch.extend(lines.into_iter().map(|line| self.text_of(line)))).err();
+            if is_more && batch.len() < BATCH_BYTES_MAX {
+                continue;
+            }
+            if !batch.is_empty() {
+                self.sink.send(std::mem::take(&mut batch)).await.map_err(anyhow::Error::from_boxed)?;
+            }
+            if stored.replace(reader.cursor) != Some(reader.cursor) {
+                self.store(reader.cursor).await?;
+            }
+            failure.map_or(Ok(()), Err)?;
+            is_sent();
+            if !is_more {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn repeat(&self, context: &Context, duties: &Duties) {
+        let (key, mut is_first) = (AUDIT_TRAIL.on_volume(&self.volume), true);
+        let mut is_sent = || {
+            duties.succeeded(key.clone());
+            if std::mem::take(&mut is_first) {
+                context.ready("audit-trail", json!({ "volume": self.volume }), format!("sending the {}", self.title()));
+            }
+        };
+        let mut periodic = Periodic::new(duties, Duration::ZERO).retrying(RETRY_PAUSES).until(&context.stop);
+        while periodic.next_round().await {
+            let sessions = Sessions::default();
+            periodic.run(key.clone(), REMEDY, Box::pin(self.send(&sessions, &mut is_sent))).await;
+            Box::pin(sessions.close()).await;
+        }
+    }
+}
+
+impl Service for AuditTrail {
+    fn title(&self) -> String {
+        format!("audit trail of '{}' to {}", self.volume, self.sink)
+    }
+
+    fn keyring(&self) -> Result<Keyring> {
+        self.identity.keyring()
+    }
+
+    fn serve<'a>(&'a self, context: &'a Context) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            context.settle();
+            let duties = Duties::default();
+            publishing(&duties, self.title(), &self.volmgr, self, Box::pin(self.repeat(context, &duties))).await;
+            Ok(())
+        })
+    }
+}

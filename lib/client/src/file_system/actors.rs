@@ -1,0 +1,31 @@
+//! Tells the volume who makes a change, and when a changed file is closed.
+
+use super::FileSystem;
+use crate::core::effects::Call;
+use crate::{Error, FileHandle};
+use holdfast_proto::meta::{Commit, mutation};
+
+impl FileSystem {
+    /// The same mount, whose changes the change feed and the trash attribute to this user. Writes count for the user who opened their handle.
+    #[must_use]
+    pub fn acting_as(&self, uid: Option<u32>) -> Self {
+        Self { uid, ..self.clone() }
+    }
+
+    /// Whether the volume records the user of a change, or of one that may remove a name. Finding that user can be costly.
+    #[must_use]
+    pub fn records_user(&self, may_remove: bool) -> bool {
+        let rules = self.mounted.shell.with(|core, _| core.rules.current());
+        rules.has_feed || (may_remove && rules.has_trash)
+    }
+
+    /// Raises the S3 event of a file that is about to be closed, once all that was written is in the volume.
+    pub(super) async fn announce_close(&self, handle: FileHandle) -> Result<(), Error> {
+        let inode = self.open_file(handle)?.1.inode;
+        self.run(Call::Commit(inode)).await?;
+        if self.mounted.shell.with(|core, _| core.files.has_new_content(handle)) {
+            self.mutate(mutation::Op::Commit(Commit { closed: vec![inode.0], ..Commit::default() })).await?;
+        }
+        Ok(())
+    }
+}

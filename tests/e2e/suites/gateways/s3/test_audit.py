@@ -1,0 +1,209 @@
+"""Actors in the change feed and the trash, the audit trail, the access log, and the events of files."""
+
+import contextlib
+import http.server
+import json
+import socket
+import subprocess
+import threading
+import uuid
+
+import pytest
+
+from support import Bucket, Cluster, refused, until
+
+
+class Receiver(http.server.ThreadingHTTPServer):
+    """A webhook that keeps the JSON lines that it has accepted."""
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url, self.lines, self.status = f"http://127.0.0.1:{self.server_port}/?token=secret", [], 200
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        body, status = self.rfile.read(int(self.headers["content-length"])), self.server.status
+        if status == 200:
+            self.server.lines += [json.loads(line) for line in body.splitlines()]
+        self.send_response(status)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def receiver():
+    with Receiver() as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster"), "--secure") as cluster:
+        yield cluster
+
+
+class Share:
+    """A bucket, mounted with a credential of its name."""
+
+    def __init__(self, cluster, point):
+        self.cluster, self.point, self.name = cluster, point, point.name
+
+    def shell(self, script, uid=0):
+        # The user cannot search the directories above the mount.
+        command = ["setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups", "sh", "-ec", script]
+        subprocess.run(command, cwd=self.point, check=True)
+        assert self.cluster.run("sync", self.point).returncode == 0
+
+
+@pytest.fixture
+def share(cluster, tmp_path):
+    with contextlib.ExitStack() as mounts:
+
+        def mounted(*settings, options="defaults"):
+            point = tmp_path / f"b{uuid.uuid4().hex[:8]}"
+            point.mkdir()
+            cluster.ask("volume", "create", point.name, *settings)
+            cluster.ask("credential", "create", point.name, "--volume", point.name, "--out", tmp_path / "own.pem")
+            source, options = f"{cluster.ready['volmgr']}/{point.name}", f"{options},credential={tmp_path}/own.pem"
+            assert cluster.run("mount", source, point, "-o", options).returncode == 0
+            mounts.callback(cluster.run, "umount", point)
+            point.chmod(0o777)
+            return Share(cluster, point)
+
+        yield mounted
+
+
+def lines_of(path):
+    return [json.loads(line) for line in path.read_text().split("\n")[:-1]] if path.exists() else []
+
+
+@pytest.mark.parametrize("options", ["defaults", "asyncdirs"])
+def test_the_feed_and_the_trash_name_the_user_or_the_key_of_each_change(cluster, share, options):
+    it = share("--change-feed", "on", "--trash", "1d", options=options)
+    it.shell("umask 0; mkdir d; for name in a b c s3; do echo ann > d/$name; done", 1001)
+    it.shell("echo bob >> d/a; mv d/b d/c; ln d/c d/e; truncate -s 1 d/e", 1002)
+    it.shell("rm d/a", 1002)
+    bucket = Bucket(cluster.with_key(f"key-{it.name}", "--buckets", it.name).client(), it.name)
+    bucket.delete_object(Key="d/s3")
+    start = "-".join(cluster.run("watch", it.name, "--once", text=True).stdout.split()[0].split("-")[:2])
+    printed = cluster.run("watch", f"{it.name}/d", "--json", "--once", "--cursor", f"{start}-0").stdout
+    changes = [line for line in map(json.loads, printed.splitlines()) if "path" in line]
+    seen = {(line["event"], line["path"], line["actor"]["uid"] or line["actor"]["s3_identity"]) for line in changes}
+    assert seen == {
+        ("create", "/d", 1001),
+        *[(event, f"/d/{name}", 1001) for event in ["create", "write"] for name in ["a", "b", "c", "s3"]],
+        ("write", "/d/a", 1002),
+        ("rename", "/d/c", 1002),
+        ("create", "/d/e", 1002),
+        next(key for key in [("write", "/d/c", 1002), ("write", "/d/e", 1002)] if key in seen),
+        ("delete", "/d/a", 1002),
+        ("delete", "/d/s3", f"key-{it.name}"),
+    }
+    assert changes[0]["actor"]["credential"] == it.name
+    assert changes[0]["actor"]["client"].startswith(f"{socket.gethostname()}:{it.point}")
+
+    trash = {entry["path"]: entry["actor"] for entry in cluster.ask("trash", "list", it.name)}
+    deleters = {path: actor["uid"] or actor["s3_identity"] for path, actor in trash.items()}
+    assert deleters == {"/d/a": 1002, "/d/c": 1002, "/d/s3": f"key-{it.name}"}
+    assert f"{it.name},uid=1002," in cluster.run("trash", "list", it.name, text=True).stdout
+
+
+def test_the_audit_trail_survives_its_sender_and_its_receiver_and_reports_gaps(cluster, share, receiver, tmp_path):
+    it = share("--change-feed", "on")
+
+    def send():
+        return cluster.start("audit-trail", it.name, "--to", receiver.url, "--cursor-file", tmp_path / "cursor")[0]
+
+    def has(path):
+        return any(line.get("path") == path for line in receiver.lines)
+
+    it.shell("touch before")
+    sender = send()
+    receiver.status = 503
+    it.shell("touch refused")
+    until(lambda: "sending the audit trail" in cluster.run("status", text=True).stdout)
+    assert "token=secret" not in cluster.run("status", text=True).stdout
+    sender.kill()
+    it.shell("touch stopped")
+    receiver.status = 200
+    send()
+    until(lambda: has("/stopped"))
+    for value in ["off", "on"]:
+        cluster.ask("volume", "set", it.name, "--change-feed", value)
+        it.shell(f"touch {value}")
+    until(lambda: has("/on"))
+    summary = [line.get("path") or line["reason"] for line in receiver.lines if line["event"] in ["create", "gap"]]
+    assert list(dict.fromkeys(summary)) == ["/before", "/refused", "/stopped", "unrecorded", "/on"]
+
+    file = tmp_path / "trail.jsonl"
+    cluster.start("audit-trail", it.name, "--to", file)
+    file.rename(tmp_path / "rotated")
+    it.shell("rm before", 1001)
+    [deletion] = until(lambda: [line for line in lines_of(file) if line["event"] == "delete"])
+    assert (deletion["volume"], deletion["path"], deletion["actor"]["uid"]) == (it.name, "/before", 1001)
+
+
+def test_a_gateway_logs_reads_and_refusals_without_secrets(cluster, bucket, tmp_path):
+    log = tmp_path / "access.jsonl"
+    gateway = cluster.serve("--access-log", log)
+    logged = Bucket(gateway.client(signature_version="s3v4"), bucket.name)
+    logged.put("名前", b"data")
+    url = logged.client.generate_presigned_url("get_object", {"Bucket": bucket.name, "Key": "名前"})
+    assert gateway.send("GET", url, signed=False).status == 200
+    assert gateway.send("GET", f"/{bucket.name}/a", signed=False).status == 403
+    with refused("NoSuchKey"):
+        logged.get("missing")
+    gateway.process.terminate()
+    gateway.process.wait()
+    start, *requests, stop = lines_of(log)
+    owner = requests[0]["identity"]
+    assert (start["event"], stop["event"], bool(owner)) == ("start", "stop", True)
+    assert [(it["identity"], it["operation"], it["key"], it["status"]) for it in requests] == [
+        (owner, "PutObject", "名前", 200),
+        (owner, "GetObject", "名前", 200),
+        ("", "GetObject", "a", 403),
+        (owner, "GetObject", "missing", 404),
+    ]
+    assert "Signature" not in log.read_text()
+
+
+@pytest.mark.parametrize("options", ["defaults", "asyncdirs"])
+def test_a_file_raises_its_event_when_it_is_complete(cluster, share, receiver, options):
+    it = share("--s3-events", "on", options=options)
+    it.shell("echo early > early.csv")
+    gateway = cluster.serve("--webhook", f"pipeline={receiver.url}")
+    bucket = Bucket(gateway.client(), it.name)
+    rule = {"QueueArn": "arn:holdfast:webhook:::pipeline", "Events": ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]}
+    rule["Filter"] = {"Key": {"FilterRules": [{"Name": "suffix", "Value": ".csv"}]}}
+    bucket.put_bucket_notification_configuration(NotificationConfiguration={"QueueConfigurations": [rule]})
+
+    def expect(*expected):
+        until(lambda: len(receiver.lines) >= len(expected))
+        records = [line["Records"][0] for line in receiver.lines]
+        found = [(it["eventName"], it["s3"]["object"]["key"], it["s3"]["object"]["size"]) for it in records]
+        receiver.lines.clear()
+        assert found == list(expected)
+        return records[0]
+
+    put, delete = "ObjectCreated:Put", "ObjectRemoved:Delete"
+    with (it.point / "slow.csv").open("wb", buffering=0) as slow:
+        slow.write(b"half")
+        it.shell(": >> early.csv; echo skipped > a.txt")
+        bucket.put("through-s3.csv", b"s3")
+        expect((put, "through-s3.csv", 2))
+        slow.write(b"whole")
+    record = expect((put, "slow.csv", 9))
+    assert f'"{record["s3"]["object"]["eTag"]}"' == bucket.head_object(Key="slow.csv")["ETag"]
+    assert record["userIdentity"]["principalId"] == it.name
+    it.shell("mkdir new; mv slow.csv new/b.csv")
+    expect((delete, "slow.csv", 0), (put, "new/b.csv", 9))
+    it.shell("mv new done")
+    expect((put, "done/b.csv", 9))
+    it.shell("rm -r done")
+    expect((delete, "done/b.csv", 0))
+    gateway.process.terminate()

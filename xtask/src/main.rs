@@ -91,6 +91,8 @@ enum Task {
     Backup(bench::Docs),
     /// Load one S3 gateway with 1,000 buckets and 10,000 connections
     S3Crowd(bench::Docs),
+    /// Measure the cost of S3 sessions and of an audit trail
+    Identities(bench::Docs),
     /// Compare `holdfast s3 import` with `mc mirror`
     S3Import {
         /// Number of objects
@@ -159,6 +161,7 @@ fn main() -> ExitCode {
         }
         Task::Backup(docs) => bench::become_bench("backup", Path::new("target"), &[], &docs),
         Task::S3Crowd(docs) => bench::become_bench("s3-crowd", Path::new("target"), &[], &docs),
+        Task::Identities(docs) => bench::become_bench("identities", Path::new("target"), &[], &docs),
         Task::S3Import { keys, kib, dir, docs } => {
             bench::become_bench("s3-import", &dir, &["--keys", &keys, "--kib", &kib], &docs)
         }

@@ -1,12 +1,21 @@
 //! Other programs: to install them, and to run them.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use anyhow::Context;
 
 /// Debian's Python, whatever else is on the path.
 pub(crate) const PYTHON: &str = "/usr/bin/python3";
+
+/// A child that is killed when it is dropped.
+pub(crate) struct Process(pub(crate) Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
+}
 
 /// Installs Debian's packages if one is missing.
 pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {

@@ -140,6 +140,11 @@ enum Command {
         #[command(flatten)]
         options: s3::import::Options,
     },
+    /// Measure the cost of S3 sessions and of an audit trail.
+    Identities {
+        #[command(flatten)]
+        place: Place,
+    },
     /// Count how work grows with stored data, up to a simulated petabyte.
     Scale {
         #[command(flatten)]
@@ -323,6 +328,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::Snapshots { place, options } => snapshots::run(&place.holdfast, &place.dir, &options, table),
         Command::S3Crowd { place, options } => s3::crowd::run(&place.holdfast, &place.dir, &options, table),
         Command::S3Import { place, options } => s3::import::run(&place.holdfast, &place.dir, &options, table),
+        Command::Identities { place } => s3::identities::run(&place.holdfast, &place.dir, table),
         Command::Scale { place, options } => scale::run(&place.holdfast, &place.dir, &options, table),
         Command::Backup { place, options } => backup::run(&place.holdfast, &place.dir, &options, table),
         Command::Storage { place, options } => storage::run(&place.holdfast, &place.dir, &options, table),

@@ -2,6 +2,7 @@
 
 pub(crate) mod client;
 pub(crate) mod crowd;
+pub(crate) mod identities;
 pub(crate) mod import;
 mod servers;
 

@@ -21,6 +21,15 @@ pub(crate) struct Endpoint {
     pub(crate) address: String,
     pub(crate) key: String,
     pub(crate) secret: String,
+    pub(crate) token: Option<String>,
+}
+
+impl Endpoint {
+    /// `created` is the answer of `holdfast s3 key create`.
+    pub(crate) fn of_key(address: String, created: &serde_json::Value) -> Result<Self> {
+        let field = |name: &str| created[name].as_str().map(str::to_owned).context("no access key");
+        Ok(Self { address, key: field("access_key_id")?, secret: field("secret_access_key")?, token: None })
+    }
 }
 
 pub(crate) struct Connection {
@@ -36,8 +45,8 @@ impl Connection {
         socket.set_nodelay(true)?;
         let (sender, connection) = http1::handshake(TokioIo::new(socket)).await?;
         tokio::spawn(connection);
-        let Endpoint { address, key, secret } = endpoint.clone();
-        let signer = Signer { id: key, secret, token: None, region: "us-east-1".to_owned() };
+        let Endpoint { address, key, secret, token } = endpoint.clone();
+        let signer = Signer { id: key, secret, token, region: "us-east-1".to_owned() };
         Ok(Self { address, signer, bucket: BUCKET.to_owned(), sender })
     }
 

@@ -1,9 +1,7 @@
 //! Many busy buckets and connections on one gateway. The run fails after any error, or if the gateway exceeds its memory budget.
 
 use std::cell::{Cell, RefCell};
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -12,9 +10,10 @@ use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_common::Random;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use serde_json::Value;
 
 use super::client::{Connection, Endpoint};
+use super::servers::start_gateway;
+use crate::command::Process;
 use crate::interrupt;
 use crate::systems::holdfast::Holdfast;
 use crate::table::Table;
@@ -42,35 +41,17 @@ pub(crate) struct Options {
     memory_mb: u64,
 }
 
-struct Gateway(Child);
-
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        drop((self.0.kill(), self.0.wait()));
-    }
-}
+struct Gateway(Process);
 
 impl Gateway {
-    fn start(binary: &Path, cluster: &Holdfast, memory_mb: u64) -> Result<(Self, Endpoint)> {
-        let created = cluster.ask(&["s3", "key", "create", "crowd", "--buckets", "crowd-*"])?;
-        let mut command = Command::new(binary);
-        command.args(["s3", "serve", "--json", "--listen", "127.0.0.1:0", "--volmgr", cluster.volmgr()]);
-        let mut gateway = Self(command.arg(format!("--memory={memory_mb}M")).stdout(Stdio::piped()).spawn()?);
-        let line = BufReader::new(gateway.0.stdout.as_mut().context("no pipe")?).lines().next();
-        let ready: Value = serde_json::from_str(&line.context("the gateway did not start")??)?;
-        let text = |value: &Value| value.as_str().map(str::to_owned).context("a field is missing");
-        let (key, secret) = (text(&created["access_key_id"])?, text(&created["secret_access_key"])?);
-        Ok((gateway, Endpoint { address: text(&ready["endpoint"])?.replace("http://", ""), key, secret }))
-    }
-
     fn peak_mib(&self) -> Result<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id()))?;
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.0.id()))?;
         let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
         Ok(kib.context("the gateway has ended")?.parse::<u64>()?.div_ceil(1024))
     }
 
     fn descriptors_count(&self) -> usize {
-        std::fs::read_dir(format!("/proc/{}/fd", self.0.id())).map_or(0, Iterator::count)
+        std::fs::read_dir(format!("/proc/{}/fd", self.0.0.id())).map_or(0, Iterator::count)
     }
 }
 
@@ -159,7 +140,8 @@ pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mu
     let (_, descriptors_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, descriptors_max, descriptors_max)?;
     let cluster = Holdfast::start(binary, directory, &[])?;
-    let (gateway, endpoint) = Gateway::start(binary, &cluster, options.memory_mb)?;
+    let (process, endpoint) = start_gateway(&cluster, "crowd-*", &[format!("--memory={}M", options.memory_mb)])?;
+    let gateway = Gateway(process);
     let load = Load {
         options,
         gateway: &gateway,

@@ -78,9 +78,7 @@ async fn run_inside(binary: &Path, mc: &Path, work: &Path, options: &Options) ->
 
     let cluster = Holdfast::start(binary, work, &["--separate-processes", "--s3", GATEWAY].map(str::to_owned))?;
     let created = cluster.ask(&["s3", "key", "create", "bench", "--buckets", "*"])?;
-    let [key, secret] =
-        ["access_key_id", "secret_access_key"].map(|it| created[it].as_str().unwrap_or_default().to_owned());
-    let target = Endpoint { address: GATEWAY.into(), key, secret };
+    let target = Endpoint::of_key(GATEWAY.into(), &created)?;
     Connection::open(&target).await?.with_bucket("mirrored").create_bucket().await?;
     let (mut import, mut mirror) = (Command::new(binary), Command::new(mc));
     import.args(["s3", "import", &format!("http://{}/bench", source.address), "--volmgr", cluster.volmgr()]);

@@ -1,6 +1,7 @@
 //! Starts the object stores. They end with the process namespace.
 
 use std::fs::File;
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -8,7 +9,7 @@ use anyhow::{Context as _, Result};
 use serde_json::json;
 
 use super::client::Endpoint;
-use crate::command::conda_program;
+use crate::command::{Process, conda_program};
 use crate::systems::holdfast::Holdfast;
 use crate::systems::peer::seaweed;
 
@@ -56,7 +57,8 @@ impl Store {
     }
 
     pub(super) fn start(self, binary: &Path, work: &Path) -> Result<Servers> {
-        let endpoint = Endpoint { address: format!("127.0.0.1:{PORT}"), key: KEY.into(), secret: KEY.into() };
+        let endpoint =
+            Endpoint { address: format!("127.0.0.1:{PORT}"), key: KEY.into(), secret: KEY.into(), token: None };
         match self {
             Self::Holdfast => return start_holdfast(binary, work),
             Self::Minio => {
@@ -88,11 +90,22 @@ impl Store {
 fn start_holdfast(binary: &Path, work: &Path) -> Result<Servers> {
     let cluster = Holdfast::start(binary, work, &["--separate-processes".to_owned()])?;
     let created = cluster.ask(&["s3", "key", "create", "bench", "--buckets", "bench"])?;
-    let field = |name: &str| created[name].as_str().map(str::to_owned).context("no access key");
     let gateway = |port: u16| {
         let address = format!("127.0.0.1:{port}");
         spawn(Command::new(binary).args(["s3", "serve", "--volmgr", cluster.volmgr(), "--listen", &address]), work)?;
-        anyhow::Ok(Endpoint { address, key: field("access_key_id")?, secret: field("secret_access_key")? })
+        Endpoint::of_key(address, &created)
     };
     Ok(Servers { writer: gateway(PORT)?, reader: gateway(PORT + 1)?, _cluster: Some(cluster) })
+}
+
+/// Starts a gateway on a free port, and creates a key for these buckets.
+pub(super) fn start_gateway(cluster: &Holdfast, buckets: &str, arguments: &[String]) -> Result<(Process, Endpoint)> {
+    let (created, mut command) =
+        (cluster.ask(&["s3", "key", "create", "bench", "--buckets", buckets])?, cluster.command());
+    command.args(["s3", "serve", "--json", "--listen", "127.0.0.1:0", "--volmgr", cluster.volmgr()]);
+    let mut gateway = Process(command.args(arguments).stdout(Stdio::piped()).spawn()?);
+    let line = BufReader::new(gateway.0.stdout.as_mut().context("no pipe")?).lines().next();
+    let ready: serde_json::Value = serde_json::from_str(&line.context("the gateway did not start")??)?;
+    let address = ready["endpoint"].as_str().context("no endpoint")?.replace("http://", "");
+    Ok((gateway, Endpoint::of_key(address, &created)?))
 }

@@ -6,7 +6,7 @@ mod nodes;
 use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,6 +15,7 @@ use holdfast_proto::control::{ChangeVolmgrsRequest, Cluster, Role, VolmgrPart};
 use tokio::runtime::Runtime;
 
 use super::report::{Context, Method, Row};
+use crate::command::Process;
 use crate::host::{processor_time, tail, wait_for};
 use crate::idle::resident_kib;
 use crate::interrupt;
@@ -23,15 +24,6 @@ use nodes::Nodes;
 /// With this many volumes the pages of heartbeats are full, so that their buffers count for the baseline.
 const BASELINE: u64 = 3_000;
 const TIMEOUT: Duration = Duration::from_secs(1800);
-
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
 
 /// Three volume managers, of which the first begins with the volumes.
 struct Trio<'a> {

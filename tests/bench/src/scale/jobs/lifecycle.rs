@@ -4,11 +4,12 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::command::Process;
 use crate::host::{tail, wait_for};
 use crate::interrupt;
 use crate::s3::client::{Connection, Endpoint};
@@ -22,16 +23,10 @@ const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filt
 const VISITS: &str = r#"holdfast_operation_duration_seconds_count{layer="s3",operation="lifecycle"} "#;
 
 struct Gateway {
-    process: Child,
+    process: Process,
     address: String,
     metrics: String,
     log: PathBuf,
-}
-
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        drop((self.process.kill(), self.process.wait()));
-    }
 }
 
 impl Gateway {
@@ -42,14 +37,14 @@ impl Gateway {
         let (mut command, log) = (holdfast.command(), holdfast.work().join(format!("gateway-{day}")));
         command.args(["s3", "serve", "--listen", &address, "--metrics", &metrics, "--volmgr", holdfast.volmgr()]);
         command.env("HOLDFAST_S3_DAY", day).env_remove("HOLDFAST_LOG").env_remove("HOLDFAST_LOG_DIR");
-        let process = command.stdout(Stdio::null()).stderr(File::create(&log)?).spawn()?;
+        let process = Process(command.stdout(Stdio::null()).stderr(File::create(&log)?).spawn()?);
         Ok(Self { process, address, metrics, log })
     }
 
     fn await_state(&mut self, what: &str, holds: impl Fn(&Self) -> Result<bool>) -> Result<()> {
         let waited = wait_for(what, TIMEOUT, || {
             interrupt::check()?;
-            ensure!(self.process.try_wait()?.is_none(), "the gateway has ended");
+            ensure!(self.process.0.try_wait()?.is_none(), "the gateway has ended");
             holds(self)
         });
         waited.with_context(|| tail(&self.log))
@@ -73,13 +68,11 @@ pub(super) fn measure(context: &Context, holdfast: &Holdfast) -> Result<Row> {
     (0..count).try_for_each(|number| File::create(holdfast.mount().join(format!("object-{number}"))).map(drop))?;
     File::open(holdfast.mount())?.sync_all()?;
     let created = holdfast.ask(&["s3", "key", "create", "jobs", "--buckets", "demo"])?;
-    let field = |name: &str| created[name].as_str().map(str::to_owned).context("no access key");
 
     // With so short a day, a slice has 256 objects.
     let mut first = Gateway::start(holdfast, "1s")?;
     first.await_state("listening", |it| Ok(TcpStream::connect(&it.address).is_ok()))?;
-    let endpoint =
-        Endpoint { address: first.address.clone(), key: field("access_key_id")?, secret: field("secret_access_key")? };
+    let endpoint = Endpoint::of_key(first.address.clone(), &created)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async { Connection::open(&endpoint).await?.with_bucket("demo").put_lifecycle(RULES).await })?;
     first.await_log(&format!("has visited {done_count} versions"))?;

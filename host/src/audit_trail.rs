@@ -4,13 +4,14 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::BoxFuture;
 use holdfast_common::Pauses;
 use holdfast_control::{Duties, Outcome, Periodic};
 use holdfast_outbound::Sink;
 use holdfast_process::identity::MountIdentity;
 use holdfast_proto::duties::Duty;
+use holdfast_proto::volume::ChangeKind;
 use holdfast_security::Keyring;
 use holdfast_volume::Sessions;
 use holdfast_volume::feed::{Cursor, Line, POLL_INTERVAL, Reader};
@@ -24,6 +25,8 @@ const AUDIT_TRAIL: Duty = Duty::new("audit_trail", "sending the audit trail").to
 const REMEDY: &str =
     "start the receiver, or correct 'holdfast audit-trail --to'; the volume keeps only its last 65,536 events";
 const RETRY_PAUSES: Pauses = Pauses::from_ms(500, 5_000);
+/// Gateways store their position here after each delivery of events.
+const DELIVERY: &str = ".s3/delivery";
 /// A batch takes no further page beyond this.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 
@@ -49,9 +52,10 @@ impl AuditTrail {
             (identity_of(&config), config.to.parse().map_err(|why| anyhow!("invalid destination: {why}"))?);
         let cursor_file = match (config.cursor_file, &sink) {
             (Some(file), _) => std::path::absolute(file)?,
-            (None, Sink::File(file)) => file.with_added_extension("cursor"),
-            (None, Sink::Webhook(_)) => bail!("a webhook needs a cursor file; see 'holdfast audit-trail --help'"),
+            (None, Sink::File(file)) if !file.starts_with("/dev/stdout") => file.with_added_extension("cursor"),
+            (None, _) => bail!("{sink} needs a cursor file; see 'holdfast audit-trail --help'"),
         };
+        ensure!(!matches!(&sink, Sink::File(file) if *file == cursor_file), "the cursor needs a file of its own");
         Ok(Self { volmgr, volume: config.volume, identity, sink, cursor_file })
     }
 
@@ -72,6 +76,10 @@ impl AuditTrail {
     }
 
     fn text_of(&self, (cursor, line): (Cursor, Line)) -> String {
+        if matches!(&line, Line::Change { change, .. } if change.kind() == ChangeKind::Attributes && change.path == DELIVERY)
+        {
+            return String::new();
+        }
         let mut value = line.json(cursor);
         value["volume"] = self.volume.clone().into();
         format!("{value}\n")

@@ -16,6 +16,7 @@ use crate::{identity, stdio};
 pub(crate) fn volmgr_address(told: Option<String>) -> String {
     told.or_else(config::volmgrs_of_environment)
         .or_else(config::volmgrs_of_host)
+        .or_else(holdfast_process::identity::volmgr_of_login)
         .unwrap_or_else(|| VOLMGR_DEFAULT.to_owned())
 }
 

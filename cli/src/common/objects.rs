@@ -9,7 +9,6 @@ use holdfast_common::InodeId;
 use holdfast_mirror::bucket::{count_overlong, outliers};
 use holdfast_proto::bucket::Role;
 use holdfast_volume::as_path;
-use serde_json::Value;
 
 use super::location::Location;
 use super::place::{Place, Sessions};
@@ -41,15 +40,6 @@ pub(crate) fn shown<'a>(role: &'a Role, path: &'a Path) -> Option<(&'a Path, &'s
         Role::Version(key) => Some((as_path(key.as_bytes()), " (older version)")),
         Role::Container(_) => None,
     }
-}
-
-/// Adds the key of an escaped object or an older version to a JSON object.
-pub(crate) fn with_key(mut object: Value, role: &Role) -> Value {
-    if let Role::Escaped(key) | Role::Version(key) = role {
-        object["key"] = key.as_str().into();
-        object["is_older_version"] = matches!(role, Role::Version(_)).into();
-    }
-    object
 }
 
 /// After a copy to a longer path.

@@ -11,6 +11,7 @@ use holdfast_admin::text::counted;
 use holdfast_proto::volume::Purge;
 use holdfast_proto::volume::manage::Change;
 use holdfast_volume::as_path;
+use holdfast_volume::feed::with_key;
 use holdfast_volume::trash::{Entry, Store, entries};
 use serde_json::{Value, json};
 
@@ -19,7 +20,7 @@ use crate::common::admin::{AdminArgs, cell, print};
 use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
-use crate::common::objects::{shown, with_key};
+use crate::common::objects::shown;
 use crate::common::output::{listing, show_actor, show_path, show_size, show_time_ns};
 use crate::common::own::{OwnPlace, suggest_mine};
 use crate::common::place::{Place, Sessions, with_sessions};

@@ -30,6 +30,15 @@ pub(crate) struct AuditTrailArgs {
 
 pub(crate) async fn run(AuditTrailArgs { at, mut config, admin }: AuditTrailArgs) -> Result<()> {
     let source = at.volume(&admin.volmgr(), Access::Inspect).await?;
+    // Any other failure may pass, and is retried.
+    let found = async {
+        crate::common::admin::connect(&source.volmgr).await?.volume(&source.volume).await.map_err(anyhow::Error::from)
+    };
+    if let Err(error) = found.await
+        && matches!(error.downcast_ref(), Some(holdfast_admin::Error::Volmgr(tonic::Code::NotFound, _)))
+    {
+        return Err(error);
+    }
     config.volume = source.volume;
     holdfast_host::service::run(&AuditTrail::new(config, source.volmgr)?, admin.json).await
 }

@@ -49,7 +49,13 @@ pub(crate) enum IamCommand {
     Show(Named),
     /// Delete a definition; the sessions and logins of a role or an issuer end, and their mounts lose unflushed writes
     #[command(alias = "remove")]
-    Delete(Named),
+    Delete {
+        #[command(flatten)]
+        named: Named,
+        /// Delete an issuer even if roles trust it
+        #[arg(long)]
+        force: bool,
+    },
     /// Import the policies that MinIO has exported
     #[cfg(feature = "s3")]
     Import {
@@ -136,8 +142,12 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<IamComma
             let definition = named.find(&admin).await?;
             print_one(&admin, &args, &definition, show::text_of(&definition)).await
         }
-        IamCommand::Delete(named) => {
+        IamCommand::Delete { named, force } => {
             let path = named.find(&admin).await?.path;
+            let trusts = |it: &Definition| it.trust.as_ref().is_some_and(|it| Kind::Issuer.path(&it.issuer) == path);
+            if let Some(role) = all(&admin).await?.into_iter().find(trusts).filter(|_| !force) {
+                anyhow::bail!("{} trusts this issuer; to end all its sessions and logins now, give --force", role.path);
+            }
             admin.undefine(&path).await?;
             print(
                 args.json,

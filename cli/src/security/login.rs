@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use hex::FromHex as _;
 use holdfast_admin::Admin;
+use holdfast_common::OrderedSet;
+use holdfast_host::config::volmgrs_of_environment;
 use holdfast_oidc::flows::{Flows, Tokens};
 use holdfast_process::logins::{self, state_file};
 use holdfast_proto::definitions::Kind;
@@ -26,7 +28,7 @@ Commands and mounts find the credential, and renew it for as long as the issuer 
 Examples:
   holdfast login staff --volmgr hf1.example.com --fingerprint 5f0c9a7e21d4b8366ac1e07d93f2584b1c6e8a0d47b35f92e6d18c04a7b9f3e5
   holdfast login staff
-  holdfast login builds --token-file /var/run/secrets/token --out /run/builds.pem";
+  holdfast login builds --token-file /var/run/secrets/token";
 /// More than any token that a cluster accepts.
 const TOKEN_FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -110,8 +112,8 @@ impl State {
 fn read_token(path: &Path) -> Result<String> {
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_string(&mut text));
-    read.with_context(|| format!("cannot read {}", path.display()))?;
-    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+    read.with_context(|| format!("cannot read {} as a token in UTF-8", path.display()))?;
+    Ok(holdfast_oidc::trimmed(&text).to_owned())
 }
 
 /// Serializes the changes of the logins in a directory: an issuer may end a login whose refresh token is used twice.
@@ -150,19 +152,29 @@ async fn renew(path: &Path) -> Result<Credential> {
     Ok(renewed)
 }
 
+/// The volume managers of the user's logins, if they are all for one cluster.
+fn only_volmgr() -> Option<String> {
+    let mut all = OrderedSet::from_iter(logins::all().iter().filter_map(|(path, _)| logins::volmgr_of(path)));
+    all.pop_first().filter(|_| all.is_empty())
+}
+
 async fn log_in(args: LoginArgs, role: String, path: &Path) -> Result<Credential> {
     let former = path.symlink_metadata().is_ok().then(|| anyhow::Ok((State::read(path)?, Credential::read(path)?)));
     let (former_state, former) = former.transpose()?.unzip();
-    let trust = args.fingerprint.map(Keyring::pinning).or_else(|| former.as_ref().map(Keyring::trusting));
+    let told = args.admin.volmgr.or(former_state.map(|it| it.volmgr));
+    let volmgr = volmgr_address(told.or_else(|| volmgrs_of_environment().or_else(only_volmgr)));
+    let of_cluster = logins::all().into_iter().filter(|(other, _)| logins::volmgr_of(other).as_ref() == Some(&volmgr));
+    let known = former.clone().or_else(|| of_cluster.map(|(_, it)| it).max_by_key(|it| it.claims().issued_s));
+    let trust = args.fingerprint.map(Keyring::pinning).or_else(|| known.as_ref().map(Keyring::trusting));
     let trust = trust.with_context(|| {
         format!("the first login needs --fingerprint; an administrator gets it from 'holdfast iam show role {role}'")
     })?;
-    if args.out.is_none() {
-        DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
+    if let Some(directory) = path.parent().filter(|_| args.out.is_none()) {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        created.with_context(|| format!("cannot create {}; name a file with --out", directory.display()))?;
     }
     // A path that cannot be written is refused before the user is asked.
     Output::replacing(path.to_owned())?;
-    let volmgr = volmgr_address(args.admin.volmgr.or(former_state.map(|it| it.volmgr)));
     let token_file = args.token_file.map(std::path::absolute).transpose()?;
     let mut state = State { volmgr, role, issuer: String::new(), refresh_token: None, token_file };
     let issuer = state.connect(&trust).await?.describe_login(&state.role).await?;
@@ -222,13 +234,13 @@ pub(crate) async fn run(args: LoginArgs) -> Result<()> {
     };
     let claims = credential.claims();
     let (kind, scope, expires) = (claims.kind(), claims.scope(), show_time(claims.expires_s));
-    let mut text =
-        format!("logged in as '{}': {kind} ({scope}) until {expires}, and renewed while in use\n", claims.name);
+    let state = State::read(&path)?;
+    let renewal =
+        if state.refresh_token.is_some() || state.token_file.is_some() { ", and renewed while in use" } else { "" };
+    let mut text = format!("logged in as '{}': {kind} ({scope}) until {expires}{renewal}\n", claims.name);
     if let Some(client) = claims.client() {
-        let (source, option) = (
-            format!("{}/{}", State::read(&path)?.volmgr, client.volume_name),
-            format!("credential={}", path.display()),
-        );
+        let (source, option) =
+            (format!("{}/{}", state.volmgr, client.volume_name), format!("credential={}", path.display()));
         text +=
             &format!("to mount it: holdfast mount {} DIRECTORY -o {}", shell_quoted(&source), shell_quoted(&option));
     }

@@ -100,7 +100,8 @@ impl Adapter {
         let (subject, requester) = (Some(Subject::OwnSummary(true)), restore.requester.clone());
         self.file_system.report(Query { subject, requester, ..Query::default() }).await.map_err(errno)?;
         let (parent, name) = (InodeId(restore.parent), restore.name.clone());
-        self.file_system.manage(Change::Restore(restore)).await.map_err(errno)?;
+        let acting = self.file_system.acting_as(restore.requester.as_ref().map(|it| it.uid));
+        acting.manage(Change::Restore(restore)).await.map_err(errno)?;
         // The kernel knows nothing of the change. The notification fails if it has not cached the name.
         let _ = self.caches.pages.notify(Notification::Entry(self.caches.node(parent), name.clone())).await;
         let restored = self.file_system.lookup(parent, &name).await.map(|it| it.inode);

@@ -33,6 +33,9 @@ pub(crate) struct Access {
     pub(crate) version: Option<String>,
     /// The object that a copy reads.
     pub(crate) source: Option<String>,
+    /// The objects that a DeleteObjects names, with their versions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) objects: Vec<(String, Option<String>)>,
 }
 
 impl Access {
@@ -44,6 +47,7 @@ impl Access {
             key: request.s3_path().get_object_key().map(str::to_owned),
             version: parameter(request.uri(), "versionId"),
             source: header(request.headers(), "x-amz-copy-source").map(str::to_owned),
+            objects: Vec::new(),
         }
     }
 }

@@ -70,6 +70,7 @@ struct Context<'a> {
     headers: HeaderMap,
     trailers: Option<Trailers>,
     delivery: Option<Delivery>,
+    access: Option<Slot<Access>>,
     /// Added to the response.
     reply_headers: Mutex<HeaderMap>,
 }
@@ -117,7 +118,8 @@ macro_rules! operations {
                 let _measuring = Stopwatch::start(Layer::S3, stringify!($method));
                 let admitted = request.extensions.remove().ok_or_else(|| s3_error!(AccessDenied))?;
                 let (headers, trailers, delivery) = (request.headers, request.extensions.remove(), request.extensions.remove());
-                let context = Context { gateway: &self.0, admitted, uri: request.uri, headers, trailers, delivery, reply_headers: Mutex::default() };
+                let (uri, access) = (request.uri, request.extensions.remove());
+                let context = Context { gateway: &self.0, admitted, uri, headers, trailers, delivery, access, reply_headers: Mutex::default() };
                 let output = Box::pin($module::$handler(&context $(, request.$field)?)).await?;
                 Ok(S3Response::with_headers(output, context.into_reply_headers()))
             }
@@ -214,7 +216,7 @@ impl S3Access for Api {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let address = request.extensions_mut().get::<SocketAddr>().expect("the server sets it").ip();
         let identity: Identity = request.extensions_mut().remove().expect("the server sets it");
-        let slot = request.extensions_mut().remove::<Slot<Access>>();
+        let slot = request.extensions_mut().get::<Slot<Access>>().cloned();
         let (gateway, operation, uri) = (&self.0, request.s3_op().name(), request.uri());
         slot.iter().for_each(|slot| slot.put(Access::of(request, &identity.principal)));
         let action =

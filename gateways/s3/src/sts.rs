@@ -188,9 +188,8 @@ async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters) -> R
         Ok((Arc::clone(directory), trust, issuer))
     };
     let (directory, trust, definition) = gateway.keys.find(trusting).await?;
-    // A token file ends with a newline.
-    let claims =
-        gateway.issuers.verify(&definition, parameters.get("WebIdentityToken").trim(), &trust.audiences).await?;
+    let token = holdfast_oidc::trimmed(parameters.get("WebIdentityToken"));
+    let claims = gateway.issuers.verify(&definition, token, &trust.audiences).await?;
     let issuer = definition.issuer.unwrap_or_default();
     if !claims.is_trusted_by(&trust) {
         tracing::info!(role, subject = ?claims.subject, "a role does not trust the subject or groups of a token");

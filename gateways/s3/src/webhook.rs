@@ -15,12 +15,15 @@ pub(crate) fn message(bucket: &str, rule: &str, event: &Event, object: &ObjectEv
         "versionId": Some(&object.version).filter(|id| !id.is_empty()),
         "sequencer": format!("{:016X}", event.sequence),
     });
-    let bucket = json!({ "name": bucket, "arn": format!("arn:aws:s3:::{bucket}") });
+    let bucket = json!({ "name": bucket, "arn": format!("arn:aws:s3:::{bucket}"), "ownerIdentity": { "principalId": "holdfast" } });
     let record = json!({
         "eventVersion": "2.1",
         "eventSource": "holdfast:s3",
         "eventTime": humantime::format_rfc3339_millis(time).to_string(),
         "eventName": object.name,
+        "awsRegion": "",
+        "requestParameters": { "sourceIPAddress": "" },
+        "responseElements": {},
         "userIdentity": { "principalId": object.principal },
         "s3": { "s3SchemaVersion": "1.0", "configurationId": rule, "bucket": bucket, "object": described },
     });

@@ -27,8 +27,9 @@ use holdfast_metrics::serial::Mutex;
 use holdfast_proto::control::{ShowVolumeRequest, Volume, VolumeState};
 use holdfast_proto::meta::{Reason, SessionKind};
 use holdfast_proto::security::ClientGrant;
-use std::sync::Arc;
+use holdfast_security::Keyring;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -151,6 +152,18 @@ fn may_mount(volume: &Volume) -> Result<(), Error> {
     Err(Error::Mount(format!("volume {} {why}", volume.name)))
 }
 
+/// Makes writes and closes wait for their data while the credential is about to expire. Ends after the mount.
+async fn watch_expiry(keyring: Keyring, shell: Weak<Shell>) {
+    const MARGIN_S: i64 = 4;
+    loop {
+        let left_s = keyring.claims().map_or(i64::MAX, |it| it.expires_s - holdfast_security::now_s() - MARGIN_S);
+        let Some(()) = shell.upgrade().map(|it| it.with(|core, _| core.rules.is_expiring = left_s <= 0)) else {
+            return;
+        };
+        tokio::time::sleep(std::time::Duration::from_secs(left_s.clamp(1, 10).unsigned_abs())).await;
+    }
+}
+
 impl Mounted {
     pub(crate) async fn new(config: MountConfig, options: &Options) -> Result<Arc<Self>, Error> {
         let volmgrs: Volmgrs = config.volmgr.parse().map_err(|error: BadAddress| Error::Mount(error.to_string()))?;
@@ -185,8 +198,10 @@ impl Mounted {
             encryption,
             following,
         };
-        Self::over(config, options, &volume, Arc::new(network), Arc::new(TokioRuntime::on_boot_clock()), identification)
-            .await
+        let runtime = Arc::new(TokioRuntime::on_boot_clock());
+        let mounted = Self::over(config, options, &volume, Arc::new(network), runtime, identification).await?;
+        tokio::spawn(watch_expiry(keyring, Arc::downgrade(&mounted.shell)));
+        Ok(mounted)
     }
 
     /// Mounts a volume that is known over a network that stands.

@@ -33,3 +33,9 @@ pub enum Error {
     #[error("the issuer's response is not valid OAuth 2.0")]
     Malformed,
 }
+
+/// The token in the text of a file, which may have a byte order mark and a line ending.
+#[must_use]
+pub fn trimmed(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim()
+}

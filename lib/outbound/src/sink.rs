@@ -58,6 +58,9 @@ impl FromStr for Sink {
         if text.contains("://") {
             return text.parse().map(Self::Webhook);
         }
+        if text == "-" || text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
+            return Err("expected a file such as /dev/stdout, or a URL that begins with http:// or https://");
+        }
         std::path::absolute(text).map(Self::File).map_err(|_| "expected a file, or an http or https URL")
     }
 }
@@ -73,6 +76,9 @@ impl std::fmt::Display for Sink {
 
 fn append(path: &Path, lines: &str) -> io::Result<()> {
     let mut file = File::options().read(true).append(true).create(true).mode(0o600).open(path)?;
+    if !file.metadata()?.is_file() {
+        return file.write_all(lines.as_bytes());
+    }
     let (size_bytes, mut last) = (file.metadata()?.len(), [b'\n']);
     file.read_at(&mut last, size_bytes.saturating_sub(1))?;
     // A crash or a full disk may have left a part of a line.

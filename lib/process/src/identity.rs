@@ -59,6 +59,11 @@ fn admin_file() -> Option<PathBuf> {
     named().or_else(admin_login).or_else(installed_admin_file)
 }
 
+/// The volume managers of the login that commands present, if they present one.
+pub fn volmgr_of_login() -> Option<String> {
+    logins::volmgr_of(&named().or_else(admin_login)?)
+}
+
 /// The admin credential of services, or where it will be once the cluster is secured. They use a login only if it is named.
 pub fn expected_admin_file() -> PathBuf {
     let expected = || Some(VOLMGR_DIR.get()?()?.join(ADMIN_FILE));

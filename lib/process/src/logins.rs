@@ -30,6 +30,12 @@ pub fn state_file(credential: &Path) -> PathBuf {
     credential.with_added_extension("login")
 }
 
+/// The volume managers that have issued a login.
+pub fn volmgr_of(credential: &Path) -> Option<String> {
+    let state: serde_json::Value = serde_json::from_slice(&std::fs::read(state_file(credential)).ok()?).ok()?;
+    state["volmgr"].as_str().map(str::to_owned)
+}
+
 /// The user's logins, in the order of their paths.
 pub fn all() -> Vec<(PathBuf, Credential)> {
     let entries = directory().and_then(|it| it.read_dir().ok()).into_iter().flatten().flatten();
@@ -53,6 +59,10 @@ fn renew_if_due(path: &Path, last_error: &mut String) -> Duration {
     if now_s() < claims.issued_s.min(file.mtime()).saturating_add_unsigned(claims.lifetime_s() / 2) {
         return CHECK_INTERVAL;
     }
+    // Only a new login helps, which has another name.
+    if last_error.contains(&format!("'{}', or it was revoked", claims.name)) {
+        return CHECK_INTERVAL;
+    }
     let error = renew(path).err().map(|it| it.to_string()).unwrap_or_default();
     if !error.is_empty() && error != *last_error {
         tracing::warn!(
@@ -68,6 +78,8 @@ fn renew_if_due(path: &Path, last_error: &mut String) -> Duration {
 fn renew(path: &Path) -> Result<()> {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("holdfast").args(["login", "--renew", "--out"]).arg(path).stdin(Stdio::null()).process_group(0);
+    // The owner may be unable to write to this process's log directory.
+    command.env_remove("HOLDFAST_LOG_DIR");
     if let (true, owner) = (nix::unistd::geteuid().is_root(), state_file(path).symlink_metadata()?) {
         command.uid(owner.uid()).gid(owner.gid());
     }

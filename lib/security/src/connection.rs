@@ -188,7 +188,7 @@ impl Keyring {
         })?);
         let verified = Verified::new(chain_of(&stream), trust).map_err(|denied| match denied {
             _ if denied == Denied::foreign() => Denied(format!(
-                "the server at {address} has an unknown CA: the credential or token belongs to another cluster, or predates a CA rotation"
+                "the server at {address} has an unknown CA: the credential, token or fingerprint belongs to another cluster, or predates a CA rotation"
             )),
             Denied(reason) => Denied(format!("the server at {address} is not trusted: its {reason}")),
         })?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_client::FileSystem;
+use holdfast_proto::bucket::Role;
 use holdfast_proto::meta::Event;
 use holdfast_proto::volume::{Actor, Change, ChangeKind};
 use serde_json::{Value, json};
@@ -58,6 +59,16 @@ pub fn actor_json(Actor { credential, client, uid, principal }: &Actor) -> Value
     json!({ "credential": credential, "client": client, "uid": uid, "s3_identity": identity })
 }
 
+/// Adds the key of an escaped object or an older version to a JSON object.
+#[must_use]
+pub fn with_key(mut object: Value, role: &Role) -> Value {
+    if let Role::Escaped(key) | Role::Version(key) = role {
+        object["key"] = key.as_str().into();
+        object["is_older_version"] = matches!(role, Role::Version(_)).into();
+    }
+    object
+}
+
 impl Line {
     /// The value of `event`.
     #[must_use]
@@ -79,7 +90,8 @@ impl Line {
                 let (inode, is_directory, actor) =
                     (change.inode, change.is_directory, actor.as_deref().map(actor_json));
                 let value = json!({ "time_ns": time_ns, "inode": inode, "is_directory": is_directory, "actor": actor });
-                let value = with_path(value, "path", as_path(&change.path));
+                let value =
+                    with_key(with_path(value, "path", as_path(&change.path)), &Role::of(&change.path, is_directory));
                 if change.kind() == ChangeKind::Rename {
                     with_path(value, "old_path", as_path(&change.old_path))
                 } else {

@@ -8,11 +8,12 @@ use holdfast_backup::Listed;
 use holdfast_proto::bucket::Role;
 use holdfast_proto::meta::Kind;
 use holdfast_volume::as_path;
+use holdfast_volume::feed::with_key;
 use serde_json::json;
 
 use super::input::{InputArgs, archived};
 use crate::common::admin::print_all;
-use crate::common::objects::{shown, with_key};
+use crate::common::objects::shown;
 use crate::common::output::{listing, show_path, show_size, show_time_ns, with_path};
 
 const LIST_HELP: &str = "\

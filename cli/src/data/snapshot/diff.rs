@@ -9,9 +9,10 @@ use holdfast_mirror::{Change, Node};
 use holdfast_proto::bucket::Role;
 use holdfast_proto::snapshots::live;
 use holdfast_volume::as_path;
+use holdfast_volume::feed::with_key;
 use serde_json::json;
 
-use crate::common::objects::{shown, with_key};
+use crate::common::objects::shown;
 use crate::common::output::{show_path, with_path};
 use crate::common::place::{Place, Sessions};
 use crate::common::version::Named;

@@ -125,7 +125,10 @@ impl RoleArgs {
     async fn definition(mut self, admin: &Admin, args: &AdminArgs, volume: Option<String>) -> Result<Definition> {
         if let (Some(name), []) = (&self.issuer, &self.audiences[..]) {
             let issuer = all(admin).await?.into_iter().find(|it| it.path == Kind::Issuer.path(name));
-            self.audiences.extend(issuer.and_then(|it| Some(it.issuer?.client?.id)));
+            let issuer = issuer.ok_or_else(|| {
+                anyhow::anyhow!("issuer/{} does not exist; see 'holdfast iam list'", name.escape_debug())
+            })?;
+            self.audiences.extend(issuer.issuer.and_then(|it| Some(it.client?.id)));
         }
         let grant = self.grant.resolve(admin, args, volume).await?;
         let credential = grant.map(|grant| Box::new(Claims { grant: Some(grant), ..Claims::default() }));

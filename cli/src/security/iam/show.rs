@@ -42,7 +42,13 @@ fn settings(it: &Definition) -> String {
     let url = it.issuer.iter().map(|issuer| shell_quoted(&issuer.url));
     let buckets = (!it.buckets.is_empty()).then(|| format!("buckets: {}", it.buckets.join(" ")));
     let credential = it.credential.iter().map(|it| format!("credential: {} ({})", it.kind(), it.scope()));
-    url.chain(options(it).into_iter().flat_map(option)).chain(buckets).chain(credential).collect::<Vec<_>>().join(" ")
+    let own_ca = it.issuer.iter().filter(|it| !it.authorities.is_empty()).map(|_| "(with --ca-file)".to_owned());
+    url.chain(own_ca)
+        .chain(options(it).into_iter().flat_map(option))
+        .chain(buckets)
+        .chain(credential)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 pub(super) fn row(it: &Definition) -> Vec<String> {

@@ -8,6 +8,7 @@ use s3s::{dto, s3_error};
 
 use super::{Context, lock_headers, metadata, read};
 use crate::access::{Caller, for_version};
+use crate::access_log::Access;
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
 use crate::guard::header;
@@ -192,6 +193,10 @@ pub(super) async fn delete(context: &Context<'_>, input: dto::DeleteObjectInput)
 pub(super) async fn delete_many(context: &Context<'_>) -> Result<dto::DeleteObjectsOutput> {
     let dto::Delete { objects, quiet } = context.take_document()?;
     require!((1..=DELETED_MAX).contains(&objects.len()), MalformedXML, "A request can delete 1 to 1,000 objects.");
+    if let Some(slot) = &context.access {
+        let objects = objects.iter().map(|it| (it.key.clone(), it.version_id.clone())).collect();
+        slot.put(Access { objects, ..slot.take().unwrap_or_default() });
+    }
     let deletions = stream::iter(objects).map(|mut it: dto::ObjectIdentifier| async move {
         // minio-js sends an empty element for an object without a version.
         it.version_id = it.version_id.filter(|id| !id.is_empty());

@@ -91,7 +91,10 @@ impl Front {
             _ => {}
         }
         if let Some((log, access)) = logged {
-            log.record((&id, peer), (&method, &uri), response.status(), access.take().unwrap_or_default());
+            let mut access = access.take().unwrap_or_default();
+            access.version =
+                access.version.or_else(|| guard::header(response.headers(), "x-amz-version-id").map(str::to_owned));
+            log.record((&id, peer), (&method, &uri), response.status(), access);
         }
         tracing::debug!(%id, %peer, %method, path = uri.path(), status = response.status().as_u16(), "S3 request");
         response

@@ -44,6 +44,10 @@ pub(crate) struct OpenFile {
     pub(crate) uid: Option<u32>,
     /// The version of the content that it found, unless the file was empty.
     first_version: Option<u64>,
+    /// Its last write was refused, so the file is probably incomplete.
+    pub(crate) is_cut_short: bool,
+    /// It no longer counts as a writer of its file.
+    is_closing: bool,
 }
 
 /// Most closed files that are kept for an unreported lost write, at about 500 bytes each.

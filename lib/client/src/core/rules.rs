@@ -26,6 +26,8 @@ pub(crate) struct VolumeRules {
     is_host_stopping: bool,
     /// The host is shutting down, and its programs may still write.
     is_leaving: bool,
+    /// The mount's credential ends within seconds, or has ended.
+    pub(crate) is_expiring: bool,
 }
 
 impl VolumeRules {
@@ -41,7 +43,12 @@ impl VolumeRules {
     /// Whether the volume's mode is certain to allow this change later.
     pub(super) fn may_defer(&self, change: &Op) -> bool {
         let adds = matches!(change, Op::Create(_) | Op::SetAttr(SetAttr { size_bytes: None, .. }));
-        self.current.mode() <= if adds { Mode::AppendOnly } else { Mode::ReadWrite } && !self.current.expects_outage
+        self.current.mode() <= if adds { Mode::AppendOnly } else { Mode::ReadWrite } && !self.may_lose_access()
+    }
+
+    /// Whether the servers are about to stop, or the credential to expire.
+    pub(super) fn may_lose_access(&self) -> bool {
+        self.current.expects_outage || self.is_expiring
     }
 
     pub(crate) fn current(&self) -> Rules {

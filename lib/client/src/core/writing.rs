@@ -40,6 +40,7 @@ impl Core {
         let PendingWrite { handle, at, data, mtime_ns, kill_suid_sgid, payer, charge_bytes, target, .. } = write;
         let charge_bytes = if self.admission.quotas.of(&payer).is_limited() { charge_bytes } else { 0 };
         let (length, now) = (data.len(), self.now);
+        self.files.file(handle)?.is_cut_short = false;
         let (file, inode) = self.files.opened(handle)?;
         let (id, sync, uid, losses_count) = (inode.id, file.mode.sync, file.uid, inode.losses_count);
         let inode = self.files.get(id).expect("a handle keeps its inode");
@@ -114,7 +115,9 @@ impl Core {
         let start = inode.offset_of(at).0;
         // Only the holder of the last range knows where the file ends.
         let end = if matches!(at, WriteAt::End { .. }) { u64::MAX } else { start.saturating_add(length_bytes as u64) };
-        if self.cache.may_hold_back(inode.id) && !inode.is_appending() {
+        if self.rules.is_expiring {
+            Buffering::Through
+        } else if self.cache.may_hold_back(inode.id) && !inode.is_appending() {
             Buffering::Exclusive
         } else if self.cache.may_hold_range(inode.id, ByteRange { start, end })
             && inode.is_all_in_range()

@@ -23,7 +23,7 @@ impl FileSystem {
     pub(super) async fn announce_close(&self, handle: FileHandle) -> Result<(), Error> {
         let inode = self.open_file(handle)?.1.inode;
         self.run(Call::Commit(inode)).await?;
-        if self.mounted.shell.with(|core, _| core.files.has_new_content(handle)) {
+        if self.mounted.shell.with(|core, _| core.files.finish_writing(handle)) {
             self.mutate(mutation::Op::Commit(Commit { closed: vec![inode.0], ..Commit::default() })).await?;
         }
         Ok(())

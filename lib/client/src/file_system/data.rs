@@ -197,15 +197,18 @@ impl FileSystem {
         self.mounted.count_transfer(data.len() as u64);
         let mut attempts_count = 1;
         let answer = loop {
-            match self.run(Call::Write { handle, at, data: data.clone(), mtime_ns, kill_suid_sgid }).await? {
-                Answer::Undercharged if attempts_count < WRITE_ATTEMPTS_MAX => attempts_count += 1,
+            match self.run(Call::Write { handle, at, data: data.clone(), mtime_ns, kill_suid_sgid }).await {
+                Ok(Answer::Undercharged) if attempts_count < WRITE_ATTEMPTS_MAX => attempts_count += 1,
+                Ok(Answer::Undercharged) => break Err(Error::Quota),
                 answer => break answer,
             }
         };
         match answer {
-            Answer::Undercharged => Err(Error::Quota),
-            Answer::Told(_, error) => Err(error),
-            Answer::WrittenThrough => {
+            Err(error) | Ok(Answer::Told(_, error)) => {
+                self.mounted.shell.with(|core, _| _ = core.files.file(handle).map(|file| file.is_cut_short = true));
+                Err(error)
+            }
+            Ok(Answer::WrittenThrough) => {
                 let (mode, Attributes { inode, .. }) = self.open_file(handle)?;
                 if mode.append && matches!(at, WriteAt::End { .. }) {
                     // It has landed where the kernel does not expect it.

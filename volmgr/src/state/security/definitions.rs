@@ -2,7 +2,7 @@
 
 use holdfast_common::{OrderedMap, OrderedSet};
 use holdfast_proto::definitions::Kind;
-use holdfast_proto::security::Definition;
+use holdfast_proto::security::{Definition, RoleTrust};
 use prost::Message as _;
 
 use crate::state::refusal::SecurityRefusal as Refusal;
@@ -14,6 +14,20 @@ const MIB_MAX: usize = 2;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Definitions(OrderedMap<String, Definition>);
+
+/// Whether a trust admits everyone whom an earlier one did. An empty list of subjects or token groups is no condition.
+fn admits_all_of(new: Option<&RoleTrust>, former: Option<&RoleTrust>) -> bool {
+    let Some((new, former)) = new.zip(former) else { return new == former };
+    let has_all = |new: &[String], former: &[String]| former.iter().all(|it| new.contains(it));
+    let is_wider = |new: &[String], former: &[String]| new.is_empty() || (!former.is_empty() && has_all(new, former));
+    let admits_tokens = new.issuer == former.issuer
+        && has_all(&new.audiences, &former.audiences)
+        && is_wider(&new.subjects, &former.subjects)
+        && is_wider(&new.token_groups, &former.token_groups);
+    has_all(&new.keys, &former.keys)
+        && has_all(&new.groups, &former.groups)
+        && (former.issuer.is_empty() || admits_tokens)
+}
 
 impl Definitions {
     pub(super) fn restore(all: Vec<Definition>) -> Self {
@@ -56,12 +70,12 @@ impl Definitions {
         if others().chain([&new]).map(Definition::encoded_len).sum::<usize>() > MIB_MAX << 20 {
             return Err(Refusal::TooMany("MiB of policies and roles", MIB_MAX));
         }
-        // Sessions outlast a change of their policies, but not of who may have them.
+        // Sessions outlast a change of their policies, but not a change that may exclude their holders.
         let source =
             |it: &Definition| it.issuer.as_ref().map(|issuer| [&issuer.url, &issuer.subject_claim].map(String::clone));
-        if let Some(former) =
-            self.get(&new.path).filter(|it| !it.is_lost && it.trust == new.trust && source(it) == source(&new))
-        {
+        if let Some(former) = self.get(&new.path).filter(|it| {
+            !it.is_lost && admits_all_of(new.trust.as_ref(), it.trust.as_ref()) && source(it) == source(&new)
+        }) {
             new.secret = former.secret.clone();
         }
         self.0.insert(new.path.clone(), new);
@@ -141,6 +155,16 @@ mod tests {
             all.get("role/r").unwrap().secret[0]
         });
         assert_eq!(secrets, [1, 1, 3]);
+    }
+
+    #[test]
+    fn a_trust_that_only_admits_more_tokens_keeps_the_sessions() {
+        let trust = |lists: [&str; 2]| {
+            let [subjects, token_groups] = lists.map(|it| it.chars().map(String::from).collect());
+            RoleTrust { issuer: "sso".into(), subjects, token_groups, ..RoleTrust::default() }
+        };
+        let keeps = |new| admits_all_of(Some(&trust(new)), Some(&trust(["a", ""])));
+        assert_eq!([["ab", ""], ["b", ""], ["a", "g"], ["", "g"]].map(keeps), [true, false, false, false]);
     }
 
     #[test]

@@ -35,11 +35,22 @@ impl Files {
         Ok((mode, self.inode(inode).ok_or(Error::BadHandle)?.attributes()))
     }
 
-    /// Whether a flushed file has changed since this handle was opened, and has lost no write.
-    pub(crate) fn has_new_content(&mut self, handle: FileHandle) -> bool {
-        self.opened(handle).is_ok_and(|(file, inode)| {
-            file.error.is_none() && file.first_version != Some(inode.attributes().data_version)
-        })
+    /// Ends the writing through a handle of a flushed file. Returns whether the file has changed since the handle was opened, and is
+    /// complete. While it has other writers, the last of them reports the change.
+    pub(crate) fn finish_writing(&mut self, handle: FileHandle) -> bool {
+        let Ok((file, inode)) = self.opened(handle) else { return false };
+        let is_whole = file.error.is_none() && !file.is_cut_short;
+        let (is_new, handles) = (file.first_version != Some(inode.attributes().data_version), inode.handles.clone());
+        self.file(handle).into_iter().for_each(|file| file.is_closing = true);
+        let mut is_last = true;
+        for other in handles {
+            if let Some(writer) = self.handles.get_mut(&other).filter(|it| it.mode.write && !it.is_closing) {
+                writer.first_version.take_if(|_| is_new);
+                writer.is_cut_short |= !is_whole;
+                is_last = false;
+            }
+        }
+        is_new && is_whole && is_last
     }
 
     /// A bad handle is left for the reads to report.

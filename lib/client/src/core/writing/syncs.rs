@@ -91,7 +91,7 @@ impl Core {
     pub(in crate::core) fn outlasts_close(&self, id: InodeId) -> bool {
         let used_bytes = self.admission.memory.used_bytes();
         self.cache.may_hold_back(id)
-            && !self.rules.expects_outage()
+            && !self.rules.may_lose_access()
             && self.session.lease_left(self.now) > Some(SESSION_LEFT_MIN)
             && used_bytes <= HELD_BACK_BYTES_MAX
             && self.admission.cover.covers((used_bytes + HELD_BACK_BYTES_MAX) as u64, self.now)

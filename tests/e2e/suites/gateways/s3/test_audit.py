@@ -148,6 +148,17 @@ def test_the_audit_trail_survives_its_sender_and_its_receiver_and_reports_gaps(c
     assert (deletion["volume"], deletion["path"], deletion["actor"]["uid"]) == (it.name, "/before", 1001)
 
 
+def test_a_sender_refuses_mistyped_arguments(cluster, tmp_path):
+    file = tmp_path / "trail"
+    for words, message in [
+        (["missing", "--to", file], "missing"),
+        (["demo", "--to", "-"], "/dev/stdout"),
+        (["demo", "--to", "localhost:8080"], "http://"),
+        (["demo", "--to", file, "--cursor-file", file], "a file of its own"),
+    ]:
+        assert message in cluster.run("audit-trail", *words, text=True).stderr
+
+
 def test_a_gateway_logs_reads_and_refusals_without_secrets(cluster, bucket, tmp_path):
     log = tmp_path / "access.jsonl"
     gateway = cluster.serve("--access-log", log)
@@ -158,6 +169,7 @@ def test_a_gateway_logs_reads_and_refusals_without_secrets(cluster, bucket, tmp_
     assert gateway.send("GET", f"/{bucket.name}/a", signed=False).status == 403
     with refused("NoSuchKey"):
         logged.get("missing")
+    logged.delete_objects(Delete={"Objects": [{"Key": "名前"}]})
     gateway.process.terminate()
     gateway.process.wait()
     start, *requests, stop = lines_of(log)
@@ -168,7 +180,9 @@ def test_a_gateway_logs_reads_and_refusals_without_secrets(cluster, bucket, tmp_
         (owner, "GetObject", "名前", 200),
         ("", "GetObject", "a", 403),
         (owner, "GetObject", "missing", 404),
+        (owner, "DeleteObjects", None, 200),
     ]
+    assert requests[-1]["objects"] == [["名前", None]]
     assert "Signature" not in log.read_text()
 
 
@@ -193,13 +207,16 @@ def test_a_file_raises_its_event_when_it_is_complete(cluster, share, receiver, o
     put, delete = "ObjectCreated:Put", "ObjectRemoved:Delete"
     with (it.point / "slow.csv").open("wb", buffering=0) as slow:
         slow.write(b"half")
-        it.shell(": >> early.csv; echo skipped > a.txt")
+        it.shell(": >> early.csv; touch slow.csv; echo skipped > a.txt")
         bucket.put("through-s3.csv", b"s3")
         expect((put, "through-s3.csv", 2))
         slow.write(b"whole")
     record = expect((put, "slow.csv", 9))
     assert f'"{record["s3"]["object"]["eTag"]}"' == bucket.head_object(Key="slow.csv")["ETag"]
     assert record["userIdentity"]["principalId"] == it.name
+    it.shell("mkdir small")
+    cluster.ask("quota", "set", it.point / "small", "--size", "1M")
+    it.shell("! head -c 9M /dev/zero > small/refused.csv")
     it.shell("mkdir new; mv slow.csv new/b.csv")
     expect((delete, "slow.csv", 0), (put, "new/b.csv", 9))
     it.shell("mv new done")

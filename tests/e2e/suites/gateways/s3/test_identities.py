@@ -181,7 +181,8 @@ def test_a_session_works_on_every_gateway_in_urls_and_forms_and_ends_with_its_ro
     for kind in ["issuer", "role"]:
         ann = site.open(site.session(site.log_in(issuer.token()), other))
         assert ann.get("ann/a") == b"a"
-        cluster.ask("iam", "delete", kind, site.name)
+        assert kind != "issuer" or b"--force" in cluster.run("iam", "delete", kind, site.name).stderr
+        cluster.ask("iam", "delete", kind, site.name, "--force")
         until(lambda ann=ann: outcome(ann.get, "ann/a") == "InvalidToken")
         until(lambda: outcome(site.log_in, issuer.token()) == "AccessDenied")
         site.role_for(issuer)

@@ -1,6 +1,7 @@
 """`holdfast login`, with a real issuer."""
 
 import contextlib
+import itertools
 import json
 import os
 import re
@@ -103,11 +104,20 @@ def test_a_mount_renews_its_login_until_the_account_is_disabled_and_resumes_afte
         assert login["name"] not in cluster.run("status", text=True).stdout
 
         (issuer.keys.parent / "staff-cat").touch()
-        until(lambda: not can_write(point / "late"))
+        closed, appended_count = [], 0
+        with contextlib.suppress(OSError):
+            for name in map(str, itertools.count()):
+                (point / name).write_text(name)
+                closed.append(name)
+                log.write(b"more\n")
+                appended_count += 1
+                time.sleep(0.05)
         assert "run 'holdfast login home' again" in user.run("login", "home", "--renew").stderr
         (issuer.keys.parent / "staff-cat").unlink()
         assert user.log_in(home, "staff-cat")["name"] == login["name"]
         until(lambda: can_write(point / "late"))
+        assert [(point / name).read_text() for name in closed] == closed
+        assert (point / "log").read_text().count("more") >= appended_count
     actions = [it["action"] for it in cluster.ask("audit")]
     assert actions.count(f"log in as '{login['name']}'") == 1
 
@@ -116,6 +126,7 @@ def test_an_administrator_acts_under_their_own_name_until_the_role_is_deleted(cl
     ops = role("ops", "--admin")
     assert 'does not trust the subject "guests-eve" with the groups ["guests"]' in user.log_in(ops, "guests-eve")
     login = user.log_in(ops, "staff-ann")
+    del user.environment["HOLDFAST_VOLMGR"]
     assert user.run("volume", "create", "hers").returncode == 0
     assert (login["name"], "create volume 'hers'") in [(it["actor"], it["action"]) for it in cluster.ask("audit")]
     assert b"only its holder" in cluster.run("credential", "renew", login["name"], "--out", user.home / "x").stderr
@@ -140,7 +151,10 @@ def test_a_token_file_logs_in_without_a_browser_and_a_command_renews_an_expired_
     assert "none of the role's audiences" in log_in(issuer.token(aud="urn:other"))
     assert "gives no credentials" in log_in(issuer.token(), "objects")
     assert "unknown CA" in log_in(issuer.token(), fingerprint="00" * 32)
-    assert log_in(issuer.token()) == ""
+    assert log_in(f"\ufeff{issuer.token()}\r\n") == ""
+    role("second", "--viewer", "--audience", AUDIENCE)
+    assert user.run("login", "second", "--token-file", token).stderr == ""
+    user.run("logout", "second")
     first = user.expiry()
     until(lambda: time.time() > first + 1)
     assert user.run("volume", "list").returncode == 0

@@ -38,6 +38,8 @@ follow docs/operate/monitoring.md#metrics-in-a-secure-cluster
     kill "$issuer"
     stop "$sender"
 )
+# Its login would delay the rotation of the CA below.
+holdfast iam delete role staff
 
 follow docs/protect/credentials.md#restrictions
 echo hello > /mnt/web/public/file

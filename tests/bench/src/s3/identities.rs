@@ -29,7 +29,7 @@ const TRAIL_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) fn run(binary: &Path, directory: &Path, table: &mut Table) -> Result<()> {
     let _awake = host::keep_cores_awake();
     let mut cluster = Holdfast::start(binary, directory, &["--separate-processes".to_owned()])?;
-    table.row(["Workload", "Without (1/s)", "With (1/s)", "Ratio", "Target"]);
+    table.row(["Workload", "Rate with it / without", "Target"]);
     table.row(row("GET, 4 KiB: a session", &gets(&cluster)?, "0.95"));
     for (title, option) in [("Create, 4 KiB: an audit trail", "rw"), ("The same with `asyncdirs`", "asyncdirs")] {
         table.row(row(title, &creates(&mut cluster, option)?, "0.9"));
@@ -48,10 +48,9 @@ fn pairs(mut measure: impl FnMut(usize, usize) -> Result<f64>) -> Result<Vec<[f6
     Ok(pairs)
 }
 
-fn row(title: &str, pairs: &[[f64; 2]], target: &str) -> [String; 5] {
-    let of = |figure: fn(&[f64; 2]) -> f64| median(pairs.iter().map(figure).collect()).unwrap_or_default();
-    let (without, with, ratio) = (of(|it| it[0]), of(|it| it[1]), of(|it| it[1] / it[0]));
-    [title.to_owned(), format!("{without:.0}"), format!("{with:.0}"), format!("{ratio:.2}"), target.to_owned()]
+fn row(title: &str, pairs: &[[f64; 2]], target: &str) -> [String; 3] {
+    let ratio = median(pairs.iter().map(|it| it[1] / it[0]).collect()).unwrap_or_default();
+    [title.to_owned(), format!("{ratio:.2}"), target.to_owned()]
 }
 
 fn assume_role(key: &Endpoint) -> Result<Endpoint> {

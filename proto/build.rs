@@ -13,6 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".holdfast.security.EnrollRequest",
         ".holdfast.security.LogInRequest",
         ".holdfast.storage.Secret",
+        ".holdfast.store.Key",
     ];
     tonic_prost_build::configure()
         .bytes(".")
@@ -42,6 +43,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.cluster.ClusterCommand.op.reconcile")
         .boxed(".holdfast.security.Command.change.define")
         .boxed(".holdfast.security.Definition.credential")
+        .boxed(".holdfast.security.Definition.store")
         .boxed(".holdfast.security.OidcIssuer.client")
         .boxed(".holdfast.meta.Event.actor")
         .boxed(".holdfast.volume.Trashed.actor")

@@ -26,6 +26,7 @@ use crate::data::replication::ReplicationArgs;
 use crate::data::rm::RmArgs;
 use crate::data::snapshot::SnapshotArgs;
 use crate::data::storage::PathStorageCommand;
+use crate::data::store::StoreCommand;
 use crate::data::trash::TrashArgs;
 use crate::data::watch::WatchArgs;
 use crate::deployment::host::args::{HostFormatArgs, HostServeArgs};
@@ -173,6 +174,8 @@ pub(crate) enum Command {
     Volume(Administer<VolumeCommand>),
     /// Manage a volume's storage classes and tiering
     Class(Administer<ClassCommand>),
+    /// Keep cold data in an S3 bucket
+    Store(Administer<StoreCommand>),
     /// Manage snapshots of volumes and directories
     Snapshot(SnapshotArgs),
     /// Make a writable copy of a file or directory that shares its data

@@ -12,5 +12,6 @@ pub(crate) mod replication;
 pub(crate) mod rm;
 pub(crate) mod snapshot;
 pub(crate) mod storage;
+pub(crate) mod store;
 pub(crate) mod trash;
 pub(crate) mod watch;

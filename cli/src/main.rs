@@ -144,6 +144,7 @@ fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
         Command::Install(args) => deployment::install::run(&args, Cli::command()),
         Command::Setup(args) => block_on(deployment::setup::run(args)),
         Command::Class(args) => block_on(data::class::run(args)),
+        Command::Store(args) => block_on(data::store::run(args)),
         Command::Volume(args) => block_on(volumes::volume::run(args)),
         Command::Snapshot(args) => block_on(data::snapshot::run(args)),
         Command::Clone(args) => block_on(data::clone::run(args)),

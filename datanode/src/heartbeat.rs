@@ -138,7 +138,7 @@ impl Heart {
         let request = message(cluster, node, generation, &self.service.disks.statuses().await, dropped);
         let mut disk_details = self.service.disks.details();
         disk_details.iter_mut().for_each(|detail| detail.node_directory = directory.to_owned());
-        HeartbeatRequest { disk_details, ..request }
+        HeartbeatRequest { disk_details, stores: self.service.tiers.reports(), ..request }
     }
 
     /// Starts the drops that are asked for, unless earlier ones still run. Returns those that have become durable on every disk.

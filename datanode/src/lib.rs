@@ -37,6 +37,7 @@ mod stepped;
 mod store;
 mod superblock;
 mod supervisor;
+mod tiers;
 mod traffic;
 
 pub use disk::{QUEUE_DEPTH_MAX, READ_QUEUE_MAX, ReadOptions, WRITE_QUEUE_BYTES_MAX, WRITE_QUEUE_MAX};
@@ -58,6 +59,7 @@ pub use stepped::{
 pub use store::types::{ChunkKey, ShardKey, VolumeKey};
 pub use store::{Sabotage, StoreOptions};
 pub use superblock::{DiskSuperblock, NODE_KIND};
+pub use tiers::Tiers;
 
 #[cfg(test)]
 mod node_tests;

@@ -216,8 +216,12 @@ pub(crate) async fn start_node(
     let (node, secret) = (superblock.node, superblock.secret.clone());
     let identity = Identity { cluster: superblock.cluster };
     let client = Client::with_keyring(identity, keyring.clone(), ClientLimits::default());
-    let service =
-        Arc::new(DataService::new(secret, Bays::new(node, bays.clone(), memory), client.clone(), keyring.clone()));
+    let service = Arc::new(DataService::new(
+        (superblock.cluster, secret),
+        Bays::new(node, bays.clone(), memory),
+        client.clone(),
+        keyring.clone(),
+    ));
     let context = Arc::new(Context {
         service: service.clone(),
         superblock: superblock.clone(),

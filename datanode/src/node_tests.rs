@@ -417,7 +417,8 @@ async fn every_method_answers_with_its_status() {
     let deleted: DeleteShardsResponse = rig.call(&node, method::DATA_DELETE, honest).await;
     assert_eq!((status(deleted.status), deleted.deleted_count), (Status::Ok, 1));
 
-    let floor = SetFloorRequest { volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
+    let floor =
+        SetFloorRequest { store: 0, volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
     let set: SetFloorResponse = rig.call(&node, method::DATA_SET_FLOOR, floor).await;
     assert_eq!(status(set.status), Status::Ok);
     assert_eq!(status(rig.put(&node, 12, 49, 8 * KIB).await.status), Status::BelowFloor);

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::data::{PutShardResponse, ReadShardsResponse, SourceNode};
 use holdfast_proto::method::{DATA_PUT, DATA_READ};
+use holdfast_proto::stores::{STORE_TIMEOUT, is_store};
 use holdfast_transport::{Answer, Client, Gate, RpcError, Turn};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -236,13 +237,19 @@ fn count_read(read: &SourceRead, nodes: &[SourceNode]) {
     }
 }
 
+/// The gate and the timeout of a call about a disk. The delay of a store says nothing about the link, and must not narrow a gate.
+fn way(disk: u64, gate: &Gate, timeout: Duration) -> (Option<&Gate>, Duration) {
+    if is_store(disk) { (None, STORE_TIMEOUT) } else { (Some(gate), timeout) }
+}
+
 /// Makes a call that moves this many bytes, once the gate admits it.
 async fn through(
-    gate: &Gate,
+    gate: Option<&Gate>,
     to: SocketAddr,
     bytes: usize,
     call: impl Future<Output = Result<Answer, RpcError>>,
 ) -> Result<Answer, RpcError> {
+    let Some(gate) = gate else { return call.await };
     let pass = gate.enter(to, bytes, Turn::Of(0)).await;
     let began = Instant::now();
     call.await.inspect(|answer| pass.answered(began.elapsed(), answer.base_latency))
@@ -251,8 +258,9 @@ async fn through(
 /// Reads a shard at another node; `None` if no answer comes.
 async fn ask(links: &Links, address: Option<SocketAddr>, read: &SourceRead) -> Option<(ReadShardsResponse, Bytes)> {
     let (to, bytes) = (address?, length_of(read));
-    let call = links.client.call(to, DATA_READ, &read.request, Vec::new(), READ_TIMEOUT);
-    let called = through(&links.reads, to, bytes, call).await;
+    let (gate, timeout) = way(read.request.ranges.first()?.disk, &links.reads, READ_TIMEOUT);
+    let call = links.client.call(to, DATA_READ, &read.request, Vec::new(), timeout);
+    let called = through(gate, to, bytes, call).await;
     let answer = called.and_then(|mut answer| Ok((answer.message()?, answer.body)));
     answer
         .inspect_err(|error| tracing::debug!(node = read.node.0, %error, "a source of a rebuild does not answer"))
@@ -262,8 +270,9 @@ async fn ask(links: &Links, address: Option<SocketAddr>, read: &SourceRead) -> O
 /// Puts a shard at a node; `None` if no answer comes.
 async fn store(links: &Links, address: Option<SocketAddr>, put: ShardPut) -> Option<PutShardResponse> {
     let (to, bytes) = (address?, put.payload.len());
-    let call = links.client.call(to, DATA_PUT, &put.request, vec![put.payload], PUT_TIMEOUT);
-    let called = through(&links.puts, to, bytes, call).await;
+    let (gate, timeout) = way(put.request.disk, &links.puts, PUT_TIMEOUT);
+    let call = links.client.call(to, DATA_PUT, &put.request, vec![put.payload], timeout);
+    let called = through(gate, to, bytes, call).await;
     let (answer, node) = (called.and_then(|mut answer| answer.message()), put.node.0);
     answer.inspect_err(|error| tracing::debug!(node, %error, "a member of a repacked chunk does not answer")).ok()
 }

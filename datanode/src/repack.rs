@@ -11,6 +11,8 @@ use holdfast_common::proof::Claim;
 use holdfast_proto::data::{
     InlinePart, PutShardRequest, PutShardResponse, ReadShardsResponse, RepackRequest, RepackResponse, Status,
 };
+use holdfast_proto::storage::Layout;
+use holdfast_proto::stores::{dated_nonce, uploaded_s};
 use holdfast_transport::Refusal;
 
 use crate::assembly::{Assembly, Failures, Fetched};
@@ -85,8 +87,9 @@ impl Repack {
             return Err(invalid("inline data is damaged or lies outside the new chunk"));
         }
         let (form, assembly) = if let Some(rewrite) = rewrite {
-            header.nonce = nonce.0;
-            proof = proof.map(|proof| judge.reissue(&volume, Claim::Repack(chunk, nonce), proof));
+            let is_local = rewrite.layout.as_ref().is_none_or(Layout::is_local);
+            header.nonce = if is_local { nonce.0 } else { dated_nonce(uploaded_s(header.nonce), nonce.0) };
+            proof = proof.map(|proof| judge.reissue(&volume, Claim::Repack(chunk, Nonce(header.nonce)), proof));
             let form = Form::new(&rewrite, &members, nonce.0).map_err(invalid)?;
             (Some(form), Assembly::of_chunks(volume, rewrite.chunks, length_bytes))
         } else {

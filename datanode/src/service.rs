@@ -6,16 +6,18 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_common::Nonce;
 use holdfast_common::limits::SCRUB_PERIOD_MS;
 use holdfast_common::proof::ClusterSecret;
+use holdfast_common::{ClusterId, Nonce};
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
+use holdfast_objects::S3Bucket;
 use holdfast_proto::control::{HeartbeatResponse, VolumeDrop};
 use holdfast_proto::data::{
     DeleteShardsRequest, DropVolumeRequest, ListShardsRequest, ListShardsResponse, PutShardRequest, ReadShardsRequest,
     RebuildShardsRequest, RebuildShardsResponse, RepackRequest, RepackResponse, ReserveSpaceRequest,
     ReserveSpaceResponse, SetFloorRequest, Status,
 };
+use holdfast_proto::stores::is_store;
 use holdfast_proto::{DataRequest, method, outdated_client};
 use holdfast_security::{Action, Keyring};
 use holdfast_transport::{Call, Cancellation, Client, Refusal, Reply, Service};
@@ -30,11 +32,15 @@ use crate::repack::{self, Repack};
 use crate::store::runs::{is_adjacent, read_all};
 use crate::store::types::{Done, ReadData, ReadRange, ShardError, VolumeKey};
 use crate::store::{Reader, Sabotage};
+use crate::tiers::Tiers;
 
 /// Ranges of one disk are spread over this many of its reading threads.
 const READ_PARTS_MAX: usize = 16;
 /// A part of a read has this many bytes at least, unless it is the last.
 const READ_PART_BYTES_MIN: u64 = 256 << 10;
+
+/// Longer than a request to a store.
+const SETTLING: Duration = Duration::from_secs(30);
 
 /// Serves the shard protocol.
 pub(crate) struct DataService {
@@ -42,6 +48,8 @@ pub(crate) struct DataService {
     keyring: Keyring,
     pub(crate) disks: Bays,
     pub(crate) rebuilder: Rebuilder,
+    pub(crate) tiers: Tiers,
+    started: Instant,
     /// The time in which every shard is verified once (zero: none is), and the last round that people asked for. `None` until
     /// a volume manager has answered.
     pub(crate) scrub: Mutex<Option<(Duration, u64)>>,
@@ -50,8 +58,15 @@ pub(crate) struct DataService {
 }
 
 impl DataService {
-    pub(crate) fn new(secret: ClusterSecret, disks: Bays, client: Client, keyring: Keyring) -> Self {
+    pub(crate) fn new(
+        (cluster, secret): (ClusterId, ClusterSecret),
+        disks: Bays,
+        client: Client,
+        keyring: Keyring,
+    ) -> Self {
         Self {
+            tiers: Tiers::new(cluster, secret.clone(), SETTLING, Box::new(|store| Ok(Arc::new(S3Bucket::new(store)?)))),
+            started: Instant::now(),
             judge: Judge::new(secret, Sabotage::None),
             keyring,
             disks,
@@ -66,6 +81,9 @@ impl DataService {
         let period = Duration::from_millis(response.scrub_period_ms.unwrap_or(SCRUB_PERIOD_MS));
         *self.scrub.lock() = Some((period, response.scrub_round));
         self.minimum_level.fetch_max(response.minimum_client_level, Ordering::Relaxed);
+        for work in self.tiers.follow(self.started.elapsed(), &response.stores) {
+            tokio::spawn(work);
+        }
         // 0: it was not said.
         if response.share_percent > 0 {
             self.rebuilder.set_share(response.share_percent);
@@ -239,6 +257,34 @@ impl DataService {
     }
 }
 
+fn is_for_store(request: &DataRequest) -> bool {
+    is_store(match request {
+        DataRequest::Put(it) => it.disk,
+        DataRequest::Read(it) => it.ranges.first().map_or(0, |range| range.disk),
+        DataRequest::Delete(it) => it.disk,
+        DataRequest::SetFloor(it) => it.store,
+        DataRequest::Rebuild(it) => it.disk,
+        DataRequest::List(it) => it.disk,
+        _ => 0,
+    })
+}
+
+impl DataService {
+    async fn ask_store(&self, request: DataRequest, body: Bytes) -> Result<Reply, Refusal> {
+        Ok(match request {
+            DataRequest::Put(request) => Reply::message(&self.tiers.put(request, body).await),
+            DataRequest::Read(request) => {
+                self.tiers.read(request).await.map(|(response, body)| Reply::with_body(&response, body))?
+            }
+            DataRequest::Delete(request) => Reply::message(&self.tiers.delete(request).await),
+            DataRequest::SetFloor(request) => Reply::message(&self.tiers.set_floor(request).await),
+            DataRequest::Rebuild(request) => Reply::message(&self.tiers.rebuild(request).await?),
+            DataRequest::List(request) => Reply::message(&self.tiers.list(request).await),
+            _ => return Err(Refusal::Malformed("not a request to a store")),
+        })
+    }
+}
+
 impl Service for DataService {
     async fn call(&self, mut call: Call) -> Result<Reply, Refusal> {
         let deadline = call.deadline.into_std();
@@ -252,6 +298,9 @@ impl Service for DataService {
         let request = call.request(DataRequest::decode)?;
         if let Err(denied) = self.keyring.permit(&call.caller, Action::Data(&request)) {
             return Ok(Reply::denial(&denied));
+        }
+        if is_for_store(&request) {
+            return Box::pin(self.ask_store(request, call.body)).await;
         }
         Ok(match request {
             DataRequest::Put(request) => {

@@ -87,7 +87,13 @@ fn delete_names(disk: DiskId, attempts: &[(u64, u64)], proof: Option<Proof>) -> 
 
 fn floor_request(floor: u64) -> DataRequest {
     let (volume, incarnation) = (VOLUME.volume.0, VOLUME.incarnation.0);
-    DataRequest::SetFloor(SetFloorRequest { volume, incarnation, floor, proof: proof(Claim::SetFloor(ChunkId(floor))) })
+    DataRequest::SetFloor(SetFloorRequest {
+        store: 0,
+        volume,
+        incarnation,
+        floor,
+        proof: proof(Claim::SetFloor(ChunkId(floor))),
+    })
 }
 
 fn read_request(disks: &[(DiskId, u64)]) -> DataRequest {

@@ -21,7 +21,7 @@ use crate::machine::incarnation_of;
 use crate::platform::{Platform, Replica, within};
 use catalog::Catalog;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{InodeId, OrderedSet, SessionId, Term, VolumeId};
+use holdfast_common::{ChunkId, InodeId, OrderedSet, SessionId, Term, VolumeId};
 use holdfast_consensus::{Advice, ReadError, Role};
 use holdfast_metrics::serial::Held;
 use holdfast_proto::control::{FlushReport, UnreachedDisk};
@@ -84,6 +84,8 @@ pub(crate) struct Hosted<P: Platform> {
     pub(crate) wanting: Mutex<Arc<Wanting>>,
     /// Whether the repacker is putting badly split files in order.
     pub(crate) is_ordering: AtomicBool,
+    /// The repacker has ordered no object of a store from this chunk on.
+    pub(crate) uploaded_below: Mutex<ChunkId>,
     /// The last word of the repacker.
     pub(crate) conversion: Mutex<Conversion>,
     pub(crate) duties: Arc<Mutex<TermDuties>>,

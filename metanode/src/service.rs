@@ -17,6 +17,7 @@ use holdfast_node::pieces;
 use holdfast_proto::classes::STORAGE_PROTOCOL_LEVEL;
 use holdfast_proto::meta::{Code, ExportResponse, MutateResponse, ReadResponse, Reason};
 use holdfast_proto::raft::SnapshotPiece;
+use holdfast_proto::stores::STORES_PROTOCOL_LEVEL;
 use holdfast_proto::{MetaRequest, method, outdated_client};
 use holdfast_security::{Action, Caller, Keyring};
 use holdfast_serving::task::spawn_blocking;
@@ -44,7 +45,7 @@ impl MetaService {
         refusal(call.method, Reason::Unspecified, outdated_client(call.peer_level, minimum)?)
     }
 
-    /// Answers a client that would take encoded bytes for data. The second check covers settings that arrive while the request waits.
+    /// Answers a client that would take encoded bytes for data, or not find a store. The second check covers settings that arrive while the request waits.
     async fn answer_older(&self, request: MetaRequest, call: Call) -> Result<Reply, Refusal> {
         let hosted = match &request {
             MetaRequest::Mutate(request) => self.context.hosted(VolumeId(request.volume)),
@@ -53,13 +54,19 @@ impl MetaService {
         };
         let (method, level) = (call.method, call.peer_level);
         let refuse = || {
-            hosted.as_ref().filter(|it| it.table(|table| table.own_storage().is_some()))?;
+            let has_stores = hosted.as_ref()?.table(|table| table.own_storage().map(|it| it.has_stores()))?;
+            let (required, what) = match has_stores {
+                true => (STORES_PROTOCOL_LEVEL, "object stores"),
+                false if level < STORAGE_PROTOCOL_LEVEL => {
+                    (STORAGE_PROTOCOL_LEVEL, "storage classes, compression or encryption")
+                }
+                false => return None,
+            };
             refusal(
                 method,
                 Reason::Unspecified,
                 format!(
-                    "this client has protocol level {level}, and the volume requires level {STORAGE_PROTOCOL_LEVEL} \
-                for storage classes, compression or encryption; upgrade holdfast on this host"
+                    "this client has protocol level {level}, and the volume requires level {required} for {what}; upgrade holdfast on this host"
                 ),
             )
         };
@@ -157,7 +164,7 @@ impl Service for MetaService {
         if may_relay && let Some(reply) = Box::pin(self.relay.forward(&self.context, &request, encoded, &call)).await {
             return Ok(reply);
         }
-        if call.peer_level < STORAGE_PROTOCOL_LEVEL {
+        if call.peer_level < STORES_PROTOCOL_LEVEL {
             let answer = Box::pin(self.answer_older(request, call));
             return tokio::time::timeout_at(deadline, answer).await.unwrap_or(Err(Refusal::Deadline));
         }

@@ -113,6 +113,14 @@ impl Storage {
         std::iter::successors(Some(first), next).take(CLASSES_MAX).last().unwrap_or(0)
     }
 
+    /// The target of new data. That of a class in a store is written to the disks of "standard", and uploaded later.
+    #[must_use]
+    pub fn write_target(&self, flags: u32) -> Target {
+        let target = self.target(flags, 0);
+        let local = self.store_of(target.layout).and(self.class(0)).map(|standard| standard.layout);
+        Target { layout: local.unwrap_or(target.layout), ..target }
+    }
+
     /// The target of a file with these `Attr::flags` that has not been used for `idle_s`.
     #[must_use]
     pub fn target(&self, flags: u32, idle_s: u64) -> Target {
@@ -132,7 +140,7 @@ impl Storage {
         };
         self.layouts.len() <= LAYOUTS_MAX
             && self.classes.len() <= CLASSES_MAX
-            && self.class(0).is_some()
+            && self.class(0).is_some_and(|standard| self.store_of(standard.layout).is_none())
             && self.layouts.iter().all(Layout::is_valid)
             && self.live_classes().all(is_sound)
     }
@@ -148,6 +156,9 @@ impl Layout {
     /// Whether the code exists and, over zones, divides evenly and survives the loss of one.
     #[must_use]
     pub fn is_valid(&self) -> bool {
+        if !self.is_local() {
+            return crate::stores::is_store(self.store) && *self == Self::of_store(self.store, &self.label);
+        }
         let fits_zones = match self.zones_count {
             0 => true,
             zones @ (2 | 3) => self.width().is_multiple_of(zones) && self.width() / zones <= self.parity_shards,
@@ -206,6 +217,7 @@ mod tests {
 
     fn tiers() -> Storage {
         let class = |name: &str, layout, next: Option<(u32, u64)>| Class {
+            recalls_on_read: false,
             name: name.to_owned(),
             layout,
             transition: next.map(|(class, after_s)| Transition { class, after_s }),

@@ -22,11 +22,13 @@ pub enum Kind {
     Role,
     /// An OpenID Connect issuer.
     Issuer,
+    /// An object store.
+    Store,
 }
 
 impl Kind {
-    /// All kinds.
-    pub const ALL: [Self; 5] = [Self::Policy, Self::Group, Self::Key, Self::Role, Self::Issuer];
+    /// The kinds that give rights.
+    pub const IDENTITIES: [Self; 5] = [Self::Policy, Self::Group, Self::Key, Self::Role, Self::Issuer];
 
     /// Its name in paths and commands.
     #[must_use]
@@ -37,6 +39,7 @@ impl Kind {
             Self::Key => "key",
             Self::Role => "role",
             Self::Issuer => "issuer",
+            Self::Store => "store",
         }
     }
 
@@ -52,11 +55,17 @@ impl Kind {
         let (title, name) = path.split_once('/')?;
         let is_valid = (1..=64).contains(&name.len())
             && name.chars().all(|it| it.is_ascii_alphanumeric() || "+=,.@_-".contains(it));
-        Some((Self::ALL.into_iter().find(|kind| kind.title() == title && is_valid)?, name))
+        Some((Self::IDENTITIES.into_iter().chain([Self::Store]).find(|kind| kind.title() == title && is_valid)?, name))
     }
 }
 
 impl Definition {
+    /// The name of the store that it defines, also if it is lost.
+    #[must_use]
+    pub fn store_name(&self) -> Option<&str> {
+        self.path.strip_prefix("store/")
+    }
+
     /// The paths of the policies and groups that it needs. A role's issuer is not among them: deleting that must always work.
     #[must_use]
     pub fn references(&self) -> Vec<String> {

@@ -18,7 +18,7 @@ macro_rules! packages {
 
 packages!(
     clock, cluster, control, data, dedupe, duty, lease, meta, metanode, network, node, object, raft, record, recovery,
-    security, snapshot, storage, volume
+    security, snapshot, storage, store, volume
 );
 
 pub mod acl;
@@ -43,6 +43,7 @@ mod requesters;
 mod requests;
 pub mod settings;
 pub mod snapshots;
+pub mod stores;
 pub mod timeline;
 mod transact;
 pub mod verdict;

@@ -34,6 +34,7 @@ mod security;
 mod shutdown;
 mod skew;
 mod storage;
+mod stores;
 mod tasks;
 mod view;
 mod volmgrs;
@@ -149,6 +150,7 @@ pub(crate) struct Manager {
     /// Plans of volume managers that these know to be carried out.
     volmgr_plans: OrderedMap<NodeId, u64>,
     paces: Paces,
+    stores: stores::StoreReports,
     pub(crate) recovery: recovery::Recovery,
     answers: Answers,
     security_reports: OrderedMap<NodeId, security::Reported>,
@@ -237,6 +239,7 @@ impl Manager {
         }
         self.duties.note_node(now.ms(), node, request.duties);
         self.leaders.may_be_uneven |= self.duties.is_log_full(node);
+        self.stores.by_node.insert(node, request.stores);
         self.broken_paths.remove(&node);
         self.broken_paths.extend((!request.broken_paths.is_empty()).then_some((node, request.broken_paths)));
         self.files.extend(request.files.map(|files| (node, files)));
@@ -314,6 +317,7 @@ impl Manager {
         }
         if self.tables.note_leader(now.ms(), (volume, incarnation), node, report) {
             self.duties.note_table(now.ms(), report);
+            self.stores.note_leader(info, report);
             let is_whole = report.open_slots == 0 && report.leaving.iter().all(|disk| disk.places_count == 0);
             self.unfilled.extract_if(slots_of(volume), |_, _| is_whole).for_each(drop);
         }
@@ -393,6 +397,7 @@ impl Manager {
             cluster: self.cluster.to_string(),
             nodes: view.nodes(),
             healing: Some(view.healing()),
+            stores: view.store_statuses(),
             ..Cluster::default()
         }
     }

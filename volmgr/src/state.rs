@@ -21,6 +21,7 @@ mod security;
 mod settings;
 mod shared;
 mod storage;
+mod stores;
 mod tasks;
 mod volmgrs;
 mod volume_keys;

@@ -93,6 +93,8 @@ enum Task {
     S3Crowd(bench::Docs),
     /// Measure the cost of S3 sessions and of an audit trail
     Identities(bench::Docs),
+    /// Compare reads from an object store with rclone's, and hot data with and without a store
+    Stores(bench::Docs),
     /// Compare `holdfast s3 import` with `mc mirror`
     S3Import {
         /// Number of objects
@@ -162,6 +164,7 @@ fn main() -> ExitCode {
         Task::Backup(docs) => bench::become_bench("backup", Path::new("target"), &[], &docs),
         Task::S3Crowd(docs) => bench::become_bench("s3-crowd", Path::new("target"), &[], &docs),
         Task::Identities(docs) => bench::become_bench("identities", Path::new("target"), &[], &docs),
+        Task::Stores(docs) => bench::become_bench("stores", Path::new("target"), &[], &docs),
         Task::S3Import { keys, kib, dir, docs } => {
             bench::become_bench("s3-import", &dir, &["--keys", &keys, "--kib", &kib], &docs)
         }

@@ -20,6 +20,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
             "quota",
             "class",
             "storage",
+            "store",
             "watch",
         ],
     ),

@@ -15,10 +15,11 @@ use crate::common::layout::{LayoutArgs, domains, name_or_none};
 use crate::common::lists;
 use crate::common::location::{Access, Location, VOLUME, VOLUME_OR_ALL};
 use crate::common::output::{listing, parse_duration, show_duration, show_size};
+use crate::common::values::on_or_off;
 
 const CLASS_HELP: &str = "\
-A class is an erasure code on the disks with some label. Files use the class 'standard' unless
-'holdfast storage set' gives them another. Existing data is converted in the background.
+A class is an erasure code on the disks with some label, or an object store. Files use the class
+'standard' unless 'holdfast storage set' gives them another. Data is converted in the background.
 
 Examples:
   holdfast class set photos cold --code 8+4 --label hdd
@@ -44,6 +45,15 @@ pub(crate) enum ClassCommand {
         /// Put each shard of a chunk in a different domain [default: the widest possible]
         #[arg(long, value_name = "KIND", value_parser = domains())]
         failure_domain: Option<FailureDomain>,
+        /// Keep its data in this object store instead of on disks; 'none' moves it back
+        #[arg(long, value_parser = name_or_none())]
+        store: Option<String>,
+        /// Let the store have the data of a volume that is not encrypted
+        #[arg(long, requires = "store")]
+        allow_plaintext: bool,
+        /// Move a file back from the store when it is read [default: off]
+        #[arg(long, value_name = "STATE", value_parser = on_or_off())]
+        recall_on_read: Option<bool>,
         /// Move the data of unused files to this class; 'none' keeps it in this one
         #[arg(long, value_name = "CLASS", value_parser = name_or_none())]
         move_to: Option<String>,
@@ -71,14 +81,32 @@ pub(crate) async fn run(args: Administer<ClassCommand>) -> Result<()> {
         ClassCommand::List { volume } => {
             return lists::of_volume(&args.admin, volume.as_ref(), async |_, it| Ok((json_of(it), text_of(it)))).await;
         }
-        ClassCommand::Set { volume, name, code, layout, failure_domain, move_to, after } => {
+        ClassCommand::Set {
+            volume,
+            name,
+            code,
+            layout,
+            failure_domain,
+            store,
+            allow_plaintext,
+            recall_on_read,
+            move_to,
+            after,
+        } => {
             let (admin, volume) = volume.connect(&args.admin, Access::Change).await?;
             // A class of that name goes first.
             let is_off = move_to.as_deref() == Some("off")
                 && storage_of(&admin.volume(&volume).await?).class_named("off").is_none();
             let move_to = if is_off { Some(String::new()) } else { move_to };
             let after_s = after.map(|age| age.as_secs());
-            let set_class = Some(ClassChange { move_to, after_s, ..change_of(name, code, layout, failure_domain) });
+            let set_class = Some(ClassChange {
+                move_to,
+                after_s,
+                store,
+                allows_plaintext: allow_plaintext,
+                recalls_on_read: recall_on_read,
+                ..change_of(name, code, layout, failure_domain)
+            });
             admin.change_storage(ChangeStorageRequest { name: volume, set_class, ..Default::default() }).await?
         }
         ClassCommand::Remove { volume, name } => {
@@ -120,13 +148,13 @@ pub(crate) fn text_of(volume: &Volume) -> String {
     let row = |class: ClassSummary| {
         vec![
             class.name.clone(),
-            class.code(),
+            class.store().map_or_else(|| class.code(), |store| format!("store {store}")),
             cell(class.label()),
             nonzero(class.layout.zones_count.into()),
             cell(class.domain()),
             show_size(class.usage.plain_bytes),
             show_size(class.usage.stored_bytes),
-            show_size(class.status.available_bytes),
+            cell(class.layout.is_local().then(|| show_size(class.status.available_bytes))),
             cell(class.transition.as_ref().map(transition)),
         ]
     };
@@ -142,6 +170,7 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
             "layout": class.usage.layout,
             "code": class.code(),
             "label": class.label(),
+            "store": class.store(),
             "zones": Some(class.layout.zones_count).filter(|count| *count > 0),
             "failure_domain": class.domain(),
             "move_to": move_to,
@@ -149,7 +178,7 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
             "logical_bytes": class.usage.plain_bytes,
             "encoded_bytes": class.usage.encoded_bytes,
             "stored_bytes": class.usage.stored_bytes,
-            "available_bytes": class.status.available_bytes,
+            "available_bytes": class.layout.is_local().then_some(class.status.available_bytes),
             "misplaced_slots": class.status.misplaced_slots,
         })
     };

@@ -1,18 +1,21 @@
 //! `holdfast storage`: the storage class and the compression of files and directories.
 
+mod inodes;
+mod recall;
+
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Subcommand};
 use holdfast_admin::volume::compression_name;
-use holdfast_client::{Error, NodeKind};
+use holdfast_client::NodeKind;
+use holdfast_common::InodeId;
 use holdfast_proto::classes::{Preference, STANDARD};
 use holdfast_proto::control::ChangeStorageRequest;
-use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::storage::{Compression, Storage};
-use holdfast_volume::{Pages, Rest, walk};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use self::inodes::visit;
 use crate::common::admin::{Administer, connect, print};
 use crate::common::location::PlaceArg;
 use crate::common::output::with_path;
@@ -27,6 +30,7 @@ Examples:
   holdfast storage set /mnt/demo/logs --compression zstd
   holdfast storage set demo/archive --class cold
   holdfast storage set demo/logs --class standard --compression inherit
+  holdfast storage recall demo/archive/2020 --pin
   holdfast storage show demo/logs";
 
 #[derive(Debug, Subcommand)]
@@ -45,6 +49,14 @@ pub(crate) enum PathStorageCommand {
         #[arg(value_parser = variants(&["none", "lz4", "zstd", "inherit"], Compression::from_str_name))]
         compression: Option<Compression>,
     },
+    /// Move the data of a file or directory back from an object store, and wait for it
+    Recall {
+        #[command(flatten)]
+        at: PlaceArg,
+        /// Keep it on disks: give it the class 'pinned', which has no transition
+        #[arg(long)]
+        pin: bool,
+    },
     /// Show the settings of a file or directory
     Show(PlaceArg),
 }
@@ -58,6 +70,13 @@ pub(crate) async fn run(Administer { command, admin }: Administer<PathStorageCom
             let (mut value, text) = describe(&place).await?;
             value["inodes_count"] = count.into();
             print(json, value, format!("{text}\nfiles and directories set: {count}"))
+        }
+        PathStorageCommand::Recall { at, pin } => {
+            let place = sessions.locate(&at.path).await?;
+            let count = Box::pin(recall::run(&place, *pin, json)).await?;
+            let (mut value, text) = describe(&place).await?;
+            value["recalled_files_count"] = count.into();
+            print(json, value, format!("{text}\nfiles recalled: {count}"))
         }
         PathStorageCommand::Show(at) => {
             let (value, text) = describe(&sessions.locate(&at.path).await?).await?;
@@ -88,24 +107,15 @@ async fn set(place: &Place, class: Option<&str>, compression: Option<Compression
         let request = ChangeStorageRequest { name: volume.clone(), ..ChangeStorageRequest::default() };
         connect(&place.volmgr).await?.change_storage(request).await?;
     }
-    place.fs.set_storage(&[top.inode], class, compression).await?;
-    // A directory is set before it is listed, so an inode that is created meanwhile is listed or inherits.
-    let progress = Mutex::new((Progress::begin(json), 1));
-    let set_page = async |pages: Pages| {
-        let (entries, then) = match pages.read(&place.fs).await {
-            Err(Error::Refused { code: Code::NotFound | Code::Stale, .. }) => return Ok(Rest::NONE),
-            page => page?,
-        };
-        let inodes: Vec<_> = entries.iter().map(|it| it.inode).collect();
-        place.fs.set_storage(&inodes, class, compression).await?;
+    let progress = Mutex::new((Progress::begin(json), 0));
+    let set_page = async |page: Vec<(InodeId, NodeKind)>| {
+        place.fs.set_storage(&Vec::from_iter(page.iter().map(|it| it.0)), class, compression).await?;
         let (line, count) = &mut *progress.lock();
-        *count += inodes.len();
+        *count += page.len();
         line.show(|_| format!("files and directories set: {count}"));
-        let directories = entries.iter().filter(|it| it.kind == NodeKind::Directory);
-        anyhow::Ok(Rest { children: directories.map(|it| Pages::of(it.inode)).collect(), then })
+        Ok(())
     };
-    let first = Vec::from_iter((top.kind == NodeKind::Directory).then(|| Pages::of(top.inode)));
-    walk(first, set_page).await.context("only a part of the directory was changed; run the command again")?;
+    visit(place, set_page).await.context("only a part of the directory was changed; run the command again")?;
     Ok(progress.into_inner().1)
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn run(args: &PlanArgs) -> Result<()> {
         data_shards: args.code.k().into(),
         parity_shards: args.code.m().into(),
         zones_count: args.zones.unwrap_or(0),
-        label: String::new(),
+        ..Layout::default()
     };
     let plan = Plan {
         disks_count: args.disks.unwrap_or(layout.width() + args.zones.unwrap_or(1)),

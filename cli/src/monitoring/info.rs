@@ -152,6 +152,12 @@ impl Layout<'_> {
             .map(|it| it.name.clone())
     }
 
+    /// The object store that has a chunk.
+    fn store_of(&self, chunk: &ChunkRecord) -> Option<&str> {
+        let layout = self.volume.storage.as_ref()?.layout(self.groups.get(&chunk.group)?.layout)?;
+        (!layout.is_local()).then_some(&layout.label)
+    }
+
     /// The file's data without holes, its share of the encoded frames, and its share of the shards.
     fn sizes(&self) -> [u64; 3] {
         let [mut logical, mut encoded, mut stored] = [0; 3];
@@ -191,6 +197,7 @@ fn json_of(layout: &Layout<'_>) -> Value {
             "length_bytes": chunk.length_bytes,
             "logical_bytes": chunk.plain_bytes(),
             "class": layout.class_of(chunk),
+            "store": layout.store_of(chunk),
             "compression": compression_name(chunk.compression()),
             "encrypted": chunk.encoding.as_ref().is_some_and(|encoding| !encoding.salt.is_empty())
                 || chunk.inline.as_ref().is_some_and(|inline| inline.is_sealed),
@@ -235,7 +242,7 @@ fn text_of(layout: &Layout<'_>) -> String {
         let [logical, encoded, stored] = layout.sizes().map(show_size);
         details = format!("{details}logical {logical}, encoded {encoded}, stored {stored}\n");
     }
-    let stored = show_size(chunks.values().map(stored_bytes).sum());
+    let stored = show_size(chunks.values().filter(|it| !it.is_in_store()).map(stored_bytes).sum());
     let size = show_size(attr.size_bytes);
     let row = |extent: &Extent| {
         let chunk = chunks.get(&extent.chunk)?;
@@ -247,6 +254,7 @@ fn text_of(layout: &Layout<'_>) -> String {
             format!("{}+{},{}", chunk.data_shards, chunk.parity_shards, compression_name(chunk.compression()))
         };
         let disks = slots_of(layout.groups, chunk).iter().map(|slot| nonzero(slot.disk)).collect::<Vec<_>>().join(" ");
+        let disks = layout.store_of(chunk).map_or(disks, |store| format!("store {store}"));
         Some(vec![extent.file_offset.to_string(), show_size(extent.length_bytes), chunk.chunk.to_string(), code, disks])
     };
     let rows = listing(["OFFSET", "LENGTH", "CHUNK", "CODE", "DISKS"], extents.iter().filter_map(row));
@@ -255,7 +263,7 @@ fn text_of(layout: &Layout<'_>) -> String {
 
 /// The disks that have shards of a file, with their datanodes.
 fn disks_of(layout: &Layout<'_>) -> String {
-    let slots = layout.chunks.values().flat_map(|chunk| slots_of(layout.groups, chunk));
+    let slots = layout.chunks.values().filter(|it| !it.is_in_store()).flat_map(|chunk| slots_of(layout.groups, chunk));
     let disks: BTreeMap<u64, u64> = slots.filter(|slot| slot.disk != 0).map(|slot| (slot.disk, slot.node)).collect();
     let row = |(disk, node): (u64, u64)| vec![disk.to_string(), node.to_string(), address_of(layout, node).to_owned()];
     listing(["DISK", "DATANODE", "ADDRESS"], disks.into_iter().map(row))

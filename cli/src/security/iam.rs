@@ -77,8 +77,9 @@ pub(crate) struct Named {
 }
 
 fn kinds() -> impl TypedValueParser<Value = Kind> {
-    let kind = |title: String| Kind::ALL.into_iter().find(|it| it.title() == title).expect("clap has checked it");
-    PossibleValuesParser::new(Kind::ALL.map(Kind::title)).map(kind)
+    let kind =
+        |title: String| Kind::IDENTITIES.into_iter().find(|it| it.title() == title).expect("clap has checked it");
+    PossibleValuesParser::new(Kind::IDENTITIES.map(Kind::title)).map(kind)
 }
 
 fn read(file: &Path) -> Result<String> {
@@ -156,7 +157,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<IamComma
             )
         }
         #[cfg(feature = "s3")]
-        IamCommand::Import { file } => policies::import(&admin, &file, args.json).await,
+        IamCommand::Import { file } => Box::pin(policies::import(&admin, &file, args.json)).await,
         #[cfg(feature = "s3")]
         IamCommand::Explain(question) => explain::run(*question, &admin, &args).await,
     }

@@ -47,7 +47,8 @@ async fn a_disk_without_superblock_is_reported_lost_by_its_id_and_learns_what_it
     health.sort_unstable();
     assert_eq!(health, [(11, true, false), (12, false, true)]);
     // While it is away, a floor is set, and the volume's life ends.
-    let floor = SetFloorRequest { volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
+    let floor =
+        SetFloorRequest { store: 0, volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
     let set: SetFloorResponse = rig.call(&node, method::DATA_SET_FLOOR, floor).await;
     assert_eq!(status(set.status), Status::Ok);
     node.shutdown().await;
@@ -114,7 +115,8 @@ async fn a_node_starts_without_its_disks_and_takes_returned_and_new_ones_into_se
     let detail = rig.volmgr.0.lock().heartbeats.last().unwrap().disk_details[1].clone();
     assert!(detail.error.contains("is not formatted as a datanode disk"), "{detail:?}");
     assert_eq!(detail.location.unwrap().device, holdfast_node::locate(&rig.path("disk1-away")).device);
-    let floor = SetFloorRequest { volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
+    let floor =
+        SetFloorRequest { store: 0, volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
     let set: SetFloorResponse = rig.call(&node, method::DATA_SET_FLOOR, floor).await;
     assert_eq!(status(set.status), Status::Ok);
 
@@ -165,7 +167,8 @@ async fn a_disk_that_was_failed_for_lack_of_space_returns_by_itself_and_another_
     }
     let node = rig.start().await;
     healthy(&rig, &[(11, true), (12, false)]).await;
-    let floor = SetFloorRequest { volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
+    let floor =
+        SetFloorRequest { store: 0, volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
     let _: SetFloorResponse = rig.call(&node, method::DATA_SET_FLOOR, floor).await;
     let recover = async |disk| {
         let ask = |start| rig.call(&node, method::DATA_RECOVER_DISK, RecoverDiskRequest { disk, start });

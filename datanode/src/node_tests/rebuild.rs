@@ -109,7 +109,8 @@ async fn a_lost_shard_is_rebuilt_on_another_node_and_no_older_deletion_takes_it(
         put_without(chunk, &nodes, lost).await;
     }
     // The new disk's node knows a floor above both already.
-    let floor = SetFloorRequest { volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
+    let floor =
+        SetFloorRequest { store: 0, volume: 3, incarnation: 1, floor: 50, proof: proof(Claim::SetFloor(ChunkId(50))) };
     let set: SetFloorResponse = target.0.call(&target.1, method::DATA_SET_FLOOR, floor).await;
     assert_eq!(status(set.status), Status::Ok);
 

@@ -31,7 +31,7 @@ pub(crate) fn read_all(
 
 impl ReadRange {
     /// Its end, if it consists of one or more whole pages.
-    pub(super) fn end(&self) -> Option<u32> {
+    pub(crate) fn end(&self) -> Option<u32> {
         let is_pages = self.length_bytes > 0 && (self.offset | self.length_bytes).is_multiple_of(PAGE_BYTES);
         self.offset.checked_add(self.length_bytes).filter(|_| is_pages)
     }

@@ -104,7 +104,7 @@ impl Probe {
 
     async fn get(&self, path: &str) -> Result<StatusCode, StdError> {
         let mut connection = Box::pin(Connection::open(&self.0)).await?;
-        let request = Request::get(path).header("host", self.address()).body(String::new())?;
+        let request = Request::get(path).header("host", self.address()).body("".into())?;
         Ok(connection.sender.send_request(request).await?.status())
     }
 }

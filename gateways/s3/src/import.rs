@@ -5,7 +5,6 @@
 mod client;
 mod digest;
 mod download;
-mod element;
 mod error;
 mod hidden;
 mod history;

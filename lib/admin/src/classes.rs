@@ -42,7 +42,12 @@ impl ClassSummary {
 
     /// The label that its disks must have.
     pub fn label(&self) -> Option<&str> {
-        Some(self.layout.label.as_str()).filter(|label| !label.is_empty())
+        Some(self.layout.label.as_str()).filter(|label| !label.is_empty() && self.layout.is_local())
+    }
+
+    /// The object store that it uses instead of disks.
+    pub fn store(&self) -> Option<&str> {
+        (!self.layout.is_local()).then_some(&self.layout.label)
     }
 
     /// Its failure domain, if known.

@@ -44,7 +44,7 @@ pub async fn check(
     let mut report = Box::pin(check_metadata(&mut table, &volume, observer)).await?;
     let disks = |page_shards| Disks {
         volume: volume.volume,
-        nodes: &cluster.nodes,
+        cluster: &cluster,
         verify_data,
         page_shards,
         listings: BTreeMap::new(),

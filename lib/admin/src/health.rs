@@ -17,6 +17,7 @@ mod security;
 mod setup;
 mod space;
 mod storage;
+mod stores;
 
 use std::time::Duration;
 
@@ -67,6 +68,7 @@ impl Status {
             .chain(network::of_cluster(&cluster))
             .chain(volumes.iter().filter_map(network::of_volume))
             .chain(restore::of_cluster(&cluster))
+            .chain(stores::of_cluster(&cluster, &volumes))
             .collect();
         Self { cluster, volumes, tasks, duties: Vec::new(), problems }
             .with(of_setup)

@@ -19,6 +19,7 @@ pub mod plan;
 pub mod restore;
 pub mod security;
 pub mod stopping;
+pub mod stores;
 pub mod survey;
 pub mod survival;
 mod table;

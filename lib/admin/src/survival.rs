@@ -89,7 +89,10 @@ impl Survival {
             storage.current_layouts().any(|(current, _)| current == *number)
                 || volume.usage.iter().any(|usage| usage.layout == *number && usage.chunks_count > 0)
         });
-        let data = used.map(|(number, layout)| as_placed(volume, number, layout)).reduce(Tolerance::weaker)?;
+        let data = used
+            .filter(|(_, layout)| layout.is_local())
+            .map(|(number, layout)| as_placed(volume, number, layout))
+            .reduce(Tolerance::weaker)?;
         Some(Self { data, metadata: Tolerance::of_replicas(&replicas, voters_count) })
     }
 

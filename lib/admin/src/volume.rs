@@ -57,7 +57,7 @@ pub fn missing_shards(count: &ChunkCount) -> u32 {
 
 /// The parity shards that each of these chunks was written with. Metanodes of earlier releases do not report them.
 pub fn parity_shards(volume: &Volume, count: &ChunkCount) -> u32 {
-    if count.parity_shards == 0 { volume.parity_shards } else { count.parity_shards }
+    if count.parity_shards == 0 && count.wanted_shards != 1 { volume.parity_shards } else { count.parity_shards }
 }
 
 /// Further shards that each of these chunks can lose; `None` if they are unreadable.

@@ -29,7 +29,11 @@ pub struct Piece {
 /// The code of a layout, with its zones; `None` if the layout is invalid.
 #[must_use]
 pub fn mode(layout: &Layout) -> Option<CodeMode> {
-    let mode = CodeMode::new(layout.data_shards, layout.parity_shards).ok()?;
+    let mode = if layout.is_local() {
+        CodeMode::new(layout.data_shards, layout.parity_shards).ok()?
+    } else {
+        CodeMode::SINGLE
+    };
     layout.is_valid().then(|| mode.with_zones(layout.zones_count))
 }
 

@@ -31,6 +31,9 @@ pub enum CodeModeError {
 }
 
 impl CodeMode {
+    /// One shard without parity, for an object store.
+    pub const SINGLE: Self = Self { k: 1, m: 0, zones_count: 0 };
+
     /// Checks k and m.
     ///
     /// # Errors

@@ -55,7 +55,7 @@ impl Geometry {
     pub fn recorded(data_shards: u32, parity_shards: u32, length_bytes: u32, shard_length_bytes: u32) -> Option<Self> {
         let (d, m) = (u8::try_from(data_shards).ok()?, u8::try_from(parity_shards).ok()?);
         let holds = d > 0
-            && m > 0
+            && (m > 0 || d == 1)
             && usize::from(d) + usize::from(m) <= SHARDS_MAX
             && (1..=ENCODED_BYTES_MAX).contains(&length_bytes)
             && shard_length_bytes == shard_length(length_bytes, data_shards);
@@ -180,7 +180,7 @@ mod tests {
             (4, 2, 4 << 20, (1 << 20) + 4096),
             (4, 2, 4 << 20, 0),
             (0, 2, 4096, 4096),
-            (1, 0, 4096, 4096),
+            (2, 0, 4096, 4096),
             (63, 2, 4096, 4096),
             (300, 2, 4096, 4096),
             (1, 2, 0, 0),

@@ -48,10 +48,12 @@ pub enum Layer {
     DiskCache,
     /// Waits of a client for its rate limits.
     RateLimit,
+    /// Requests of a datanode to object stores.
+    Store,
 }
 
 impl Layer {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Fuse,
         Self::Metadata,
         Self::Shards,
@@ -63,12 +65,14 @@ impl Layer {
         Self::S3,
         Self::DiskCache,
         Self::RateLimit,
+        Self::Store,
     ];
 
     /// As labels have it.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Store => "store",
             Self::Fuse => "fuse",
             Self::Metadata => "metadata",
             Self::Shards => "shards",

@@ -48,7 +48,7 @@ async fn send(request: Request<Vec<u8>>, authorities: &str) -> Result<Response<V
         head.headers.insert(HOST, authority(&url).try_into()?);
         head.headers.insert(USER_AGENT, HeaderValue::from_static("Holdfast"));
         let mut connection = Connection::open_trusting(&url, authorities).await?;
-        let response = connection.sender.send_request(Request::from_parts(head, String::from_utf8(body)?)).await?;
+        let response = connection.sender.send_request(Request::from_parts(head, body.into())).await?;
         let (head, body) = response.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
         Ok::<_, StdError>(Response::from_parts(head, body.into()))

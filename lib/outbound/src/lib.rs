@@ -6,7 +6,9 @@ mod sink;
 
 use std::sync::{Arc, LazyLock};
 
+use http_body_util::Full;
 use hyper::Uri;
+use hyper::body::Bytes;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::CertificateDer;
@@ -52,7 +54,7 @@ pub fn authority(url: &Uri) -> &str {
 /// Dropping it closes the socket.
 pub struct Connection {
     /// Sends one request at a time.
-    pub sender: SendRequest<String>,
+    pub sender: SendRequest<Full<Bytes>>,
     /// The server does not support TLS 1.3.
     pub is_tls_1_2: bool,
     _driver: JoinSet<hyper::Result<()>>,

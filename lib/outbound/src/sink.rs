@@ -35,7 +35,7 @@ impl Webhook {
             }
             let target = self.0.path_and_query().map_or("/".to_owned(), ToString::to_string);
             let request = Request::post(target).header("host", authority(&self.0)).header("content-type", content_type);
-            let status = connection.sender.send_request(request.body(body)?).await?.status();
+            let status = connection.sender.send_request(request.body(body.into())?).await?.status();
             if status.is_success() { Ok(()) } else { Err(format!("it answered {status}").into()) }
         };
         tokio::time::timeout(TIMEOUT, Box::pin(post)).await?

@@ -128,6 +128,11 @@ fn volmgr(who: Who<'_>, request: &VolmgrRequest) -> Verdict {
         Request::SetVolume(it) => {
             (who.manages(&it.name) && it.new_name.iter().all(|name| who.manages(name)), "change this volume")
         }
+        Request::ChangeStorage(it)
+            if it.set_class.iter().filter_map(|it| it.store.as_ref()).any(|it| !it.is_empty()) =>
+        {
+            (who.is_admin(), "use an object store")
+        }
         Request::ChangeStorage(it) => (who.manages(&it.name), "change this volume"),
         Request::SetReplicas(it) => (who.manages(&it.name), "change this volume"),
         Request::DeleteVolume(it) => (who.manages(&it.name), "delete this volume"),

@@ -32,6 +32,7 @@ use holdfast_proto::data::{
 };
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFloor, Swept};
+use holdfast_proto::stores::is_store;
 use holdfast_table::{Member, Sabotage, Table, Wanting};
 use pass::Pass;
 use std::sync::Arc;
@@ -122,6 +123,8 @@ pub(crate) struct Collector {
     fruitless: Backoff,
     /// Beginning of the term: what a former leader has ordered may come until a deadline later.
     begun_ms: Option<u64>,
+    /// No store has an object from this chunk on. Only leaders upload, so other writes cost no listing.
+    uploaded_below: ChunkId,
     patience: Patience,
     sabotage: Sabotage,
 }
@@ -137,7 +140,9 @@ impl Collector {
     pub(crate) fn is_idle(&self, view: &impl View) -> bool {
         let (floor, next_chunk) = view.table(|table| (table.floor(), table.next_chunk()));
         let is_done = |member: &Member| {
-            self.compared.get(&member.1).is_some_and(|last| last.is_current(&grounds(*member, view), view.now_ms()))
+            self.compared
+                .get(&member.1)
+                .is_some_and(|last| last.is_current(&self.grounds(*member, view), view.now_ms()))
                 && view.table(|table| table.owed(member.1).is_none())
         };
         // One that is away may never return. If it does, that is news, which wakes the table.
@@ -160,6 +165,21 @@ impl Collector {
         }
     }
 
+    /// This leader has ordered objects below this chunk.
+    pub(crate) fn note_uploads(&mut self, below: ChunkId) {
+        self.uploaded_below = self.uploaded_below.max(below);
+    }
+
+    fn grounds(&self, member: Member, view: &impl View) -> Grounds {
+        let doubt = view.known(|known| known.doubt_of(member));
+        let limit = if is_store(member.1.0) { self.uploaded_below } else { ChunkId(u64::MAX) };
+        view.table(|table| Grounds {
+            floor: table.floor().min(limit),
+            slots: table.chunks().groups().slots_version(member.1),
+            doubt,
+        })
+    }
+
     /// The next step of this round, or of a new one.
     pub(crate) fn next(&mut self, view: &impl View, secret: &ClusterSecret) -> Step {
         if !self.asked.is_empty() || self.proposed != Proposed::Nothing {
@@ -167,7 +187,10 @@ impl Collector {
         }
         if self.asks.is_none() {
             self.asks = Some(0);
-            self.begun_ms.get_or_insert(view.now_ms());
+            if self.begun_ms.is_none() {
+                self.begun_ms = Some(view.now_ms());
+                self.note_uploads(view.table(Table::next_chunk));
+            }
             if view.table(Table::feature_level) < 2 {
                 return self.rest();
             }
@@ -311,7 +334,7 @@ impl Collector {
     fn begin_visits(&mut self, view: &impl View) {
         let (now_ms, is_paused) = (view.now_ms(), view.known(Known::is_healing_paused));
         for &member in &self.disks.1 {
-            let ((node, disk), now) = (member, grounds(member, view));
+            let ((node, disk), now) = (member, self.grounds(member, view));
             if let Some(visit) = self.visits.get_mut(&member) {
                 visit.follow_damage(&now);
                 continue;
@@ -328,6 +351,9 @@ impl Collector {
                 let has_moved = last.map_or(0, |last| last.grounds.slots) < now.slots;
                 let ordered_ms = self.begun_ms.filter(|_| !has_moved).unwrap_or(now_ms);
                 let quiet_ms = (ordered_ms + self.patience.request_deadline_ms).max(last.map_or(0, |it| it.quiet_ms));
+                // A store accepts an upload below the floor, and may list it late.
+                let has_risen = is_store(disk.0) && last.is_none_or(|last| last.grounds.floor < now.floor);
+                let quiet_ms = quiet_ms.max(if has_risen { now_ms + self.patience.floor_delay_ms() } else { 0 });
                 let last = last.filter(|last| !owes && !last.is_void(&now, now_ms));
                 let (owed_entries, slots) =
                     (owed.unwrap_or_default().entries, view.table(|table| table.chunks().groups().slots_of(disk)));
@@ -387,11 +413,6 @@ impl Collector {
         }
         visits.into_iter().filter_map(question).take(DISKS_AT_ONCE).collect()
     }
-}
-
-fn grounds(member: Member, view: &impl View) -> Grounds {
-    let doubt = view.known(|known| known.doubt_of(member));
-    view.table(|table| Grounds { floor: table.floor(), slots: table.chunks().groups().slots_version(member.1), doubt })
 }
 
 /// The number of a status that this version does not know is not OK, which the generated accessor takes it for.

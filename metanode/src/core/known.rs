@@ -1,12 +1,15 @@
 //! The volume manager's last word: where nodes are, whether they live, which tables belong here. Pure: the monotonic
 //! time is passed in, in nanoseconds.
 
+mod stores;
+
 use holdfast_chunk::VolumeKey;
 use holdfast_common::{DiskId, NodeId, Order, OrderedMap, OrderedSet, VolumeId};
 use holdfast_proto::Wire;
 use holdfast_proto::control::{DiskDoubt, Endpoint, HeartbeatResponse, SlotMove, TableAssignment};
 use holdfast_proto::meta::NodeAddress;
 use holdfast_proto::metanode::Neighbours as Record;
+use holdfast_proto::store::Route;
 use holdfast_proto::timeline::SKEW_NS_MAX;
 use holdfast_table::{Health, Member, SlotKey};
 
@@ -20,6 +23,7 @@ pub(crate) const ADDRESSES_PAGE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Known {
     nodes: OrderedMap<NodeId, Endpoint>,
+    routes: Vec<Route>,
     /// Encoded, which takes a fifth of the memory, and without their moves and keys.
     tables: OrderedMap<VolumeId, Box<[u8]>>,
     moves: OrderedMap<VolumeId, Vec<SlotMove>>,
@@ -71,6 +75,7 @@ impl Known {
         let unheard = |table: TableAssignment| pack(TableAssignment { feature_level: 0, ..table });
         let tables = record.tables.into_iter().map(|table| (VolumeId(table.volume), unheard(table))).collect();
         let mut known = Self { tables, minimum_client_level: record.minimum_client_level, ..Self::default() };
+        known.note_routes(&record.routes);
         known.note_nodes(&record.nodes);
         known
     }
@@ -89,12 +94,13 @@ impl Known {
             nodes: self.nodes.values().map(endpoint).collect(),
             tables: self.tables.keys().filter_map(|volume| self.assignment(*volume)).collect(),
             minimum_client_level: self.minimum_client_level,
+            routes: self.routes.clone(),
         }
     }
 
     /// Takes a heartbeat's answer in. Whether there is something new to be written down.
     pub fn learn(&mut self, response: &HeartbeatResponse, now_ns: u64) -> bool {
-        let mut changed = self.note_nodes(&response.nodes);
+        let mut changed = self.note_routes(&response.routes) | self.note_nodes(&response.nodes);
         if response.minimum_client_level > self.minimum_client_level {
             (self.minimum_client_level, changed) = (response.minimum_client_level, true);
         }
@@ -154,7 +160,7 @@ impl Known {
                 self.unheard.of_nodes = true;
             }
         }
-        self.fingerprint = fingerprint(&self.nodes);
+        self.fingerprint = fingerprint(&self.nodes, &self.routes);
         changed
     }
 
@@ -170,6 +176,9 @@ impl Known {
 
     /// Whether a disk is worth asking: its node lives and it is in service, as far as is known.
     pub(crate) fn is_well(&self, node: NodeId, disk: DiskId) -> bool {
+        if holdfast_proto::stores::is_store(disk.0) {
+            return self.route(disk.0).is_some_and(|route| route.is_reachable);
+        }
         self.nodes.get(&node).is_some_and(|place| place.alive && !place.failed_disks.contains(&disk.0))
     }
 
@@ -221,7 +230,9 @@ impl Known {
     /// Reasons to compare a disk anew, if they are others than before: its node has started, or damage was found on it.
     pub(crate) fn doubt_of(&self, (node, disk): Member) -> DiskDoubt {
         let doubts = self.nodes.get(&node).map(|place| &place.doubts[..]).unwrap_or_default();
-        doubts.iter().find(|doubt| doubt.disk == disk.0).copied().unwrap_or_default()
+        let of_store =
+            self.route(disk.0).map(|route| DiskDoubt { generation: route.scrub_round, ..DiskDoubt::default() });
+        doubts.iter().find(|doubt| doubt.disk == disk.0).copied().or(of_store).unwrap_or_default()
     }
 
     /// The node that a disk has moved to, if it is not in this one any more.
@@ -270,8 +281,9 @@ impl Known {
             failed_disks: place.failed_disks.clone(),
             full_disks: place.full_disks.clone(),
             slow_disks: place.slow_disks.clone(),
+            servers: Vec::new(),
         };
-        self.nodes.iter().map(address).collect()
+        self.nodes.iter().map(address).chain(self.store_addresses()).collect()
     }
 
     /// A page of the addresses above a node, ascending, and whether more follow.
@@ -357,7 +369,7 @@ fn lasting(table: TableAssignment) -> TableAssignment {
     }
 }
 
-fn fingerprint(nodes: &OrderedMap<NodeId, Endpoint>) -> u64 {
+fn fingerprint(nodes: &OrderedMap<NodeId, Endpoint>, routes: &[Route]) -> u64 {
     // FNV-1a: two metanodes that know the same must say the same.
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     let mut mix = |bytes: &[u8]| {
@@ -384,6 +396,9 @@ fn fingerprint(nodes: &OrderedMap<NodeId, Endpoint>) -> u64 {
                 mix(&disk.to_le_bytes());
             }
         }
+    }
+    for route in routes {
+        [route.store, route.is_reachable.into()].iter().chain(&route.servers).for_each(|id| mix(&id.to_le_bytes()));
     }
     hash
 }

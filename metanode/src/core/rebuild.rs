@@ -8,6 +8,7 @@ use holdfast_common::proof::{Claim, ClusterSecret, ShardName};
 use holdfast_common::{ChunkId, Incarnation, NodeId, Nonce, OrderedSet};
 use holdfast_proto::data::{LostShard, RebuildShardsRequest, ShardHeader, ShardSource, SourceNode};
 use holdfast_proto::meta::ChunkRecord;
+use holdfast_proto::stores::is_store;
 use holdfast_table::{Member, Table};
 
 /// Most shards of one order, and most of their bytes: what a datanode reads, rebuilds and syncs within seconds.
@@ -117,7 +118,12 @@ fn ranked_sources(
     let orphaned: Vec<usize> =
         (0..chunk.slots.len()).filter(|shard| !table.chunks().groups().has_member(chunk, *shard)).collect();
     if !orphaned.is_empty() {
-        let mut left: Vec<Member> = table.chunks().groups().departed_disks().filter(|member| serves(*member)).collect();
+        let mut left: Vec<Member> = table
+            .chunks()
+            .groups()
+            .departed_disks()
+            .filter(|member| serves(*member) && !is_store(member.1.0))
+            .collect();
         // They may be more than one order names: each time others come first.
         let turn = usize::try_from(view.now_ms() / 1000).unwrap_or(0) % left.len().max(1);
         left.rotate_left(turn);
@@ -128,7 +134,7 @@ fn ranked_sources(
     let source = |(shard, (node, disk)): (usize, Member)| ShardSource {
         shard: u32::try_from(shard).unwrap_or(u32::MAX),
         disk: disk.0,
-        node: node.0,
+        node: view.known(|known| known.server_of(node, chunk.chunk)).0,
     };
     (sources.into_iter().map(source).collect(), u32::try_from(equal_count).unwrap_or(0))
 }

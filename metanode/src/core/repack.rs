@@ -21,6 +21,7 @@ mod survey;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod transfers;
 
 use super::duties::{self, CHECK_DISKS, CONVERSION, REPACK, SPILL, outcome_of};
 use super::heal::Answer;
@@ -71,6 +72,7 @@ pub(crate) struct Repacker {
     spill: Spill,
     compactor: Compactor,
     converter: Converter,
+    transfers: transfers::Transfers,
     /// Chunk ids that are free, and when they were taken.
     ids: (u64, Range<u64>),
     /// Waits for chunk ids.
@@ -105,6 +107,11 @@ impl Repacker {
 
     pub(crate) fn conversion(&self) -> Conversion {
         self.converter.report()
+    }
+
+    /// No object from this chunk on was ordered in this term.
+    pub(crate) fn uploaded_below(&self) -> ChunkId {
+        self.transfers.uploaded_below
     }
 
     /// The time at which data becomes due for another class. A sleeping table has to be woken then.
@@ -342,6 +349,7 @@ impl Repacker {
             let Some((record, question)) = request(chunk, &batch, &placement, urgent, view, secret) else { break };
             self.ids.1.start += 1;
             self.orders_max = orders_max(batch.target.layout, view);
+            self.transfers.note(chunk, &batch, view);
             self.under_way.insert(chunk, (record, batch));
             questions.push((chunk, question));
         }
@@ -352,12 +360,14 @@ impl Repacker {
     fn next_batch(&mut self, view: &impl View, is_free: bool) -> Option<Batch> {
         let first = self.ready.take_if(|batch| is_free || batch.is_spill()).or_else(|| self.spill.next_batch(view));
         if first.is_some() || !is_free {
-            first
-        } else if self.ids.1.start.is_multiple_of(2) {
-            self.compactor.next_batch(view).or_else(|| self.converter.next_batch(view))
-        } else {
-            self.converter.next_batch(view).or_else(|| self.compactor.next_batch(view))
+            return first;
         }
+        let converts_first = !self.ids.1.start.is_multiple_of(2);
+        let mut turns =
+            [converts_first, !converts_first].into_iter().filter(|it| self.transfers.admits(*it, view.now_ms()));
+        turns.find_map(
+            |converts| if converts { self.converter.next_batch(view) } else { self.compactor.next_batch(view) },
+        )
     }
 
     /// This replica may lead no more.

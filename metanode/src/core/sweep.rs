@@ -14,6 +14,7 @@ use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, Nonce, OrderedMap, 
 use holdfast_proto::data::{self, DeleteShardsRequest, DeleteShardsResponse, Proof, Status};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ForgetChunks, MutateResponse};
+use holdfast_proto::stores::is_store;
 use holdfast_table::{Freed, FreedChunk, Member, OWED_LEVEL, REFUSAL_LEVEL, Sabotage, Table};
 
 /// Pause between a leader's rounds.
@@ -22,6 +23,9 @@ pub(crate) const ROUND_INTERVAL_MS: u64 = 1_000;
 const BATCHES_PER_ROUND_MAX: usize = 64;
 /// Chunks whose partial progress is remembered; others start over when their turn comes again.
 const PROGRESS_CHUNKS_MAX: usize = 64 << 10;
+
+/// Objects of one request to a store, which deletes each with a request of its own.
+const OBJECTS_MAX: usize = 256;
 
 /// Next step of the caller.
 #[derive(Clone, Debug, PartialEq)]
@@ -239,7 +243,9 @@ impl Sweep {
         self.settle(chunk, now_ms);
         let Some(Confirmations { missing, .. }) = self.under_way.get(&chunk) else { return };
         for (shard, member) in members.iter().filter(|(_, member)| missing.contains(&member.1)) {
-            if !self.backoff.is_paused(member.1, now_ms) {
+            let is_full =
+                is_store(member.1.0) && batch.by_disk.get(member).is_some_and(|names| names.len() >= OBJECTS_MAX);
+            if !self.backoff.is_paused(member.1, now_ms) && !is_full {
                 let name = ShardName { chunk, shard: *shard, nonce: Nonce(freed.record.nonce) };
                 batch.by_disk.entry(*member).or_default().push(name);
             }

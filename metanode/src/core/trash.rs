@@ -101,9 +101,11 @@ fn shortage(view: &impl View, table: &Table) -> Option<(u64, u64)> {
 /// If the disks are nearly full: the free space that is missing, and when that was reported.
 pub(super) fn missing_space(view: &impl View, table: &Table) -> Option<(u64, u64)> {
     let free_bytes = view.on_disks_bytes(table);
-    let wanted_bytes = FREE_BYTES_MIN.max(table.stat_fs().used_bytes.saturating_add(free_bytes) / FREE_PART);
+    let local_bytes = table.stat_fs().used_bytes.saturating_sub(table.cold_bytes());
+    let wanted_bytes = FREE_BYTES_MIN.max(local_bytes.saturating_add(free_bytes) / FREE_PART);
     let short_bytes = wanted_bytes.checked_sub(free_bytes).filter(|bytes| *bytes > 0)?;
-    let disks = table.disks();
+    let mut disks = table.disks();
+    disks.retain(|(_, disk)| !holdfast_proto::stores::is_store(disk.0));
     view.known(|known| {
         // Offline disks have no free space either, and purging would not help.
         let is_full = disks.iter().all(|it| known.is_well(it.0, it.1)) || disks.iter().any(|it| known.is_full(*it));

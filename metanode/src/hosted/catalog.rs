@@ -66,6 +66,7 @@ impl<P: Platform> Context<P> {
             duties: Arc::default(),
             wanting: Mutex::new(progress.wanting()),
             is_ordering: AtomicBool::new(false),
+            uploaded_below: Mutex::default(),
             conversion: Mutex::new(progress.repacker.as_ref().map(|it| it.conversion()).unwrap_or_default()),
             work: Mutex::new(progress.into()),
         });

@@ -71,7 +71,8 @@ pub(super) fn ask_disks<P: Platform>(
         let (context, volume) = (Arc::clone(seat.context), seat.hosted.volume);
         let record = recorder(seat, duty);
         asked.ask(&seat.context.platform, member, async move {
-            let answer = context.platform.ask_disk(node, &question).await;
+            let server = context.platform.known(|known| known.server_of(node, volume.0));
+            let answer = context.platform.ask_disk(server, &question).await;
             if let Some(action) = action_of(&question) {
                 record(member, action, answer.as_ref().map_err(String::clone).and_then(disk_outcome));
             }

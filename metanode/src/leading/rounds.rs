@@ -85,6 +85,7 @@ impl Shift for Collector {
     async fn round<P: Platform>(&mut self, seat: &Seat<'_, P>) -> bool {
         self.follow(seat.term);
         loop {
+            self.note_uploads(*seat.hosted.uploaded_below.lock());
             seat.hosted.wanting.lock().clone_from(self.wanting());
             match self.next(seat, &seat.context.secret) {
                 collect::Step::Propose(op) => self.proposed(seat.propose(op).await.as_ref(), seat),
@@ -150,6 +151,7 @@ impl Shift for Repacker {
         loop {
             let step = self.next(seat, &context.secret);
             seat.hosted.is_ordering.store(self.is_ordering(), Ordering::Relaxed);
+            *seat.hosted.uploaded_below.lock() = self.uploaded_below();
             *seat.hosted.conversion.lock() = self.conversion();
             match step {
                 repack::Step::Propose(op) => self.proposed(seat.propose(op).await.as_ref(), seat),

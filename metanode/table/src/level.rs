@@ -91,6 +91,8 @@ pub(crate) const ORDERED_LEVEL: u32 = 22;
 const LOCAL_LOCKS_LEVEL: u32 = 22;
 /// The change feed and the trash name actors, and changes of files can raise S3 events.
 pub(crate) const ACTORS_LEVEL: u32 = 23;
+/// Level 24: layouts in object stores.
+pub(crate) const STORES_LEVEL: u32 = holdfast_proto::stores::STORES_LEVEL;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {

@@ -145,6 +145,14 @@ enum Command {
         #[command(flatten)]
         place: Place,
     },
+    /// Compare reads from an object store with rclone's, and hot data with and without a store.
+    Stores {
+        #[command(flatten)]
+        place: Place,
+        /// This is process 1 of the namespaces.
+        #[arg(long, hide = true)]
+        inside: bool,
+    },
     /// Count how work grows with stored data, up to a simulated petabyte.
     Scale {
         #[command(flatten)]
@@ -329,6 +337,7 @@ fn execute(command: Command, table: &mut Table) -> anyhow::Result<()> {
         Command::S3Crowd { place, options } => s3::crowd::run(&place.holdfast, &place.dir, &options, table),
         Command::S3Import { place, options } => s3::import::run(&place.holdfast, &place.dir, &options, table),
         Command::Identities { place } => s3::identities::run(&place.holdfast, &place.dir, table),
+        Command::Stores { place, inside } => s3::stores::run(&place.holdfast, &place.dir, inside, table),
         Command::Scale { place, options } => scale::run(&place.holdfast, &place.dir, &options, table),
         Command::Backup { place, options } => backup::run(&place.holdfast, &place.dir, &options, table),
         Command::Storage { place, options } => storage::run(&place.holdfast, &place.dir, &options, table),

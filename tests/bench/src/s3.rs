@@ -5,6 +5,7 @@ pub(crate) mod crowd;
 pub(crate) mod identities;
 pub(crate) mod import;
 mod servers;
+pub(crate) mod stores;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -30,7 +30,13 @@ pub(crate) fn request(input: &mut Input<'_>) -> DataRequest {
             shards: input.list(3, name),
             looked_up: input.number(),
         }),
-        2 => DataRequest::SetFloor(SetFloorRequest { volume, incarnation, floor: input.number(), proof: proof(input) }),
+        2 => DataRequest::SetFloor(SetFloorRequest {
+            store: 0,
+            volume,
+            incarnation,
+            floor: input.number(),
+            proof: proof(input),
+        }),
         3 => DataRequest::DropVolume(DropVolumeRequest { volume, incarnation, proof: proof(input) }),
         4 => DataRequest::List(ListShardsRequest {
             disk,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_client::blob::Location;
+use holdfast_objects::StoreUrl;
 use holdfast_oidc::KeySet;
 use holdfast_oidc::session::Token;
 use holdfast_proto::security::OidcIssuer;
@@ -98,6 +99,15 @@ pub(crate) fn run(bytes: &[u8]) {
     match choice {
         b'l' => assert!(text.parse::<Location>().iter().all(|it| it.to_string().parse().ok() == Some(*it))),
         b'i' => assert!(holdfast_s3::import::count_keys(rest).is_none_or(|count| count < rest.len())),
+        b'c' => assert!(
+            holdfast_objects::Claim::parse(rest).is_none_or(|claim| holdfast_proto::stores::is_store(claim.store))
+        ),
+        b'u' => assert!(
+            text.parse::<StoreUrl>()
+                .iter()
+                .map(ToString::to_string)
+                .all(|it| it.parse::<StoreUrl>().is_ok_and(|again| again.to_string() == it))
+        ),
         b'x' => {
             assert!(normalize(rest).iter().all(|once| normalize(once.as_bytes()).is_ok_and(|twice| twice == *once)))
         }

@@ -209,8 +209,8 @@ fn storage(input: &mut Input<'_>) -> Storage {
     let layout = |input: &mut Input<'_>| Layout {
         data_shards: input.number32(),
         parity_shards: input.number32(),
-        label: String::new(),
         zones_count: input.number32(),
+        ..Layout::default()
     };
     let mut storage = Storage { version: input.number(), layouts: input.list(3, layout), ..Storage::plain(1, 1) };
     storage.classes[0].layout = input.number32();

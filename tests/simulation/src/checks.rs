@@ -71,7 +71,11 @@ fn newcomers_slots(table: &Table, layout: u32) -> (u64, u64) {
 pub(crate) fn newcomer_has_its_part(world: &World) -> bool {
     let truth = world.truth.lock();
     let table = truth.log.table();
-    let mut shares = table.storage().current_layouts().map(|(layout, _)| newcomers_slots(table, layout));
+    let mut shares = table
+        .storage()
+        .current_layouts()
+        .filter(|(_, it)| it.is_local())
+        .map(|(layout, _)| newcomers_slots(table, layout));
     let parts_count =
         if truth.demands.twins { 2 * u64::from(CODE.0 + CODE.1) } else { world.datanodes().count() as u64 };
     !truth.demands.joins || truth.demands.drains || shares.all(|(own, all)| own >= all / parts_count)
@@ -121,6 +125,7 @@ pub(crate) fn all_forgotten(world: &World) -> bool {
         && debtor(world, table).is_none()
         && world.metanodes().all(|node| world.role(node).is_some_and(|role| role.other_tables() == 0))
         && shards_wait(world).is_none()
+        && truth.bucket.0.lock().keys().next().is_none()
 }
 
 /// A member that owes something and could settle it. A disk that failed for good owes for ever.
@@ -173,6 +178,7 @@ pub(crate) fn state(world: &World) -> String {
     let last = truth.log.last();
     let open_slots = table.groups().iter().flat_map(|group| &group.slots).filter(|slot| slot.disk == 0).count();
     let shards = shards_wait(world).unwrap_or_else(|| "no shard left".to_owned());
+    let shards = format!("{shards}, objects {:?}", Vec::from_iter(truth.bucket.0.lock().keys().take(3)));
     let debts = debtor(world, table).unwrap_or_else(|| "nobody owes".to_owned());
     let (floor, next_chunk) = (table.floor(), table.next_chunk());
     format!(

@@ -13,6 +13,7 @@ use holdfast_proto::storage::Secret;
 use holdfast_storage::SimulatedDisk;
 use parking_lot::Mutex;
 
+use crate::bucket::SimulatedBucket;
 use crate::client::ClientRole;
 use crate::datanode::{self, DatanodeIdentity, DatanodeRole};
 use crate::disk::{FIRST_LOG, format_log};
@@ -62,7 +63,8 @@ pub(crate) fn build(world: &mut World, sabotage: Sabotage, demands: Demands) {
         .chain(demands.features.has(Feature::Stranger).then_some(STRANGER))
         .map(|node| (node, SimulatedDisk::new(world.streams.of("disk", node.0).bits())))
         .collect();
-    let registered = set_up(&disks, world.streams.of("setup", VOLMGR.0), demands, world.plan.is_lone);
+    let bucket = world.truth.lock().bucket.clone();
+    let registered = set_up((&disks, &bucket), world.streams.of("setup", VOLMGR.0), demands, world.plan.is_lone);
     world.truth.lock().shards.volume_key.clone_from(&registered.volume_key);
     world.start = Box::new(move |machine, random, truth| start(&registered, sabotage, machine, random, truth));
     for (node, disk) in disks {
@@ -72,7 +74,7 @@ pub(crate) fn build(world: &mut World, sabotage: Sabotage, demands: Demands) {
 }
 
 fn set_up(
-    disks: &OrderedMap<NodeId, SimulatedDisk>,
+    (disks, bucket): (&OrderedMap<NodeId, SimulatedDisk>, &SimulatedBucket),
     random: &mut Random,
     demands: Demands,
     is_lone: bool,
@@ -80,6 +82,9 @@ fn set_up(
     format_log(&disks[&VOLMGR], FIRST_LOG).expect("a new disk");
     let mut manager = volmgr::Setup::new(CLUSTER, &disks[&VOLMGR], random.bits());
     manager.require_level(CLUSTER);
+    if demands.has_store {
+        manager.add_store(CLUSTER, bucket);
+    }
     let (mut secret, mut disk_ids) = (None, OrderedMap::new());
     for node in METANODES.into_iter().chain(DATANODES) {
         format(&disks[&node], role_of(node));

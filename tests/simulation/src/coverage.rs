@@ -244,6 +244,10 @@ coverage! {
     repacked_chunks,
     /// Those of them that put a badly split file in order.
     ordered_chunks,
+    /// Objects that a store has accepted.
+    uploaded_objects,
+    /// Objects that it has deleted.
+    deleted_objects,
     /// Chunks that clients committed with compressed frames.
     compressed_chunks,
     /// Chunks that clients committed encrypted.

@@ -2,6 +2,7 @@
 
 mod queue;
 mod repacks;
+mod stores;
 
 use holdfast_common::{ChunkId, ClusterId, DiskId, Incarnation, NodeId, Nonce, OrderedMap, OrderedSet, VolumeId};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use holdfast_datanode::{
     ChunkKey, DataRequest, DataResponse, DatanodeOptions, ShardKey, SourceRead, SteppedDatanode, SteppedRebuild,
     StoreOptions,
 };
-use holdfast_proto::control::{HeartbeatResponse, RegisterRequest, Role as NodeRole};
+use holdfast_proto::control::{HeartbeatRequest, HeartbeatResponse, RegisterRequest, Role as NodeRole};
 use holdfast_proto::data::{LostShard, ProbeRequest, Proof, ReadShardsRequest, RebuildShardsRequest};
 use holdfast_storage::SimulatedDisk;
 use holdfast_transport::RpcError;
@@ -28,6 +29,7 @@ use crate::truth::disk::{name_of, volume_key};
 use crate::truth::{Stage, Truth};
 use queue::DiskQueue;
 use repacks::Repacks;
+use stores::Stores;
 
 /// Interval of heartbeats.
 const BEAT: Duration = Duration::from_secs(1);
@@ -69,6 +71,7 @@ pub(crate) struct DatanodeRole {
     reads: OrderedMap<u64, (u64, u64)>,
     next_ticket: u64,
     repacks: Repacks,
+    stores: Stores,
     /// Answers to heartbeats, which may order something.
     orders: Vec<HeartbeatResponse>,
     registered: bool,
@@ -125,6 +128,7 @@ impl DatanodeRole {
         truth.counts.unopened_segments += unopened_count;
         audit(&mut node, &identity, times, truth).unwrap_or_else(|wrong| panic!("{} starts: {wrong}", identity.node));
         Ok(Self {
+            stores: Stores::new(&identity, truth.bucket.clone()),
             identity,
             node,
             requests: DiskQueue::new(truth.demands.features.has(Feature::SlowDisks)),
@@ -144,7 +148,8 @@ impl DatanodeRole {
     fn beat(&mut self) {
         let identity = &self.identity;
         let request = if self.registered {
-            Request::Heartbeat(self.node.heartbeat(identity.cluster, identity.generation, &OrderedSet::new()))
+            let heartbeat = self.node.heartbeat(identity.cluster, identity.generation, &OrderedSet::new());
+            Request::Heartbeat(HeartbeatRequest { stores: self.stores.reports(), ..heartbeat })
         } else {
             Request::Register(RegisterRequest {
                 cluster: identity.cluster.to_string(),
@@ -304,9 +309,10 @@ fn request_of(request: Request) -> Option<DataRequest> {
 }
 
 impl Role for DatanodeRole {
-    fn packet(&mut self, _: Times, _: NodeId, packet: Packet) {
+    fn packet(&mut self, times: Times, _: NodeId, packet: Packet) {
         match packet {
             Packet::Call(call, request) => match *request {
+                request if stores::is_for_store(&request) => self.stores.begin(call, request),
                 Request::Rebuild(request) => self.orders_to_rebuild.push((call, request)),
                 Request::Repack(request) => self.repacks.ordered(call, request),
                 request => request_of(request).into_iter().for_each(|request| self.requests.push(call, request)),
@@ -324,6 +330,7 @@ impl Role for DatanodeRole {
                 Ok(Response::Registered(_)) => self.registered = true,
                 Ok(Response::Heartbeat(response)) => {
                     self.identity.door.learn(&response.volmgrs);
+                    self.stores.follow(times.monotonic, &response.stores);
                     self.orders.push(response);
                 }
                 Ok(_) => {}
@@ -338,7 +345,8 @@ impl Role for DatanodeRole {
             Timer::Beat => self.beats = true,
             Timer::Look => self.looks = true,
             Timer::Job => self.requests.disk_is_free(),
-            Timer::Tick | Timer::Synced | Timer::Creates | Timer::Sleep(_) => {}
+            Timer::Sleep(_) => self.stores.woken(),
+            Timer::Tick | Timer::Synced | Timer::Creates => {}
         }
     }
 
@@ -361,6 +369,7 @@ impl Role for DatanodeRole {
             self.wishes.push(Wish::Reply { call, answer: Box::new(Self::answer(response)), after_ns });
         }
         self.rebuild(&moment);
+        self.wishes.extend(self.stores.work(moment.truth));
         self.wishes.extend(self.repacks.work(&mut self.node, moment.times.monotonic, &mut self.next_ticket));
         if std::mem::take(&mut self.looks) {
             self.look(&mut moment);

@@ -56,6 +56,8 @@ pub enum Feature {
     Classes,
     /// The datanodes are in two zones, over which some of these codes are laid; needs `classes`.
     Zones,
+    /// The cold class is mostly in an object store, which is slow, fails, loses replies and lists late; needs `classes`.
+    Store,
     /// The volume is encrypted.
     Encrypted,
     /// An operator creates, restores and deletes other volumes.
@@ -158,7 +160,7 @@ impl Feature {
             Self::Joins | Self::ShortGrace => 70,
             Self::PacketLoss | Self::DeathsInTurns => 67,
             Self::AsksBeforeSilence => 60,
-            Self::Twins | Self::Grows | Self::Limited | Self::Zones => 50,
+            Self::Twins | Self::Grows | Self::Limited | Self::Zones | Self::Store => 50,
             Self::Moves | Self::Volmgrs | Self::FailingDisk | Self::FailingLog | Self::FullDisks => 40,
             Self::RottingDisk => 36,
             Self::Drains | Self::Credentials | Self::Snapshots => 30,

@@ -299,7 +299,7 @@ impl Burst<'_> {
         let (volume, incarnation) = (key.chunk.volume.volume.0, key.chunk.volume.incarnation.0);
         let proof = self.forged();
         self.requests.push(if self.random.chance(50) {
-            Request::SetFloor(SetFloorRequest { volume, incarnation, floor: 1 << 50, proof })
+            Request::SetFloor(SetFloorRequest { store: 0, volume, incarnation, floor: 1 << 50, proof })
         } else {
             Request::DropVolume(DropVolumeRequest { volume, incarnation, proof })
         });
@@ -310,7 +310,7 @@ impl Burst<'_> {
         let (volume, floor) = (key.chunk.volume, key.chunk.chunk);
         let proof = self.prove(volume, Claim::SetFloor(floor));
         let (volume, incarnation) = (volume.volume.0, volume.incarnation.0);
-        self.requests.push(Request::SetFloor(SetFloorRequest { volume, incarnation, floor: floor.0, proof }));
+        self.requests.push(Request::SetFloor(SetFloorRequest { store: 0, volume, incarnation, floor: floor.0, proof }));
     }
 
     /// In its own volume, or in the cluster's.

@@ -17,6 +17,7 @@ pub(crate) mod shards;
 mod sharing;
 mod slots;
 pub(crate) mod snapshots;
+mod store;
 pub(crate) mod takeovers;
 pub(crate) mod trees;
 mod usage;
@@ -92,6 +93,7 @@ pub(crate) struct Truth {
     pub(crate) demands: Demands,
     pub(crate) volumes: Volumes,
     pub(crate) shards: Shards,
+    pub(crate) bucket: crate::bucket::SimulatedBucket,
     pub(crate) slots: slots::Slots,
     /// Writes that were refused for want of quota.
     pub(crate) over_quota: u64,
@@ -173,6 +175,7 @@ impl Truth {
             demands,
             volumes: Volumes::default(),
             shards: Shards::default(),
+            bucket: crate::bucket::SimulatedBucket::new(demands.store_seed),
             slots: slots::Slots::default(),
             over_quota: 0,
             usage: usage::Usage::default(),

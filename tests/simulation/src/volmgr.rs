@@ -140,11 +140,10 @@ fn response_of(response: VolmgrResponse) -> Response {
         VolmgrResponse::Task(task) => Response::Task(task),
         VolmgrResponse::ListTasks(response) => Response::Tasks(response.tasks),
         VolmgrResponse::ListDuties(_) | VolmgrResponse::ReportDuties(_) => Response::Done,
-        VolmgrResponse::ListVolumes(_) | VolmgrResponse::Renew(_) => Response::Done,
+        VolmgrResponse::ListVolumes(_) | VolmgrResponse::Renew(_) | VolmgrResponse::Security(_) => Response::Done,
         VolmgrResponse::RestoreVolume(response) => Response::Restoring(response),
         VolmgrResponse::ShowCluster(response) => Response::Cluster(response),
-        VolmgrResponse::Security(_)
-        | VolmgrResponse::Adopted(_)
+        VolmgrResponse::Adopted(_)
         | VolmgrResponse::Backup(_)
         | VolmgrResponse::Issued(_)
         | VolmgrResponse::Login(_)

@@ -218,7 +218,7 @@ impl World {
     }
 
     pub(crate) fn role(&self, node: NodeId) -> Option<&dyn Role> {
-        self.machines[&node].role.as_deref()
+        self.machines.get(&node)?.role.as_deref()
     }
 
     pub(crate) fn lives(&self, node: NodeId) -> bool {

@@ -112,6 +112,8 @@ pub(crate) fn storage_changes(request: &ChangeStorageRequest) -> String {
         setting("data_shards", class.data_shards),
         setting("parity_shards", class.parity_shards),
         setting("label", class.label),
+        setting("store", class.store),
+        setting("recall_on_read", class.recalls_on_read),
         setting("zones", class.zones_count),
         setting("failure_domain", domain.map(|domain| domain.name())),
         setting("move_to", class.move_to),

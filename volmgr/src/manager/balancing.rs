@@ -187,7 +187,7 @@ fn drop_finished(moves: &mut OrderedMap<VolumeId, Vec<Move>>, state: &ClusterSta
 
 fn by_layout(volume: &VolumeInfo) -> OrderedMap<u32, OrderedMap<GroupId, GroupInfo>> {
     let mut layouts: OrderedMap<u32, OrderedMap<_, _>> = OrderedMap::new();
-    for (id, group) in volume.groups.iter() {
+    for (id, group) in volume.groups.iter().filter(|(_, group)| group.is_local()) {
         layouts.entry(group.layout).or_default().insert(*id, group.clone());
     }
     layouts

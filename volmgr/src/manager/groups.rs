@@ -32,6 +32,7 @@ impl Manager {
         let newest = info.groups.values().rev().filter(|group| group.layout == number).take(open_count as usize);
         newest.flat_map(|group| group.members.iter()).for_each(|member| *open.entry(member.disk).or_default() += 1);
         let placed = match zones {
+            _ if !layout.is_local() => ids.map(|id| (GroupId(id), vec![Member::of_store(layout.store)])).collect(),
             Ok(zones) => pool
                 .place(&zones, ids, &Vec::from_iter(state.disk_sets()), &open)
                 .map_err(|violation| Denial::internal(format!("invalid placement of a block group: {violation}")))?,

@@ -3,7 +3,7 @@
 
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::{NodeId, VolumeId};
-use holdfast_proto::classes::{STORAGE_LEVEL, STORAGE_PROTOCOL_LEVEL};
+use holdfast_proto::classes::STORAGE_PROTOCOL_LEVEL;
 use holdfast_proto::cluster::MinimumLevels;
 use holdfast_proto::control::{Build, ClientLevels, HeartbeatRequest, Levels, RequireLevelRequest, Role, VolumeState};
 
@@ -114,28 +114,33 @@ impl Manager {
         }
         let members = state.nodes().iter().filter(|(_, node)| !node.removed);
         let lowest = members.filter_map(|(id, node)| self.protocol_level_of(*id, node)).min();
-        unless_older(self.nodes_below(state, STORAGE_PROTOCOL_LEVEL), lowest, "upgrade, start or remove")
+        unless_older(
+            self.nodes_below(state, STORAGE_PROTOCOL_LEVEL),
+            (lowest, STORAGE_PROTOCOL_LEVEL),
+            "upgrade, start or remove",
+        )
     }
 
-    /// Refuses a volume's first `Storage` while a node, its table or one of its clients would not understand it.
+    /// Refuses a volume's first `Storage` or store while a node, its table or one of its clients would not understand it.
     pub(super) fn admit_first_storage(
         &self,
         now: Now,
         state: &ClusterState,
         id: VolumeId,
         info: &VolumeInfo,
+        (feature_level, level): (u32, u32),
     ) -> Result<(), Denial> {
         self.admit_storage_level(state)?;
         let name = info.name.as_str();
-        let Some(report) = self.leader_report(now, id, info).filter(|report| report.feature_level >= STORAGE_LEVEL)
+        let Some(report) = self.leader_report(now, id, info).filter(|report| report.feature_level >= feature_level)
         else {
             return Err(Denial::busy(format!(
                 "the metadata table of volume '{name}' has no leader, or has not been upgraded yet; start all its metanodes and try again"
             )));
         };
         let lowest = report.clients.as_ref().and_then(|clients| clients.lowest);
-        let older = clients_below(&[(name, report.clients)], STORAGE_PROTOCOL_LEVEL);
-        unless_older(older, lowest, "upgrade or unmount")
+        let older = clients_below(&[(name, report.clients)], level);
+        unless_older(older, (lowest, level), "upgrade or unmount")
     }
 
     /// Refuses to turn `async_dirs` on beside a member that would apply the entry without it.
@@ -189,19 +194,13 @@ impl Manager {
 }
 
 /// Refuses a storage setting because of these participants. A retry may help unless the `lowest` reported level is too low.
-fn unless_older(names: Vec<String>, lowest: Option<u32>, remedy: &str) -> Result<(), Denial> {
+fn unless_older(names: Vec<String>, (lowest, wanted): (Option<u32>, u32), remedy: &str) -> Result<(), Denial> {
     if names.is_empty() {
         return Ok(());
     }
     let names = abridged(names).join(", ");
-    let text = format!(
-        "this setting needs protocol level {STORAGE_PROTOCOL_LEVEL}, and nothing was changed; {remedy}: {names}"
-    );
-    Err(if lowest.is_some_and(|level| level < STORAGE_PROTOCOL_LEVEL) {
-        Denial::forbidden(text)
-    } else {
-        Denial::busy(text)
-    })
+    let text = format!("this setting needs protocol level {wanted}, and nothing was changed; {remedy}: {names}");
+    Err(if lowest.is_some_and(|level| level < wanted) { Denial::forbidden(text) } else { Denial::busy(text) })
 }
 
 /// Names the clients that are not known to have this level.

@@ -207,6 +207,8 @@ impl Manager {
             hand_overs,
             key_reload: self.key_holders.reload,
             minimum_client_level: state.minimum_levels().clients,
+            stores: view.store_orders(node),
+            routes: view.store_routes(node, now.wall_s()),
             tables,
         };
         let (nodes, disks) = (view.excused_nodes(), view.excused_disks());

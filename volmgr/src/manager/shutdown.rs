@@ -72,7 +72,7 @@ impl Servers {
         };
         self.are_majority_of(info.replicas.wanted())
             && info.storage.current_layouts().all(|(layout, _)| {
-                let mut groups = info.groups.values().filter(|group| group.layout == layout).peekable();
+                let mut groups = info.local_groups().filter(|group| group.layout == layout).peekable();
                 groups.peek().is_none() || groups.any(is_writable)
             })
     }

@@ -3,12 +3,13 @@
 use holdfast_common::{NodeId, VolumeId};
 use holdfast_erasure::CodeMode;
 use holdfast_erasure::geometry::BASIC_SHARDS_MAX;
-use holdfast_proto::classes::{CLASSES_MAX, LAYOUTS_MAX, STANDARD};
+use holdfast_proto::classes::{CLASSES_MAX, LAYOUTS_MAX, STANDARD, STORAGE_LEVEL, STORAGE_PROTOCOL_LEVEL};
 use holdfast_proto::cluster::{ChangeStorage, LabelDisks};
 use holdfast_proto::control::{
     ChangeStorageRequest, ClassChange, FailureDomain, LabelDisksRequest, Role, VolumeOptions,
 };
 use holdfast_proto::storage::{Class, Compression, Layout, Storage, Transition};
+use holdfast_proto::stores::{STORES_LEVEL, STORES_PROTOCOL_LEVEL};
 
 use super::audit::sanitized;
 use super::moving::tables_of;
@@ -72,6 +73,9 @@ impl Draft {
         let Class { layout, transition, .. } = self.storage.classes[number];
         self.storage.classes[number].layout = self.changed_layout(view, layout, change)?;
         self.storage.classes[number].transition = self.changed_transition(transition, change)?;
+        let Class { layout, recalls_on_read, .. } = self.storage.classes[number];
+        self.storage.classes[number].recalls_on_read =
+            self.storage.store_of(layout).is_some() && change.recalls_on_read.unwrap_or(recalls_on_read);
         if self.storage.is_valid() {
             return Ok(());
         }
@@ -96,22 +100,33 @@ impl Draft {
                 "a volume can have {CLASSES_MAX} classes, including removed ones; change an existing class instead"
             )));
         }
-        classes.push(Class { name: name.to_ascii_lowercase(), layout: classes[0].layout, transition: None });
+        classes.push(Class { name: name.to_ascii_lowercase(), layout: classes[0].layout, ..Class::default() });
         Ok(classes.len() - 1)
     }
 
     /// The number of the layout that a class gets instead of `former`. An equal layout is used again, with the data that it has.
     fn changed_layout(&mut self, view: &View<'_>, former: u32, change: &ClassChange) -> Result<u32, Denial> {
+        let leaves_store = self.storage.store_of(former).is_some() && change.store.as_deref() == Some("");
+        let former = if leaves_store { self.storage.classes[0].layout } else { former };
         let base = &self.storage.layouts[former as usize];
+        let base = match change.store.as_deref().filter(|name| !name.is_empty()) {
+            Some(name) => &self.store_layout(view, name, change)?,
+            None => base,
+        };
         let layout = Layout {
             data_shards: change.data_shards.unwrap_or(base.data_shards),
             parity_shards: change.parity_shards.unwrap_or(base.parity_shards),
             label: change.label.as_ref().unwrap_or(&base.label).clone(),
             zones_count: change.zones_count.unwrap_or(base.zones_count),
+            store: base.store,
         };
-        check_layout(&layout)?;
-        if layout != *base {
-            view.check_placeable(&layout)?;
+        if layout.is_local() {
+            check_layout(&layout)?;
+            (layout != *base).then(|| view.check_placeable(&layout)).transpose()?;
+        } else if layout != *base || change.failure_domain() != FailureDomain::Widest {
+            return Err(Denial::invalid(
+                "a class in a store has no code, label, zones or failure domain; see '--store none'",
+            ));
         }
         let index = self.storage.layouts.iter().take_while(|other| **other != layout).count();
         let number = u32::try_from(index).ok().filter(|_| index < LAYOUTS_MAX).ok_or_else(|| {
@@ -119,7 +134,11 @@ impl Draft {
                 "a volume can use {LAYOUTS_MAX} combinations of code, label and zones; choose an earlier one"
             ))
         })?;
-        let domain = self.changed_domain(view, former, (number, &layout), change)?;
+        let domain = if layout.is_local() {
+            self.changed_domain(view, former, (number, &layout), change)?
+        } else {
+            FailureDomain::Widest
+        };
         if let Some(known) = self.domains.get_mut(index) {
             *known = domain;
         } else {
@@ -127,6 +146,28 @@ impl Draft {
             self.domains.push(domain);
         }
         Ok(number)
+    }
+
+    fn store_layout(&self, view: &View<'_>, name: &str, change: &ClassChange) -> Result<Layout, Denial> {
+        let unknown = || {
+            Denial::of(
+                RefusalKind::NotFound,
+                format!("there is no store '{}'; see 'holdfast store list'", sanitized(name)),
+            )
+        };
+        let layout = Layout::of_store(view.store_named(name).ok_or_else(unknown)?, name);
+        if change.name.eq_ignore_ascii_case(STANDARD) {
+            return Err(Denial::invalid(format!("the class '{STANDARD}' takes all new data, and must be on disks")));
+        }
+        if !(self.storage.is_encrypted
+            || change.allows_plaintext
+            || self.storage.current_layouts().any(|it| *it.1 == layout))
+        {
+            return Err(Denial::forbidden(
+                "the volume is not encrypted, so whoever can read the store could read its files; to accept that, give --allow-plaintext",
+            ));
+        }
+        Ok(layout)
     }
 
     /// Classes with equal layouts share their block groups, and so their failure domain. None of them may weaken another.
@@ -225,8 +266,10 @@ impl Manager {
         if !only_enables && (&draft.storage, &draft.domains) == (&*info.storage, &info.failure_domains) {
             return Ok((id, None));
         }
-        if is_first {
-            self.admit_first_storage(now, state, id, info)?;
+        if draft.storage.has_stores() && !info.storage.has_stores() {
+            self.admit_first_storage(now, state, id, info, (STORES_LEVEL, STORES_PROTOCOL_LEVEL))?;
+        } else if is_first {
+            self.admit_first_storage(now, state, id, info, (STORAGE_LEVEL, STORAGE_PROTOCOL_LEVEL))?;
         }
         let entry = ChangeStorage {
             volume: id.0,
@@ -268,6 +311,7 @@ impl Manager {
         for (info, class) in classes {
             let layout = info.layout(class.layout);
             if !layout.label.is_empty()
+                && layout.is_local()
                 && let Some(Shortage { needed, found, .. }) = view.shortage(layout, &labels)
                 && view.shortage(layout, state.disk_labels()).is_none()
             {

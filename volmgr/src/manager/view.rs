@@ -3,6 +3,7 @@
 mod layouts;
 mod losses;
 mod remainder;
+mod stores;
 mod volumes;
 
 use holdfast_common::limits::BROKEN_PATHS_MAX;

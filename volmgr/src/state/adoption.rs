@@ -50,7 +50,8 @@ impl ClusterState {
         }
         if command.discard {
             let holders = self.nodes.iter().filter(|(_, node)| node.role != Role::Volmgr);
-            (info.state, info.drop_pending) = (VolumeState::Deleting, holders.map(|(id, _)| *id).collect());
+            (info.state, info.drop_pending) =
+                (VolumeState::Deleting, holders.map(|(id, _)| *id).chain(self.stores_of(&info)).collect());
         } else if self.volume_named(&info.name).is_some() {
             return Err(Refusal::NameTaken(info.name));
         } else {
@@ -150,7 +151,8 @@ impl ClusterState {
         for record in records {
             let (group, layout) = (GroupId(record.group), record.layout);
             let fits = info.storage.layout(layout).is_some_and(|it| it.width() as usize == record.members.len());
-            if let Some(members) = members_of(record, &disks).filter(|_| fits) {
+            let store = info.storage.store_of(layout).map(|store| vec![Member::of_store(store)]);
+            if let Some(members) = store.or_else(|| members_of(record, &disks)).filter(|_| fits) {
                 merged.insert(group, GroupInfo { members, replaced: Epoch(0), layout });
             }
         }

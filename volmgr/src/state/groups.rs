@@ -25,6 +25,9 @@ impl DiskSets {
 
     /// Counts a group in, or out.
     pub(super) fn count(&mut self, group: &GroupInfo, change: i64) {
+        if !group.is_local() {
+            return;
+        }
         let mut set = group.members.clone();
         set.order();
         let count = self.0.remove(&set).unwrap_or(0).saturating_add_signed(change);
@@ -79,7 +82,9 @@ impl ClusterState {
             }
             let made = group_of(record);
             let layout = info.storage.layout(made.layout).ok_or(Refusal::NoSuchLayout(made.layout))?;
-            self.check_members(group, &made.members, layout.width() as usize)?;
+            if layout.is_local() || made.members != [Member::of_store(layout.store)] {
+                self.check_members(group, &made.members, layout.width() as usize)?;
+            }
             answer.push(record.clone());
             fresh.insert(group, made);
             next = GroupId(group.0 + 1);

@@ -32,6 +32,8 @@ const STORAGE_VERSION: u32 = 5;
 const HISTORY_VERSION: u32 = 6;
 /// Version of a snapshot with policies or roles. Builds below protocol level 6 refuse it; they would forget denials.
 const DEFINITIONS_VERSION: u32 = 7;
+/// Once nodes must know object stores.
+const STORES_VERSION: u32 = 8;
 
 /// A snapshot that cannot be read back.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -84,6 +86,7 @@ impl ClusterState {
         let label = |(disk, label): (&DiskId, &String)| DiskLabelRecord { disk: disk.0, label: label.clone() };
         let mut record = ClusterSnapshot {
             version: match minimum_levels {
+                Some(levels) if levels.nodes >= holdfast_proto::stores::STORES_PROTOCOL_LEVEL => STORES_VERSION,
                 _ if self.security.definitions.all().next().is_some() => DEFINITIONS_VERSION,
                 _ if self.history.is_kept() => HISTORY_VERSION,
                 Some(levels) if levels.nodes >= STORAGE_PROTOCOL_LEVEL => STORAGE_VERSION,
@@ -162,7 +165,7 @@ impl ClusterState {
 /// Decodes field by field, so that only one volume's record is in memory at a time.
 fn decode(mut bytes: &[u8]) -> Result<(ClusterSnapshot, Volumes), RestoreError> {
     let (mut record, mut volumes) = (ClusterSnapshot::default(), Volumes::default());
-    while !bytes.is_empty() && record.version <= DEFINITIONS_VERSION {
+    while !bytes.is_empty() && record.version <= STORES_VERSION {
         let (tag, wire_type) = decode_key(&mut bytes).map_err(|_| RestoreError::Undecodable)?;
         record
             .merge_field(tag, wire_type, &mut bytes, DecodeContext::default())
@@ -172,7 +175,7 @@ fn decode(mut bytes: &[u8]) -> Result<(ClusterSnapshot, Volumes), RestoreError> 
             volumes.insert(id, info);
         }
     }
-    if !(SNAPSHOT_VERSION..=DEFINITIONS_VERSION).contains(&record.version) {
+    if !(SNAPSHOT_VERSION..=STORES_VERSION).contains(&record.version) {
         return Err(RestoreError::UnknownVersion(record.version));
     }
     Ok((record, volumes))

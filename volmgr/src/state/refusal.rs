@@ -164,6 +164,10 @@ pub enum SecurityRefusal {
     Undefined(String),
     #[error("{0} is used by {1}; change or delete that first")]
     DefinitionInUse(String, String),
+    #[error("volume '{0}' uses this store; see 'holdfast store drain --help'")]
+    StoreInUse(String),
+    #[error("{0} has another claim, or another name for this claim; see 'holdfast store list'")]
+    OtherStore(String),
     #[error("this role does not exist, or gives no credentials; see 'holdfast iam set role --help'")]
     NoLoginRole,
     #[error("the role or its issuer was changed concurrently; try again")]

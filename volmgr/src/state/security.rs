@@ -18,6 +18,7 @@ use holdfast_proto::security::{
     AccessKey, Applicant, AuditRecord, Claims, CreateCredentialRequest, CreateTokenRequest, CredentialRecord,
     Definition, EnableRequest, Enrollment, Mode, NodeGrant, Policy, Renewal, State, TokenRecord,
 };
+use holdfast_proto::stores::STORES_PROTOCOL_LEVEL;
 use holdfast_security::credential_id;
 
 use self::credentials::Credentials;
@@ -232,12 +233,14 @@ impl ClusterState {
             Change::CreateKey(key) => self.create_key(AccessKey { created_s: now_s, ..key })?,
             Change::RevokeKey(id) => _ = security.keys.remove(&id),
             Change::Define(definition) => {
+                let nodes = if definition.store.is_some() { STORES_PROTOCOL_LEVEL } else { DEFINITIONS_LEVEL };
                 security.definitions.set(Definition { changed_s: now_s, ..*definition })?;
-                self.require_levels(MinimumLevels { nodes: DEFINITIONS_LEVEL, clients: 0 });
+                self.require_levels(MinimumLevels { nodes, clients: 0 });
             }
             Change::Undefine(path) => {
-                security.definitions.delete(&path)?;
-                security.end_logins(&path);
+                self.release_store(&path)?;
+                self.security.definitions.delete(&path)?;
+                self.security.end_logins(&path);
             }
             Change::Rewrap(rewrapping) => security.volume_keys.rewrap(rewrapping)?,
             _ if security.mode() == Mode::Open => return Err(Refusal::NotEnabled),

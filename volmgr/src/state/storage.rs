@@ -13,6 +13,9 @@ use super::{ClusterState, Refusal, VolumeInfo};
 
 /// The code of a layout that was validated.
 pub(crate) fn code_of(layout: &Layout) -> CodeMode {
+    if !layout.is_local() {
+        return CodeMode::SINGLE;
+    }
     let code = CodeMode::new(layout.data_shards, layout.parity_shards);
     code.expect("the layout is valid").with_zones(layout.zones_count)
 }
@@ -84,6 +87,7 @@ impl ClusterState {
     /// Compare-and-swap on the version. A repetition changes nothing.
     pub(super) fn change_storage(&mut self, command: ChangeStorage) -> Result<ClusterReply, Refusal> {
         let reply = ClusterReply { volume: command.volume, ..ClusterReply::default() };
+        let stores = Vec::from_iter(self.stores().map(|(_, store)| store.id));
         let info = self.living_volume(VolumeId(command.volume), Incarnation(command.incarnation))?;
         let (present, next) = (&*info.storage, storage_of(command.storage, info.code)?);
         let domains: Vec<_> = command.failure_domains.into_iter().map(domain_of).collect();
@@ -94,7 +98,11 @@ impl ClusterState {
             return Err(Refusal::StorageChanged(info.name.clone()));
         }
         let is_successor = next.layouts.starts_with(&present.layouts) && next.is_encrypted == present.is_encrypted;
-        if !is_successor || domains.len() != next.layouts.len() {
+        // A store may have been removed since this was planned.
+        let is_usable = |(number, layout): (u32, &Layout)| {
+            layout.is_local() || stores.contains(&layout.store) || present.current_layouts().any(|it| it.0 == number)
+        };
+        if !is_successor || !next.current_layouts().all(is_usable) || domains.len() != next.layouts.len() {
             return Err(Refusal::BadStorage);
         }
         (info.storage, info.failure_domains) = (next.into(), domains);

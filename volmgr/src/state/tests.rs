@@ -416,7 +416,7 @@ proptest! {
 #[test]
 fn a_snapshot_of_a_newer_version_or_of_rubbish_is_refused() {
     let mut newer = cluster_of(1).to_snapshot();
-    newer[1] = 8;
+    newer[1] = 9;
     assert!(ClusterState::from_snapshot(&newer).is_err());
     assert!(ClusterState::from_snapshot(&[0xff; 9]).is_err());
 }

@@ -188,6 +188,7 @@ impl ClusterState {
     pub(super) fn delete_volume(&mut self, command: &DeleteVolume) -> Result<ClusterReply, Refusal> {
         let volume = VolumeId(command.volume);
         let mut pending: OrderedSet<NodeId> = self.nodes_of(Role::Datanode).map(|(node, _)| node).collect();
+        pending.extend(self.volumes.get(&volume).into_iter().flat_map(|info| self.stores_of(info)));
         let was_made = (FIRST_VOLUME..self.next_volume).contains(&volume.0);
         match self.volumes.get_mut(&volume) {
             Some(info) if info.incarnation.0 != command.incarnation => return Err(Refusal::NoSuchVolumeId(volume)),

@@ -61,6 +61,17 @@ impl From<Failure> for Error {
     }
 }
 
+impl From<holdfast_objects::Error> for Error {
+    fn from(error: holdfast_objects::Error) -> Self {
+        match error {
+            holdfast_objects::Error::Transport(cause) => Self::Transport(cause),
+            holdfast_objects::Error::Refused(status, code, message) => Self::Refused(status, code, message),
+            holdfast_objects::Error::Malformed(why) => Self::Malformed(why),
+            holdfast_objects::Error::Unusable(why) => Self::Impossible(why),
+        }
+    }
+}
+
 impl From<s3s::S3Error> for Error {
     fn from(error: s3s::S3Error) -> Self {
         Self::Target(error)
@@ -68,16 +79,12 @@ impl From<s3s::S3Error> for Error {
 }
 
 impl Error {
-    pub(super) fn transport(cause: impl Into<s3s::StdError>) -> Self {
-        Self::Transport(cause.into())
-    }
-
     pub(super) fn has_status(&self, statuses: &[u16]) -> bool {
         matches!(self, Self::Refused(status, ..) if statuses.contains(&status.as_u16()))
     }
 
     pub(super) fn is_transient(&self) -> bool {
-        matches!(self, Self::Transport(_)) || self.has_status(&[408, 429, 500, 502, 503, 504])
+        matches!(self, Self::Transport(_)) || self.has_status(&holdfast_objects::Error::TRANSIENT)
     }
 
     /// Whether other keys would probably fail too.

@@ -2,10 +2,10 @@
 
 use holdfast_common::{Order, OrderedMap, OrderedSet};
 
+use holdfast_objects::Element;
 use s3s::dto::{Timestamp, TimestampFormat};
 use time::OffsetDateTime;
 
-use super::element::Element;
 use super::error::{Error, Result};
 use crate::store::Entry;
 

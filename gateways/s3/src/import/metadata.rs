@@ -1,13 +1,13 @@
 //! Reads the headers, tags, retention and storage class of a version.
 
 use holdfast_common::Order;
+use holdfast_objects::Element;
 use holdfast_proto::object::{Record, Tag};
 use hyper::HeaderMap;
 use s3s::{S3ErrorCode, dto};
 
 use super::Run;
 use super::client::Request;
-use super::element::Element;
 use super::error::{Error, Result};
 use super::listing::{NULL, Version};
 use crate::api::metadata::{OBJECT_TAGS_MAX, stored_headers, stored_tags};

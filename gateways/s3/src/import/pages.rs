@@ -1,10 +1,10 @@
 //! Requests the pages of a source's listing, and the facts about one key.
 
+use holdfast_objects::Element;
 use hyper::HeaderMap;
 
 use super::Run;
 use super::client::Request;
-use super::element::Element;
 use super::error::Result;
 use super::listing::{Histories, Listing, Version, is_latest_certain, promote};
 use crate::guard::header;

@@ -2,11 +2,11 @@
 
 use holdfast_common::OrderedMap;
 
+use holdfast_objects::Element;
 use holdfast_proto::object::{Settings, Versioning};
 use s3s::{dto, s3_error};
 
 use super::client::{Client, Request};
-use super::element::Element;
 use super::error::{Error, Result};
 use super::ledger::Ledger;
 use super::{Report, Run, metadata};

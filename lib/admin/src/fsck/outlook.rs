@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_proto::control::{Cluster, Node, Volume};
+use holdfast_proto::stores::is_store;
 
 use crate::cluster::name_of;
 use crate::text::show_ms;
@@ -15,7 +16,9 @@ pub(super) fn of(cluster: &Cluster, volume: &Volume, unreached: &BTreeSet<u64>) 
         node.disks.iter().any(|disk| unreached.contains(&disk.disk) && !node.lost_disks.contains(&disk.disk))
     };
     let awaited: Vec<&Node> = cluster.nodes.iter().filter(is_awaited).collect();
-    if healing.paused {
+    if unreached.iter().copied().any(is_store) {
+        "an object store is unreachable, and its data is not rebuilt; see 'holdfast store list'".to_owned()
+    } else if healing.paused {
         "nothing is rebuilt while healing is paused: run 'holdfast resume-healing'".to_owned()
     } else if !awaited.is_empty() && !healing.held_back.is_empty() {
         format!(

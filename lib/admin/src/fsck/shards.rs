@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use holdfast_common::Incarnation;
-use holdfast_proto::control::Node;
+use holdfast_proto::control::Cluster;
 use holdfast_proto::data::{ShardRange, Status};
 use holdfast_proto::meta::ChunkRecord;
+use holdfast_proto::stores::is_store;
 use tokio::task::JoinSet;
 
 use super::report::{Fault, Finding, Reason};
 use crate::disk::{Listing, RemoteDisk};
 use crate::error::Result;
+use crate::stores::address_of;
 use crate::table::{Table, slots_of};
 
 /// Bytes that a datanode verifies for one request.
@@ -19,7 +21,7 @@ const VERIFY_BYTES_MAX: u64 = 16 << 20;
 /// The disks of a volume, and how thoroughly they are checked.
 pub(super) struct Disks<'a> {
     pub(super) volume: u64,
-    pub(super) nodes: &'a [Node],
+    pub(super) cluster: &'a Cluster,
     pub(super) verify_data: bool,
     pub(super) page_shards: u32,
     /// By node and disk.
@@ -44,7 +46,7 @@ impl Disks<'_> {
         }
         let mut checks = JoinSet::new();
         for ((node, disk), shards) in expected {
-            let address = self.nodes.iter().find(|it| it.node == node).and_then(|it| it.address.parse().ok());
+            let address = address_of(self.cluster, node, volume);
             let remote = RemoteDisk { client: table.client.clone(), address, volume, disk };
             let mut listing =
                 self.listings.remove(&(node, disk)).unwrap_or_else(|| Listing::new(remote, self.page_shards));
@@ -69,19 +71,21 @@ impl Disks<'_> {
 /// The unusable ones of a disk's shards; `None` if the disk does not respond.
 async fn faults_of(listing: &mut Listing, expected: &[ShardRange], verify: bool) -> Option<Vec<(ShardRange, Reason)>> {
     listing.reopen();
-    let (mut faults, mut present, mut listed) = (Vec::new(), Vec::new(), (0, Vec::new()));
+    let (mut faults, mut unverified, mut listed) = (Vec::new(), Vec::new(), (0, Vec::new()));
     for shard in expected {
         if listed.0 != shard.chunk {
             listed = (shard.chunk, listing.shards_of(shard.chunk).await?);
         }
         match listed.1.iter().find(|it| (it.shard, it.nonce) == (shard.shard, shard.nonce)).map(|it| it.damaged) {
+            // A store's listing may lack an object that it has.
+            None if is_store(shard.disk) => unverified.push(*shard),
             None => faults.push((*shard, Reason::Missing)),
             Some(true) => faults.push((*shard, Reason::Damaged)),
-            Some(false) => present.push(*shard),
+            Some(false) => unverified.extend(verify.then_some(*shard)),
         }
     }
-    let mut unverified = &present[..];
-    while verify && !unverified.is_empty() {
+    let mut unverified = &unverified[..];
+    while !unverified.is_empty() {
         let mut bytes = 0;
         let fits = |shard: &&ShardRange| {
             bytes += u64::from(shard.length_bytes);

@@ -144,7 +144,8 @@ fn chunks_count(counts: &[ChunkCount], matches: impl Fn(&ChunkCount) -> bool) ->
 
 /// Shards that are damaged or missing on online disks. Those of offline disks are reported by block group.
 fn of_damaged_chunks(volume: &Volume, nodes: &[Node], healing: &Healing) -> Option<Problem> {
-    let Volume { name, damaged, .. } = volume;
+    let (name, damaged) =
+        (&volume.name, &Vec::from_iter(volume.damaged.iter().copied().filter(|it| it.wanted_shards != 1)));
     let broken = chunks_count(damaged, |count| spare_shards(volume, count).is_none());
     let bare = chunks_count(damaged, |count| spare_shards(volume, count) == Some(0));
     let rebuild = if healing.paused { "rebuild paused" } else { "rebuilding" };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use holdfast_common::{DiskId, InodeId, NodeId};
 use holdfast_proto::control::{Role, Volume, VolumeState};
 use holdfast_proto::meta::ExportRequest;
+use holdfast_proto::stores::is_store;
 use holdfast_table::{Inventory, Member, Table as Metadata};
 use tokio::task::JoinSet;
 
@@ -15,6 +16,7 @@ use crate::client::Admin;
 use crate::cluster::disks_of;
 use crate::disk::{Listing, PAGE_SHARDS, RemoteDisk};
 use crate::event::Observer;
+use crate::stores::{address_of, stores_of};
 use crate::table::Table;
 use crate::text::counted;
 use crate::volume::is_served;
@@ -47,7 +49,8 @@ impl Loss {
     pub(super) async fn find(admin: &Admin, volume: &Volume, copy: &Metadata, observer: Observer<'_>) -> Result<Self> {
         // The current table is read first, so that the disks list every shard that it refers to.
         let current = current_table(admin, volume, observer).await;
-        let (inventory, offline_disks_count) = inventory(admin, volume).await?;
+        let (inventory, offline) = inventory(admin, volume).await?;
+        let offline_disks_count = offline.len();
         let (readable, mut metadata) = (current.as_ref().ok().and_then(Option::as_ref), Box::new(copy.clone()));
         if readable.is_some_and(|it| it.locked_count() > Some(0)) {
             return Err(crate::Error::retained(&volume.name).into());
@@ -66,6 +69,9 @@ impl Loss {
             }
         };
         let objection = match current {
+            _ if files_count > 0 && offline.iter().any(|disk| is_store(disk.0)) => Some(format!(
+                "{summary}, and may be intact now: an object store does not answer; see 'holdfast store list'"
+            )),
             Err(error) if files_count > 0 => {
                 Some(format!("{summary}, and may be intact now: cannot read the volume's current metadata ({error})"))
             }
@@ -121,16 +127,22 @@ async fn read_table(table: Table, any_replica: bool, observer: Observer<'_>) -> 
     Ok(*restored.map_err(|error| Error::BadSnapshot(error.into()))?)
 }
 
-/// The volume's shards on all disks of the cluster, and the number of disks that did not respond.
-pub(super) async fn inventory(admin: &Admin, volume: &Volume) -> Result<(Inventory, usize)> {
-    let (client, nodes, mut listings) = (Table::of(admin, volume)?.client, admin.cluster().await?.nodes, Vec::new());
-    for (node, disk) in disks_of(&nodes).filter(|(node, _)| node.role() == Role::Datanode && !node.removed) {
+/// The volume's shards on all disks of the cluster, and in its stores, and those that did not respond.
+pub(super) async fn inventory(admin: &Admin, volume: &Volume) -> Result<(Inventory, Vec<DiskId>)> {
+    let (client, cluster, mut listings) = (Table::of(admin, volume)?.client, admin.cluster().await?, Vec::new());
+    for store in stores_of(volume) {
+        let address = address_of(&cluster, store, volume.volume);
+        let remote = RemoteDisk { client: client.clone(), address, volume: volume.volume, disk: store };
+        listings.push((holdfast_proto::stores::member(store), Listing::new(remote, PAGE_SHARDS)));
+    }
+    for (node, disk) in disks_of(&cluster.nodes).filter(|(node, _)| node.role() == Role::Datanode && !node.removed) {
         let address = node.address.parse().ok().filter(|_| node.alive || node.unheard);
         let remote = RemoteDisk { client: client.clone(), address, volume: volume.volume, disk: disk.disk };
         let member = (NodeId(node.node), DiskId(disk.disk));
         listings.push((member, Listing::new(remote, PAGE_SHARDS)));
     }
-    let (disks_count, mut inventory, mut covered) = (listings.len(), Inventory::default(), 0);
+    let (mut offline, mut inventory, mut covered) =
+        (Vec::from_iter(listings.iter().map(|it| it.0.1)), Inventory::default(), 0);
     while covered < u64::MAX {
         let fetches: JoinSet<_> = listings.extract_if(.., |(_, listing)| listing.is_drained()).map(refilled).collect();
         listings.extend(fetches.join_all().await.into_iter().flatten());
@@ -142,7 +154,8 @@ pub(super) async fn inventory(admin: &Admin, volume: &Volume) -> Result<(Invento
         inventory.add(shards);
     }
     listings.iter().for_each(|(member, _)| inventory.complete(*member));
-    Ok((inventory, disks_count - listings.len()))
+    offline.retain(|disk| listings.iter().all(|it| it.0.1 != *disk));
+    Ok((inventory, offline))
 }
 
 async fn refilled((member, mut listing): (Member, Listing)) -> Option<(Member, Listing)> {

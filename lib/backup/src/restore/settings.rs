@@ -54,12 +54,16 @@ fn class_changes(wanted: &Storage, own: &Storage) -> Vec<ClassChange> {
     for (_, class) in wanted.live_classes() {
         let named = || ClassChange { name: class.name.clone(), ..ClassChange::default() };
         let present = own.class_named(&class.name).and_then(|number| own.class(number));
-        created.extend(wanted.layout(class.layout).filter(|_| present.is_none()).map(|layout| ClassChange {
-            data_shards: Some(layout.data_shards),
-            parity_shards: Some(layout.parity_shards),
-            label: Some(layout.label.clone()),
-            zones_count: Some(layout.zones_count),
-            ..named()
+        // A store belongs to its cluster, so its class comes back on disks.
+        created.extend((present.is_none() && wanted.store_of(class.layout).is_some()).then(named));
+        created.extend(wanted.layout(class.layout).filter(|it| present.is_none() && it.is_local()).map(|layout| {
+            ClassChange {
+                data_shards: Some(layout.data_shards),
+                parity_shards: Some(layout.parity_shards),
+                label: Some(layout.label.clone()),
+                zones_count: Some(layout.zones_count),
+                ..named()
+            }
         }));
         if let Some(transition) = class.transition.filter(|_| present.is_none_or(|it| it.transition.is_none())) {
             let move_to = wanted.class(transition.class).map(|it| it.name.clone());

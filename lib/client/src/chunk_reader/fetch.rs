@@ -96,6 +96,9 @@ impl ChunkReader {
     /// As [`Self::ask`]. If the answer is late and not because of the link, the parts are also rebuilt from other members, as far as
     /// the budget allows. The first result is taken and the other cancelled.
     async fn ask_hedged(&self, request: &Request<'_>, effort: Effort) -> Came {
+        if request.is_for_store() {
+            return Box::pin(self.ask(request, effort)).await;
+        }
         let pass = self.enter(request, effort).await;
         let mut asking = std::pin::pin!(self.send(request, pass, effort));
         let cost = |(_, part, _): &(usize, &ShardPart, Member)| part.length_bytes * part.chunk.data_shards;

@@ -11,6 +11,7 @@ pub(super) fn is_rebuilt_locally(core: &Core, part: &ShardPart, now: Moment) -> 
     let (members, chunk) = (&core.cluster.members, &*part.chunk);
     let layout = || core.cluster.storage().layout(members.group(GroupId(chunk.group))?.layout);
     members.has_zone()
+        && !chunk.is_in_store()
         && members.locate(chunk, part.shard.into()).is_some_and(|member| member.is_remote)
         && (chunk.data_shards == 1 || layout().is_some_and(|layout| layout.zones_count > 0))
         && members.is_readable_locally(chunk, now)

@@ -2,10 +2,13 @@
 
 use crate::core::time::Moment;
 use holdfast_common::{DiskId, OrderedSet};
+use holdfast_proto::stores::is_store;
 use std::time::Duration;
 
 /// A read that begins within this time after another has timed out does not wait again. It may be the kernel's retry of that one.
 const RETRY_WITHIN: Duration = Duration::from_secs(1);
+/// A store that throttles serves some requests, so a success does not show that it is available.
+const STORE_DOUBT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Outage {
@@ -13,20 +16,26 @@ pub(crate) struct Outage {
     /// Disks that did not serve their last request, for a reason that may pass.
     unavailable: OrderedSet<DiskId>,
     timed_out_at: Option<Moment>,
+    store_failed_at: Option<Moment>,
 }
 
 impl Outage {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self { timeout, unavailable: OrderedSet::new(), timed_out_at: None }
+        Self { timeout, unavailable: OrderedSet::new(), timed_out_at: None, store_failed_at: None }
     }
 
     pub(super) fn note(&mut self, disk: DiskId, is_available: bool) {
         _ = if is_available { self.unavailable.remove(&disk) } else { self.unavailable.insert(disk) };
     }
 
+    pub(super) fn note_store_failure(&mut self, now: Moment) {
+        self.store_failed_at = Some(now);
+    }
+
     /// Whether a read that began at `begun`, and has failed on these disks, is tried again. `None` if all are available.
     pub(super) fn waits(&mut self, disks: &[DiskId], begun: Moment, now: Moment) -> Option<bool> {
-        disks.iter().find(|disk| self.unavailable.contains(*disk))?;
+        let doubts_stores = self.store_failed_at.is_some_and(|at| now < at + STORE_DOUBT);
+        disks.iter().find(|disk| self.unavailable.contains(*disk) || (doubts_stores && is_store(disk.0)))?;
         let is_retry = self.timed_out_at.is_some_and(|at| at <= begun && begun < at + RETRY_WITHIN);
         let waits = !is_retry && now < begun + self.timeout;
         self.timed_out_at = if waits { self.timed_out_at } else { Some(now) };
@@ -53,6 +62,15 @@ mod tests {
         }
         outage.note(DISKS[1], true);
         assert_eq!(outage.waits(&DISKS, at(66), at(71)), None);
+    }
+
+    #[test]
+    fn a_read_waits_for_a_store_that_fails_only_some_requests() {
+        let (mut outage, store) = (Outage::new(Duration::MAX), DiskId(holdfast_proto::stores::store_id(1)));
+        outage.note_store_failure(at(10));
+        outage.note(store, true);
+        let waits = [(store, 11), (DISKS[0], 11), (store, 15)].map(|(disk, now)| outage.waits(&[disk], at(0), at(now)));
+        assert_eq!(waits, [Some(true), None, None]);
     }
 
     #[test]

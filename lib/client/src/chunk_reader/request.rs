@@ -9,6 +9,7 @@ use holdfast_chunk::{Fault, Verified};
 use holdfast_common::{DiskId, Order, OrderedMap};
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, ShardRange, Status};
+use holdfast_proto::stores::STORE_TIMEOUT;
 use holdfast_transport::Pass;
 use std::net::SocketAddr;
 
@@ -23,6 +24,11 @@ pub(super) struct Request<'a> {
 }
 
 impl Request<'_> {
+    /// Either all of its parts are in object stores, or none.
+    pub(super) fn is_for_store(&self) -> bool {
+        self.wanted[0].2.is_store()
+    }
+
     pub(super) fn disks(&self) -> impl Iterator<Item = DiskId> {
         self.wanted.iter().map(|(_, _, member)| member.disk)
     }
@@ -33,9 +39,9 @@ pub(super) type Came = Vec<Option<Verified>>;
 
 /// Groups parts by node, into requests of bounded answers.
 pub(super) fn requests<'a>(parts: &'a [ShardPart], wanted: &[(usize, Member)]) -> Vec<Request<'a>> {
-    let mut by_node: OrderedMap<SocketAddr, Vec<Request<'_>>> = OrderedMap::new();
+    let mut by_node: OrderedMap<(SocketAddr, bool), Vec<Request<'_>>> = OrderedMap::new();
     for (index, member) in wanted {
-        let (part, requests) = (&parts[*index], by_node.entry(member.address).or_default());
+        let (part, requests) = (&parts[*index], by_node.entry((member.address, member.is_store())).or_default());
         let mut request = requests
             .pop_if(|last| last.length_bytes + part.length_bytes <= REQUEST_BYTES_MAX)
             .unwrap_or(Request { address: member.address, length_bytes: 0, wanted: Vec::new() });
@@ -66,7 +72,31 @@ fn is_routine(fault: Fault) -> bool {
 impl ChunkReader {
     /// Sends a request when the window admits it.
     pub(super) async fn ask(&self, request: &Request<'_>, effort: Effort) -> Came {
+        if request.is_for_store() {
+            return Box::pin(self.ask_store(request)).await;
+        }
         self.send(request, self.enter(request, effort).await, effort).await
+    }
+
+    /// A store's delay must not narrow the window, lengthen the deadlines of disks, or make its datanode look slow.
+    async fn ask_store(&self, request: &Request<'_>) -> Came {
+        let (message, started) =
+            (ReadShardsRequest { ranges: self.ranges(request).collect(), ..Default::default() }, self.shell.now());
+        let Ok((response, body)) = self.shell.network.fetch(request.address, message, STORE_TIMEOUT).await else {
+            self.note_store_failure();
+            self.shell.put_in(Input::Unreached(request.wanted[0].2.node));
+            return Vec::new();
+        };
+        if response.results.iter().any(|it| it.status() == Status::Busy) {
+            self.note_store_failure();
+        }
+        self.shell.with(|core, now| core.cluster.depth.fetched_from_store(body.len() as u64, now.since(started), now));
+        self.unpack(request, &response, &body)
+    }
+
+    fn note_store_failure(&self) {
+        self.outage.lock().note_store_failure(self.shell.now());
+        self.shell.with(|core, _| core.cluster.members.change_store_servers());
     }
 
     pub(super) async fn enter(&self, request: &Request<'_>, effort: Effort) -> Pass<'_> {
@@ -116,7 +146,8 @@ impl ChunkReader {
         let results = holdfast_chunk::verify(self.ranges(request), response, body).enumerate();
         let warn = |index: usize, fault: Fault| {
             let ((_, part, member), detail) = (request.wanted[index], &response.results[index].detail);
-            if is_routine(fault) {
+            // `holdfast status` reports a store that is unavailable.
+            if is_routine(fault) || (member.is_store() && fault == Fault::Refused(Status::Busy)) {
                 return tracing::debug!(chunk = part.chunk.chunk, shard = part.shard, disk = %member.disk, detail);
             }
             tracing::warn!(

@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     fn writable_target(&self, flags: u32) -> Target {
-        let target = self.storage.target(flags, 0);
+        let target = self.storage.write_target(flags);
         let has_groups = !self.members.open_groups(target.layout).is_empty();
         let substitute = if has_groups { None } else { self.substitute(target.layout) };
         Target { layout: substitute.unwrap_or(target.layout), ..target }
@@ -119,7 +119,9 @@ impl Cluster {
             let keeps_zones = wanted.zones_count == 0 || other.zones_count > 0;
             (keeps_zones, other.label == wanted.label, other.parity_shards.min(wanted.parity_shards), *number)
         };
-        let open = (0..).zip(&self.storage.layouts).filter(|(number, _)| !self.members.open_groups(*number).is_empty());
+        let open = (0..)
+            .zip(&self.storage.layouts)
+            .filter(|(number, other)| other.is_local() && !self.members.open_groups(*number).is_empty());
         open.max_by_key(similarity).map(|(number, _)| number)
     }
 

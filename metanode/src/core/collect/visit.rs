@@ -287,7 +287,14 @@ impl Visit {
                 let floor = self.outcome.grounds.floor;
                 let mac = secret.prove(volume, incarnation, Claim::SetFloor(floor));
                 let (floor, proof) = (floor.0, Some(issued(volume, mac)));
-                Question::SetFloor(SetFloorRequest { volume: volume.0, incarnation: incarnation.0, floor, proof })
+                let store = if holdfast_proto::stores::is_store(disk.1.0) { disk.1.0 } else { 0 };
+                Question::SetFloor(SetFloorRequest {
+                    volume: volume.0,
+                    incarnation: incarnation.0,
+                    floor,
+                    proof,
+                    store,
+                })
             }
             Stage::List(after) => Question::List(ListShardsRequest {
                 disk: disk.1.0,

@@ -79,9 +79,16 @@ impl Compactor {
             layout,
             whole: view.table(|table| self.hidden.fill_in(table, layout)),
             left_bytes: pacing::left_bytes(view, layout),
+            policy: view
+                .table(|table| table.storage().store_of(layout))
+                .map(|store| view.known(|known| known.store_policy(store))),
         };
         let mut spaces: Vec<Space> = self.reclaimers.keys().map(space).collect();
-        let largest = spaces.iter().max_by_key(|space| space.whole.live_bytes).map(|space| space.layout);
+        let largest = spaces
+            .iter()
+            .filter(|space| space.policy.is_none())
+            .max_by_key(|space| space.whole.live_bytes)
+            .map(|space| space.layout);
         // The layouts take turns.
         spaces.order_by_key(|space| space.layout <= self.layout);
         // It goes first, since it empties the chunks of an image that would otherwise be repacked too. Its budget of waste ends its turn.

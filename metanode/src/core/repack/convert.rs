@@ -16,7 +16,7 @@ use crate::core::known::Known;
 use crate::core::patience::{PAUSE_MS_MIN, Patience};
 use crate::core::view::View;
 use holdfast_common::limits::CHUNK_BYTES_MAX;
-use holdfast_common::{ChunkId, OrderedSet, Pauses};
+use holdfast_common::{ChunkId, OrderedMap, OrderedSet, Pauses};
 use holdfast_proto::storage::Conversion;
 use holdfast_table::{LogPosition, Table};
 
@@ -24,6 +24,10 @@ use holdfast_table::{LogPosition, Table};
 const SURVEY_PART: u64 = 12;
 /// Free space that is left to clients, as a part of what the destination stores.
 const MARGIN_PART: u64 = 50;
+/// The same while the volume has data in a store, which may be far more than the disks can take back.
+const TIERED_MARGIN_PART: u64 = 5;
+/// Less data waits for more before it goes to a store.
+const GATHERED_BYTES: u64 = 4 * CHUNK_BYTES_MAX as u64;
 
 /// Extents of files with new times that one step may read. With more, the survey walks all extents.
 const REDATED_EXTENTS_MAX: usize = 65_536;
@@ -37,6 +41,10 @@ pub(super) enum Obstacle {
     Paused,
     #[error("the destination has too few usable disks for a full stripe")]
     TooFewDisks,
+    #[error("the store is unreachable")]
+    StoreUnreachable,
+    #[error("it waits for more data, to fill objects of the store")]
+    Gathering,
     #[error("the destination is nearly full")]
     NoSpace,
     #[error("export holds retain the old chunks, and there is no space for both copies")]
@@ -117,6 +125,8 @@ pub(super) struct Converter {
     backlog: Backlog,
     pass: Option<Pass>,
     obstacle: Option<Obstacle>,
+    /// By layout: since when little data has waited for its store.
+    gathering: OrderedMap<u32, u64>,
     /// Left out for their neighbors' sake, until the time given.
     unreadable: (OrderedSet<ChunkId>, u64),
     /// While passes fail.
@@ -257,8 +267,12 @@ impl Converter {
             return Err(Obstacle::Failed);
         }
         let mut result = Ok(());
+        self.gathering.retain(|layout, _| {
+            self.backlog.queues.iter().any(|(route, queue)| route.layout == *layout && !queue.is_empty())
+        });
         for (route, queue) in self.backlog.queues.iter_mut().filter(|(_, queue)| !queue.is_empty()) {
-            match admit(*route, queue, view) {
+            let waited_ms = view.now_ms() - *self.gathering.entry(route.layout).or_insert(view.now_ms());
+            match admit_upload(*route, queue, waited_ms, view).and_then(|()| admit(*route, queue, view)) {
                 Err(obstacle) => result = result.and(Err(obstacle)),
                 Ok(count) => {
                     let is_free = |(chunk, _): &mut (ChunkId, u64)| !other.is_some_and(|other| other.takes(*chunk));
@@ -266,6 +280,7 @@ impl Converter {
                     let gatherer = Gatherer::new(&view.table(Table::clone), chunks);
                     if gatherer.chunks_count() > 0 {
                         let gatherer = gatherer.converting(purpose_of(*route), route.layout, now_ns(view));
+                        self.gathering.remove(&route.layout);
                         self.pass = Some(Pass { gatherer, has_advanced: false });
                         return Ok(());
                     }
@@ -324,10 +339,30 @@ fn purpose_of(route: Route) -> Purpose {
     if route.has_full_parity { Purpose::Convert } else { Purpose::Protect }
 }
 
+/// Refuses a pass to a store that is unreachable, or would get a small object.
+fn admit_upload(route: Route, queue: &[(ChunkId, u64)], waited_ms: u64, view: &impl View) -> Result<(), Obstacle> {
+    let Some(store) = view.table(|table| table.storage().store_of(route.layout)) else { return Ok(()) };
+    let (node, disk) = holdfast_proto::stores::member(store);
+    let (is_well, policy) = view.known(|known| (known.is_well(node, disk), known.store_policy(store)));
+    let is_little = queue.iter().map(|(_, bytes)| bytes).sum::<u64>() < GATHERED_BYTES && route.has_full_parity;
+    match is_well {
+        false => Err(Obstacle::StoreUnreachable),
+        true if is_little && waited_ms / 1000 < policy.gather_s => Err(Obstacle::Gathering),
+        true => Ok(()),
+    }
+}
+
 /// How many chunks of a queue one pass may take: half of the free space, since the old ones are deleted later.
 fn admit(route: Route, queue: &[(ChunkId, u64)], view: &impl View) -> Result<usize, Obstacle> {
     let (whole, retained_bytes) = view.table(|table| (table.fill_in(route.layout), table.retained_bytes()));
-    let left_bytes = pacing::left_bytes(view, route.layout).saturating_sub(whole.stored_bytes / MARGIN_PART);
+    let is_tiered = view.table(Table::cold_bytes) > 0;
+    let part = if is_tiered && route.has_full_parity { TIERED_MARGIN_PART } else { MARGIN_PART };
+    let margin_bytes = if view.table(|table| table.storage().store_of(route.layout)).is_some() {
+        0
+    } else {
+        whole.stored_bytes / part
+    };
+    let left_bytes = pacing::left_bytes(view, route.layout).saturating_sub(margin_bytes);
     let room_bytes = left_bytes.saturating_sub(if route.is_held { retained_bytes } else { 0 }) / 2;
     let sums = queue.iter().scan(0, |sum, (_, bytes)| {
         *sum += bytes;

@@ -1,6 +1,7 @@
 //! The order to make a new chunk: where its shards go, and what its datanode is told.
 
 use super::batch::{Batch, Part, Purpose};
+use super::targets::now_s;
 use crate::core::heal::Question;
 use crate::core::rebuild::{nodes, sources};
 use crate::core::sweep::issued;
@@ -15,6 +16,7 @@ use holdfast_proto::Wire;
 use holdfast_proto::data::{Cut, LostShard, RepackRequest, RepackedPart, Rewrite, ShardSource, SourceChunk};
 use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot};
 use holdfast_proto::storage::Secret;
+use holdfast_proto::stores::dated_nonce;
 use holdfast_table::{Health, Table};
 
 /// Most bytes of a request without the nodes' addresses. A frame's header holds 1 MiB.
@@ -72,6 +74,9 @@ impl Disks {
 
 /// How many new chunks the disks of a layout can take at once.
 pub(super) fn orders_max(layout: u32, view: &impl View) -> usize {
+    if let Some(store) = view.table(|table| table.storage().store_of(layout)) {
+        return (view.known(|known| known.servers_count(store)) * ORDERS_PER_NODE).clamp(ORDERS_MIN, ORDERS_MAX);
+    }
     let mut disks = view.table(|table| {
         let groups = table.open_groups(layout).into_iter().take(COUNTED_GROUPS_MAX).filter_map(|id| table.group(id));
         OrderedSet::from_iter(groups.flat_map(|group| group.slots).map(|slot| (NodeId(slot.node), DiskId(slot.disk))))
@@ -138,7 +143,9 @@ pub(super) fn request(
     secret: &ClusterSecret,
 ) -> Option<(Option<ChunkRecord>, Question)> {
     let (volume, table) = (view.volume(), view.table(Table::clone));
-    let nonce = NonceKey::derive(&secret.0).nonce(chunk, view.stamp_ns().cast_unsigned());
+    let derived = NonceKey::derive(&secret.0).nonce(chunk, view.stamp_ns().cast_unsigned());
+    let dated = table.storage().store_of(group.layout).map(|_| Nonce(dated_nonce(now_s(view), derived.0)));
+    let nonce = dated.unwrap_or(derived);
     let mut record = ChunkRecord {
         chunk: chunk.0,
         nonce: nonce.0,
@@ -151,11 +158,11 @@ pub(super) fn request(
         RepackRequest { proof, urgent, inline_parts: batch.inline_parts.clone(), ..RepackRequest::default() };
     let member = |(shard, slot): (u8, &u8)| {
         let GroupSlot { disk, node, .. } = group.slots[usize::from(*slot)];
-        ShardSource { shard: shard.into(), disk, node }
+        ShardSource { shard: shard.into(), disk, node: view.known(|known| known.server_of(NodeId(node), chunk.0)).0 }
     };
     if table.storage().version > 0 || batch.chunks.values().any(|(record, _)| record.encoding.is_some()) {
         request.members = usable.iter().copied().zip(usable).map(member).collect();
-        request.rewrite = Some(Box::new(rewrite(&table, view, batch, (chunk, nonce))?));
+        request.rewrite = Some(Box::new(rewrite(&table, view, batch, (chunk, derived))?));
     } else {
         request.members = (0..).zip(&stripe.slots).map(member).collect();
         request.parts = batch.parts.iter().map(|part| stored_part(&table, view, batch, part)).collect();

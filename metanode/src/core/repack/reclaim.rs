@@ -4,11 +4,15 @@ use super::URGENT_PART;
 use super::hidden::HiddenWaste;
 use super::pacing::{self, Pacing};
 use super::survey::{Aims, Survey};
+use super::targets::now_s;
 use crate::core::marks::Marks;
 use crate::core::patience::Patience;
 use crate::core::view::View;
 use holdfast_common::{ChunkId, OrderedSet};
+use holdfast_proto::store::Policy;
+use holdfast_proto::stores::uploaded_s;
 use holdfast_table::{Fill, Table};
+use std::cell::Cell;
 
 /// Part of a mark's interval after which another is noted.
 const MARK_PART: u64 = 5;
@@ -22,6 +26,8 @@ pub(super) struct Space {
     pub(super) whole: Fill,
     /// That clients can still write.
     pub(super) left_bytes: u64,
+    /// Of its object store, if it has one.
+    pub(super) policy: Option<Policy>,
 }
 
 /// The result of a survey.
@@ -43,6 +49,9 @@ pub(super) struct Reclaimer {
     surveyed: Option<(i64, ChunkId)>,
     /// The last survey left out held chunks: the table stays awake for the end of their hold.
     has_deferred: bool,
+    /// When the first sparse object that was too young may be repacked, in seconds since the epoch.
+    ripe_s: Option<u64>,
+    policy: Option<Policy>,
     pub(super) pacing: Pacing,
     pub(super) urgent: bool,
     /// Space that the last pass could not give back.
@@ -75,7 +84,11 @@ impl Reclaimer {
     }
 
     fn aims(&self, space: &Space) -> Aims {
-        if self.pacing.is_recovering() { Aims::TIGHT } else { Aims::of(&space.whole, space.left_bytes) }
+        match space.policy {
+            Some(policy) => Aims::of_store(policy.repack_waste_percent),
+            None if self.pacing.is_recovering() => Aims::TIGHT,
+            None => Aims::of(&space.whole, space.left_bytes),
+        }
     }
 
     /// True if repacking has just become urgent.
@@ -84,11 +97,13 @@ impl Reclaimer {
         if self.marks.is_due(now_ms, patience.mark_interval_ms / MARK_PART) {
             self.marks.note(now_ms, view.table(Table::next_chunk));
         }
-        if self.pacing.observe(now_ms, &space.whole, space.left_bytes) {
+        let has_ripened = self.ripe_s.take_if(|ripe_s| *ripe_s <= now_s(view)).is_some();
+        let has_new_policy = std::mem::replace(&mut self.policy, space.policy) != space.policy;
+        if self.pacing.observe(now_ms, &space.whole, space.left_bytes) || has_ripened || has_new_policy {
             self.surveyed = None;
         }
         let was_urgent = self.urgent;
-        self.urgent = self.aims(space).is_urgent(&space.whole);
+        self.urgent = space.policy.is_none() && self.aims(space).is_urgent(&space.whole);
         if self.urgent && !was_urgent {
             // The same chunks may be worth it now.
             (self.pacing.next_survey_ms, self.surveyed) = (now_ms, None);
@@ -105,7 +120,7 @@ impl Reclaimer {
         patience: &Patience,
         taken: impl Fn(ChunkId) -> bool,
     ) -> Option<Choice> {
-        let (now_ms, Space { layout, whole, left_bytes }) = (view.now_ms(), *space);
+        let (now_ms, Space { layout, whole, left_bytes, policy }) = (view.now_ms(), *space);
         if now_ms < self.pacing.next_survey_ms {
             return None;
         }
@@ -120,7 +135,13 @@ impl Reclaimer {
             self.pacing.next_survey_ms = now_ms + patience.raise_interval_ms / URGENT_PART;
             return None;
         }
-        let wants = |chunk: ChunkId| chunk < young && !taken(chunk);
+        let (first_ripe_s, now_s) = (Cell::new(self.ripe_s), now_s(view));
+        let is_ripe = |chunk| {
+            let waits_until_s = policy.and_then(|it| ripe_s(&table, chunk, it)).filter(|ripe_s| *ripe_s > now_s);
+            first_ripe_s.set(first_ripe_s.get().into_iter().chain(waits_until_s).min());
+            waits_until_s.is_none()
+        };
+        let wants = |chunk: ChunkId| chunk < young && !taken(chunk) && is_ripe(chunk);
         let mut survey = self.survey.take().unwrap_or_else(|| {
             let mut survey = Survey::new(self.aims(space)).with_holds(&table, left_bytes);
             for (chunk, fill) in hidden.chunks_in(&table, layout).filter(|(chunk, _)| wants(*chunk)) {
@@ -128,9 +149,10 @@ impl Reclaimer {
             }
             survey
         });
-        if survey.is_promising(&table, layout, &whole, self.stuck_bytes)
-            && !survey.step(&table, layout, |chunk| wants(chunk) && !hidden.hides(chunk))
-        {
+        let goes_on = survey.is_promising(&table, layout, &whole, self.stuck_bytes)
+            && !survey.step(&table, layout, |chunk| wants(chunk) && !hidden.hides(chunk));
+        self.ripe_s = first_ripe_s.get();
+        if goes_on {
             self.survey = Some(survey);
             return None;
         }
@@ -143,4 +165,9 @@ impl Reclaimer {
         self.pacing.surveyed(now_ms + patience.raise_interval_ms / pause_part, !chunks.is_empty(), left_bytes);
         Some(Choice { chunks, is_partial, young })
     }
+}
+
+/// When an object may be repacked. Providers bill a deleted object for a minimum time.
+fn ripe_s(table: &Table, chunk: ChunkId, policy: Policy) -> Option<u64> {
+    Some(uploaded_s(table.chunk_record(chunk)?.nonce).saturating_add(policy.repack_after_s))
 }

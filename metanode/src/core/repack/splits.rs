@@ -152,7 +152,7 @@ impl Orderer {
     pub(super) fn step(&mut self, table: &Table, now_ms: u64, hidden: &HiddenWaste, spaces: &[Space]) -> Vec<Remnant> {
         self.is_planned &= self.after.is_some();
         self.next_step_ms = now_ms + ROUND_INTERVAL_MS / 2;
-        let roomy = spaces.iter().filter(|space| !pacing::is_full(space.left_bytes));
+        let roomy = spaces.iter().filter(|space| !pacing::is_full(space.left_bytes) && space.policy.is_none());
         let mut budgets = OrderedMap::from_iter(roomy.map(|space| (space.layout, Budget::of(space))));
         let (after, mut found, mut looks) = (self.after.take(), Vec::new(), 0);
         let Some(grounds) = self.grounds.filter(|_| !budgets.is_empty()) else { return found };

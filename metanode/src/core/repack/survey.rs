@@ -41,6 +41,10 @@ impl Aims {
     pub(super) const ROOMY: Self = Self { full: FULL_PERCENT, urgent: 160, urgent_goal: 140, gain: 5 };
     pub(super) const TIGHT: Self = Self { full: 90, urgent: 110, urgent_goal: 100, gain: 2 };
 
+    pub(super) fn of_store(waste_percent: u32) -> Self {
+        Self { full: 100u64.saturating_sub(waste_percent.into()).min(FULL_PERCENT), ..Self::ROOMY }
+    }
+
     /// `whole` is the room of all chunks; `left_bytes` what the disks can take of clients still.
     pub(super) fn of(whole: &Fill, left_bytes: u64) -> Self {
         // Compressed data can need less than its length.

@@ -1,5 +1,5 @@
-//! The layout and compression that extents should have. They depend only on the files that refer to them, never on where they are now,
-//! so rewriting cannot undo itself.
+//! The layout and compression that extents should have. They depend only on the files that refer to them, so rewriting cannot undo itself.
+//! Only data in an object store may stay although its files have been read.
 
 use crate::core::view::View;
 use holdfast_common::{InodeId, Order};
@@ -19,11 +19,13 @@ const LATE_S_MAX: u64 = 3600;
 pub(super) struct Demand {
     rank: u8,
     compression: Compression,
+    /// Without its reads, it would be in a store, and they do not move it back from there.
+    may_stay: bool,
 }
 
 impl Demand {
     /// Of an extent in a deleted snapshot, which will soon be freed or pass to another.
-    const NONE: Self = Self { rank: u8::MAX, compression: Compression::None };
+    const NONE: Self = Self { rank: u8::MAX, compression: Compression::None, may_stay: true };
 }
 
 /// The targets in one state of a table, at one time.
@@ -40,6 +42,10 @@ pub(super) struct Targets<'a> {
 /// The time by which files age. A new leader with a slower clock does not make moved data young again.
 pub(super) fn now_ns(view: &impl View) -> i64 {
     view.stamp_ns().max(view.table(Table::last_time_ns))
+}
+
+pub(super) fn now_s(view: &impl View) -> u64 {
+    u64::try_from(now_ns(view)).unwrap_or(0) / NS_PER_S
 }
 
 /// The layout and compression that a chunk has.
@@ -94,13 +100,19 @@ impl<'a> Targets<'a> {
             self.due_ns = Some(self.due_ns.map_or(due_ns, |earlier| earlier.min(due_ns)));
         }
         let (rank, _) = (0..).zip(&self.classes).find(|(_, number)| **number == class)?;
-        Some(Demand { rank, compression: storage.target(attr.flags, idle_s).compression })
+        let unwritten_s = u64::try_from(self.now_ns.saturating_sub(attr.mtime_ns)).unwrap_or(0) / NS_PER_S;
+        let unread = storage.class(storage.class_after(Preference::of(attr.flags).class, unwritten_s))?;
+        let may_stay = storage.store_of(unread.layout).is_some() && !unread.recalls_on_read;
+        Some(Demand { rank, compression: storage.target(attr.flags, idle_s).compression, may_stay })
     }
 
     /// The target of data in a chunk, if it has to be rewritten.
     pub(super) fn destination(&self, demand: Demand, record: &ChunkRecord) -> Option<Target> {
         let class = self.table.storage().class(*self.classes.get(usize::from(demand.rank))?)?;
         let target = Target { layout: class.layout, compression: demand.compression };
-        (target != form_of(self.table, record) || is_exposed(self.table, record)).then_some(target)
+        let (storage, form) = (self.table.storage(), form_of(self.table, record));
+        let is_in_use = || storage.current_layouts().any(|(layout, _)| layout == form.layout);
+        let stays = demand.may_stay && record.is_in_store() && storage.store_of(target.layout).is_none() && is_in_use();
+        (!stays && (target != form || is_exposed(self.table, record))).then_some(target)
     }
 }

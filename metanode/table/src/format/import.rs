@@ -34,8 +34,11 @@ impl Table {
         self.chunks.close_holds();
 
         // A retained chunk that is gone would keep its slots from healing, and has no file that could be removed.
-        let gone: Vec<_> =
-            self.chunks.holds().retained_chunks().filter(|chunk| !self.chunks.is_found(*chunk, inventory)).collect();
+        // A store does not heal, and its listing proves nothing.
+        let is_gone = |chunk: &_| {
+            !self.chunks.is_found(*chunk, inventory) && !self.chunk_record(*chunk).is_some_and(|it| it.is_in_store())
+        };
+        let gone: Vec<_> = self.chunks.holds().retained_chunks().filter(is_gone).collect();
         gone.into_iter().try_for_each(|chunk| self.stop_retaining(chunk, self.last_time_ns()))?;
         self.chunks.restart_at(incarnation.first_id());
         // A group that the copy does not know is asked for by the leader later.

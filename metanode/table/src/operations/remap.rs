@@ -115,6 +115,8 @@ impl Table {
 
     fn stored_extent(&self, &Remnant { inode, file_offset, run }: &Remnant) -> Option<StoredExtent> {
         let chunk = self.chunks.get(&run.chunk).filter(|_| self.extents.is_settled(inode))?;
+        // Reading a store costs money.
+        self.storage().layout(self.layout_of(chunk.group)).filter(|layout| layout.is_local())?;
         Some(StoredExtent {
             inode: inode.0,
             file_offset,

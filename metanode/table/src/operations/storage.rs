@@ -1,6 +1,7 @@
 //! Configures the volume, and sets the storage classes of inodes (decision 17).
 
 use crate::level::STORAGE_LEVEL;
+use crate::level::STORES_LEVEL;
 use crate::records::root_directory;
 use crate::state::Configuration;
 use crate::{Denial, Outcome, Table};
@@ -19,9 +20,16 @@ pub(crate) fn storage_of(configuration: &Configuration, given: Option<&Storage>)
 }
 
 impl Table {
+    /// The size of the chunks that are in object stores, before compression.
+    #[must_use]
+    pub fn cold_bytes(&self) -> u64 {
+        let usage = if self.storage().has_stores() { self.chunks.usage() } else { Vec::new() };
+        usage.iter().filter(|it| self.storage().store_of(it.layout).is_some()).map(|it| it.plain_bytes).sum()
+    }
+
     /// The layout and compression of an inode's new data.
     pub fn write_target(&self, inode: InodeId) -> Target {
-        self.storage().target(self.get_attr(inode).map_or(0, |attr| attr.flags), 0)
+        self.storage().write_target(self.get_attr(inode).map_or(0, |attr| attr.flags))
     }
 
     /// No time changes: the files are the same to backup programs and S3 clients.
@@ -57,7 +65,7 @@ impl Table {
             (storage_of(&wanted, op.storage.as_ref()).ok_or(Code::Invalid)?, self.configuration().is_none());
         if self.chunks.groups_mut().update_storage(storage, is_first)? {
             // The volume manager gives these settings only when no node can have an earlier build.
-            self.volume.raise_level(STORAGE_LEVEL);
+            self.volume.raise_level(if self.storage().has_stores() { STORES_LEVEL } else { STORAGE_LEVEL });
         }
         if is_first {
             self.namespace.insert_inode(InodeId::ROOT, root_directory(now_ns));

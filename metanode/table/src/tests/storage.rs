@@ -13,7 +13,7 @@ const PLAIN_BYTES: u64 = 200_000;
 pub(super) fn settings(version: u64) -> Storage {
     let mut storage = Storage { version, ..Storage::plain(4, 2) };
     storage.layouts.push(Layout { data_shards: 2, parity_shards: 4, zones_count: 2, ..Layout::default() });
-    storage.classes.push(Class { name: "cold".into(), layout: 1, transition: None });
+    storage.classes.push(Class { name: "cold".into(), layout: 1, ..Class::default() });
     storage
 }
 

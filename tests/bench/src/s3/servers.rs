@@ -63,7 +63,10 @@ impl Store {
             Self::Holdfast => return start_holdfast(binary, work),
             Self::Minio => {
                 let mut minio = Command::new(conda_program("minio-server", "minio")?);
-                minio.args(["server", "--address", &endpoint.address]).arg(work.join("disk{1...6}")).env("HOME", work);
+                minio
+                    .args(["server", "--address", &format!(":{PORT}")])
+                    .arg(work.join("disk{1...6}"))
+                    .env("HOME", work);
                 minio.envs([
                     ("MINIO_ROOT_USER", KEY),
                     ("MINIO_ROOT_PASSWORD", KEY),

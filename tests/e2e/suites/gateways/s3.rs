@@ -33,7 +33,10 @@ const CLAIMS: &[Claim] = &claims![
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    let import = short_or_long(claims![620 => buckets_are_imported], claims![7200 => buckets_are_imported]);
+    let import = short_or_long(
+        claims![620 => buckets_are_imported, 420 => cold_data_moves_to_a_store_and_back],
+        claims![7200 => buckets_are_imported, 3100 => cold_data_moves_to_a_store_and_back],
+    );
     [CLAIMS, &needing("MinIO", std::path::Path::new(SERVERS).join("minio").exists(), &import)].concat()
 }
 
@@ -123,6 +126,16 @@ fn buckets_are_imported(_: &mut Room) {
         .env("IMPORT_SOURCES", short_or_long("minio", "minio seaweedfs garage ceph"))
         .env("IMPORTED_VERSIONS", short_or_long("1050", "100000"))
         .limit(seconds(short_or_long(600, 7000)))
+        .ok();
+    eprintln!("{output}");
+}
+
+fn cold_data_moves_to_a_store_and_back(_: &mut Room) {
+    let output = crate::pytest::command(&suite_folder!(), "stores")
+        .env("PATH", format!("{SERVERS}/minio/bin:{}:{SERVERS}/weed/bin", std::env::var("PATH").unwrap()))
+        .env("STORE_SERVERS", short_or_long("minio", "minio seaweedfs holdfast"))
+        .env("STORE_FILES", short_or_long("0", "1000000"))
+        .limit(seconds(short_or_long(400, 3000)))
         .ok();
     eprintln!("{output}");
 }

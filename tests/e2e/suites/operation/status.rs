@@ -19,6 +19,7 @@ const LONG_CLAIMS: &[Claim] = &claims![
     600 => damaged_checkpoints_cost_only_their_replicas,
     600 => schedules_at_the_snapshot_limit_are_reported,
     600 => an_unreachable_datanode_is_reported_with_the_work_that_it_blocks,
+    600 => an_unreachable_store_and_its_missing_objects_are_reported,
     600 => storage_classes_without_suitable_disks_are_reported,
     600 => damaged_data_is_reported_until_it_is_rebuilt_or_deleted,
     600 => failing_gateways_and_senders_are_reported,
@@ -117,6 +118,10 @@ fn schedules_at_the_snapshot_limit_are_reported(_: &mut Room) {
 
 fn an_unreachable_datanode_is_reported_with_the_work_that_it_blocks(_: &mut Room) {
     run("network");
+}
+
+fn an_unreachable_store_and_its_missing_objects_are_reported(_: &mut Room) {
+    run("stores");
 }
 
 fn storage_classes_without_suitable_disks_are_reported(_: &mut Room) {

@@ -12,6 +12,9 @@ use crate::machines::STRANGER_VOLUMES;
 impl Truth {
     /// Whether a disk has every shard that the table places there.
     pub(crate) fn has_all(&self, (node, disk): Member) -> Result<(), String> {
+        if holdfast_proto::stores::is_store(disk.0) {
+            return self.store_has_all();
+        }
         let volume = self.log.table().configuration().map(|c| (c.volume, c.incarnation));
         let Some((volume, incarnation)) = volume else { return Ok(()) };
         let volume = VolumeKey { volume, incarnation };

@@ -140,6 +140,12 @@ impl Shards {
         Ok(())
     }
 
+    /// An object is durable in the store.
+    pub(super) fn uploaded(&mut self, header: &ShardHeader, payload: &Bytes) -> Result<(), String> {
+        self.contents.insert(name_in(header), payload.clone());
+        self.acknowledge(header)
+    }
+
     fn changed(
         &mut self,
         node: NodeId,

@@ -47,6 +47,9 @@ pub(crate) struct Demands {
     pub(crate) volmgrs: bool,
     /// The layouts that classes may get.
     pub(crate) layouts: &'static [Shape],
+    /// Classes may be in an object store.
+    pub(crate) has_store: bool,
+    pub(crate) store_seed: u64,
 }
 
 impl Demands {
@@ -67,6 +70,8 @@ impl Demands {
         };
         Self {
             layouts: &LAYOUTS[..layouts_count],
+            has_store: has(Feature::Store) && layouts_count > 1,
+            store_seed: draw("store").bits(),
             features: plan.features,
             bulk: if has(Feature::Bulk) { BULK_SHAPES[usize::from(seed % 2 == 1)] } else { (0, 0) },
             quota_bytes: if has(Feature::Quota) { 100_000 + draw("quota size").below(300_000) } else { 0 },

@@ -2,14 +2,21 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::{ClusterId, NodeId, VolumeId};
+use holdfast_objects::Claim;
+use holdfast_proto::SecurityRequest;
 use holdfast_proto::control::{HeartbeatRequest, LabelNodeRequest, RemoveNodeRequest, RequireLevelRequest};
+use holdfast_proto::definitions::Kind;
+use holdfast_proto::security::Definition;
 use holdfast_proto::storage::Secret;
+use holdfast_proto::store::{Key, Policy, Store};
 use holdfast_storage::SimulatedDisk;
 use holdfast_volmgr::{Answers, Now, SteppedVolmgr, VolmgrRequest};
 
 use super::{TICK, label, now, open, request_of, response_of};
+use crate::bucket::{self, SimulatedBucket};
 use crate::clock::Times;
 use crate::machines::VOLMGR;
 use crate::packet::{Request, Response};
@@ -82,6 +89,18 @@ impl Setup {
 
     pub(crate) fn set_zone(&mut self, node: NodeId, zone: String) {
         self.call(VolmgrRequest::LabelNode(LabelNodeRequest { node: node.0, zone: Some(zone), ..Default::default() }));
+    }
+
+    /// Claims the bucket, and defines its store.
+    pub(crate) fn add_store(&mut self, cluster: ClusterId, bucket: &SimulatedBucket) {
+        let (id, key) = (bucket::id(), Some(Key::default()));
+        let written = Claim { cluster: cluster.to_string(), store: id }.write(bucket).now_or_never();
+        written.and_then(Result::ok).expect("a store without faults");
+        let policy = Some(Policy { bytes_per_s: 1 << 20, gather_s: 1, repack_after_s: 2, repack_waste_percent: 30 });
+        let (path, store) =
+            (Kind::Store.path(bucket::STORE), Some(Box::new(Store { id, key, policy, ..Store::default() })));
+        let definition = Definition { path, store, revision: 1, ..Definition::default() };
+        self.call(VolmgrRequest::Security(SecurityRequest::Define(Box::new(definition))));
     }
 
     pub(crate) fn volume_key(&self, volume: VolumeId) -> Option<Secret> {

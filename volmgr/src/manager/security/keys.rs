@@ -27,7 +27,11 @@ impl Manager {
     }
 
     pub(super) fn plan_definition(&self, state: &ClusterState, definition: &Definition) -> Result<Change, Denial> {
-        self.require_level(state, DEFINITIONS_LEVEL, "policies and roles")?;
+        let (level, what) = match definition.store {
+            Some(_) => (holdfast_proto::stores::STORES_PROTOCOL_LEVEL, "object stores"),
+            None => (DEFINITIONS_LEVEL, "policies and roles"),
+        };
+        self.require_level(state, level, what)?;
         Ok(Change::Define(Box::new(definition.clone())))
     }
 
@@ -71,7 +75,7 @@ pub(super) fn list(state: &ClusterState, reports: &Reports, peer: &Peer, request
     let digest = if sees_policies { defined.digest() } else { 0 };
     let definitions = definitions_digest.filter(|known| *known != digest).map(|_| Definitions {
         digest,
-        all: defined.all().filter(|_| sees_policies).cloned().collect(),
+        all: defined.of_identities().filter(|_| sees_policies).cloned().collect(),
         buckets: named,
     });
     KeyList {

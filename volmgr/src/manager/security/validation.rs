@@ -5,6 +5,7 @@ use holdfast_proto::SecurityRequest;
 use holdfast_proto::definitions::{Kind, SESSION_S_MAX};
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{Claims, Definition, RoleTrust};
+use holdfast_proto::store::Store;
 use holdfast_security::authority::{CERTIFICATE_LIFETIME_S, is_public_key};
 
 use prost::Message as _;
@@ -115,7 +116,9 @@ fn check_definition(state: &ClusterState, it: &Definition) -> Result<(), Denial>
     require(it.revision != 0 && !it.is_lost, "invalid revision")?;
     require(kind == Kind::Key || it.groups.is_empty(), "only keys can be members of groups")?;
     require(it.secret.len() >= 32 || !matches!(kind, Kind::Role | Kind::Issuer), "invalid secret")?;
+    require((kind == Kind::Store) == it.store.is_some(), "only a store can have the settings of one")?;
     match (kind, &it.trust) {
+        (Kind::Store, _) => it.store.iter().try_for_each(|store| check_store(name, store)),
         (Kind::Policy, _) => it.buckets.iter().try_for_each(|pattern| check_pattern(pattern)),
         (Kind::Group, _) => Ok(()),
         (Kind::Key, _) => check_key_name(name),
@@ -132,6 +135,13 @@ fn check_definition(state: &ClusterState, it: &Definition) -> Result<(), Denial>
         }
         (Kind::Issuer, _) => require(it.issuer.is_some(), "an issuer needs a URL"),
     }
+}
+
+fn check_store(name: &str, store: &Store) -> Result<(), Denial> {
+    require(check_volume_name(name).is_ok() && name != "none", "invalid store name: the rules for volume names apply")?;
+    require(holdfast_proto::stores::is_store(store.id), "invalid id of a store")?;
+    let waste_percent = store.policy.map_or(0, |it| it.repack_waste_percent);
+    require((20..=100).contains(&waste_percent), "the waste that is worth repacking must be from 20 to 100 percent")
 }
 
 fn check_trust(

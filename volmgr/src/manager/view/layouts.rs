@@ -11,6 +11,9 @@ use crate::manager::Denial;
 use crate::placement::{Apart, Pool, Shortage, Spread};
 use crate::state::{Member, VolumeInfo, code_of};
 
+/// The space that a store is taken to have.
+const STORE_BYTES: u64 = 1 << 50;
+
 /// The offer to one layout, which all its volumes share.
 #[derive(Clone)]
 pub(super) struct Supply {
@@ -51,6 +54,9 @@ impl View<'_> {
     }
 
     pub(super) fn supply(&self, layout: &Layout) -> Supply {
+        if !layout.is_local() {
+            return Supply { available_bytes: STORE_BYTES, shortage: None };
+        }
         let mut known = self.supplies.borrow_mut();
         if let Some((_, supply)) = known.iter().find(|(other, _)| other == layout) {
             return supply.clone();
@@ -70,7 +76,10 @@ impl View<'_> {
             failure_domain: info.domain(number).into(),
             available_bytes: supply.available_bytes,
             groups_count: groups().count() as u64,
-            misplaced_slots: groups().map(|group| pool.misplaced(&group.members).len() as u64).sum(),
+            misplaced_slots: groups()
+                .filter(|it| it.is_local())
+                .map(|group| pool.misplaced(&group.members).len() as u64)
+                .sum(),
             unplaceable: supply.shortage.map(|shortage| shortage.to_string()).unwrap_or_default(),
         }
     }

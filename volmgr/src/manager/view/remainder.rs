@@ -48,7 +48,7 @@ impl View<'_> {
         let current_replicas = self.manager.lags.current(id, info);
         let mut remainder = Remainder { volume: id.0, current_replicas, ..Remainder::default() };
         let (mut affected, mut is_writable) = (OrderedSet::new(), OrderedMap::<u32, bool>::new());
-        for group in info.groups.values() {
+        for group in info.local_groups() {
             let slots_on = |set: &OrderedSet<DiskId>| -> Vec<u8> {
                 (0..=u8::MAX)
                     .zip(&group.members)

@@ -4,6 +4,7 @@ use holdfast_common::{Incarnation, NodeId, OrderedMap, VolumeId};
 
 use holdfast_common::proof::Claim;
 use holdfast_proto::control::{FailureDomain, Role, TableAssignment, Volume, VolumeState};
+use holdfast_proto::stores::is_store;
 
 use super::View;
 use crate::manager::volmgrs::addresses;
@@ -13,7 +14,8 @@ use crate::state::{ClusterState, GroupInfo, VolumeInfo, code_of};
 impl View<'_> {
     /// These volumes, except those that are deleted everywhere, if removed nodes do not count: the record stays for the case that they return.
     pub(in crate::manager) fn volumes(&self, page: Vec<(&VolumeId, &VolumeInfo)>) -> Vec<Volume> {
-        let is_there = |node: &NodeId| self.state.nodes().get(node).is_some_and(|known| !known.removed);
+        let is_there =
+            |node: &NodeId| is_store(node.0) || self.state.nodes().get(node).is_some_and(|known| !known.removed);
         let is_gone =
             |info: &VolumeInfo| info.state == VolumeState::Deleting && !info.drop_pending.iter().any(is_there);
         let shown = page.into_iter().filter(|(_, info)| !is_gone(info));
@@ -100,7 +102,7 @@ impl View<'_> {
             FailureDomain::Disk | FailureDomain::Widest => false,
             domain => !Spread { places: self.places(), apart: Apart::of(domain) }.is_kept_by(&group.members),
         };
-        info.groups.values().filter(is_crowded).count() as u64
+        info.local_groups().filter(is_crowded).count() as u64
     }
 
     /// Judges a volume's block groups by the disks that stand in their slots. Their table knows more.
@@ -112,7 +114,7 @@ impl View<'_> {
         let serving = || self.spaces.iter().filter(|disk| self.is_alive(disk.node)).map(|disk| disk.disk).collect();
         let serving = self.serving_disks.get_or_init(serving);
         let mut is_writable: OrderedMap<u32, bool> = OrderedMap::new();
-        for group in info.groups.values() {
+        for group in info.local_groups() {
             let code = code_of(info.layout(group.layout));
             let slots: Vec<u8> = (0..=u8::MAX)
                 .zip(&group.members)

@@ -42,8 +42,17 @@ impl Definitions {
         self.0.values()
     }
 
+    /// All but those of stores.
+    pub(crate) fn of_identities(&self) -> impl Iterator<Item = &Definition> {
+        self.all().filter(|it| it.store_name().is_none())
+    }
+
+    pub(crate) fn of_stores(&self) -> impl Iterator<Item = &Definition> {
+        self.0.range(Kind::Store.path("")..).map(|(_, it)| it).take_while(|it| it.store_name().is_some())
+    }
+
     pub(crate) fn lost(&self) -> impl Iterator<Item = &str> {
-        self.all().filter(|it| it.is_lost).map(|it| it.path.as_str())
+        self.of_identities().filter(|it| it.is_lost).map(|it| it.path.as_str())
     }
 
     /// It differs after each change, also across restores. Without definitions it is 0.
@@ -62,6 +71,19 @@ impl Definitions {
         let issuer = new.trust.iter().filter(|it| !it.issuer.is_empty()).map(|it| Kind::Issuer.path(&it.issuer));
         if let Some(missing) = new.references().into_iter().chain(issuer).find(|path| self.get(path).is_none()) {
             return Err(Refusal::Undefined(missing));
+        }
+        if let Some(store) = &mut new.store {
+            // Layouts have the name and the id of their store, so the two stay together.
+            for (other, former) in self.of_stores().filter_map(|it| Some((&it.path, it.store.as_ref()?))) {
+                if (*other == new.path) != (former.id == store.id) {
+                    return Err(Refusal::OtherStore(other.clone()));
+                }
+                store.key = store
+                    .key
+                    .take()
+                    .or_else(|| former.key.clone().filter(|_| (former.id, &former.url) == (store.id, &store.url)));
+            }
+            store.key.as_ref().ok_or_else(|| Refusal::Undefined(format!("the key of {}", new.path)))?;
         }
         let others = || self.all().filter(|it| it.path != new.path);
         if others().count() >= COUNT_MAX {
@@ -93,6 +115,11 @@ impl Definitions {
     /// Returns whether it exists.
     pub(in crate::state) fn lose(&mut self, path: &str) -> bool {
         self.0.get_mut(path).map(|it| it.is_lost = true).is_some()
+    }
+
+    /// A restored state may be a copy of a cluster that still runs, and would delete that cluster's objects.
+    pub(in crate::state) fn lose_stores(&mut self) {
+        self.0.values_mut().filter(|it| it.store_name().is_some()).for_each(|it| it.is_lost = true);
     }
 
     pub(super) fn for_roster(&self) -> Vec<Definition> {

@@ -80,6 +80,8 @@ pub(crate) struct Depth {
     pub(crate) puts: Pipe,
     pub(crate) fetches: Pipe,
     pub(crate) fetch_window_bytes: u64,
+    /// Fetches from object stores, which pass no window.
+    stores: Pipe,
 }
 
 impl Depth {
@@ -89,7 +91,11 @@ impl Depth {
 
     /// For all readers. More would be a backlog at the window, during which readahead is skipped.
     pub(crate) fn readahead_bytes(&self) -> u64 {
-        self.fetches.wanted_bytes().min(self.fetch_window_bytes / 2 * 3)
+        self.fetches.wanted_bytes().min(self.fetch_window_bytes / 2 * 3).max(self.stores.wanted_bytes())
+    }
+
+    pub(crate) fn fetched_from_store(&mut self, bytes: u64, took: Duration, now: Moment) {
+        self.stores.answered(bytes, Some(took), now);
     }
 
     pub(crate) fn flush_jobs(&self) -> usize {

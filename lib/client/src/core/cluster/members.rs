@@ -5,6 +5,7 @@
 //! client may reach it all the same.
 
 mod paths;
+mod stores;
 mod zones;
 
 use crate::core::Moment;
@@ -71,6 +72,10 @@ pub(crate) struct Members {
     /// Groups that take chunks, by layout and in a stable order.
     open: OrderedMap<u32, Vec<GroupId>>,
     nodes: OrderedMap<NodeId, NodePlace>,
+    /// The datanodes that serve each object store.
+    stores: OrderedMap<u64, Vec<u64>>,
+    /// Shifts the choice among them.
+    store_turn: u64,
 
     /// Every change of groups up to this number is known.
     changes: u64,
@@ -119,6 +124,7 @@ impl Members {
     /// Learns a page of addresses.
     pub(crate) fn learn_nodes(&mut self, nodes: &[NodeAddress]) {
         for node in nodes {
+            self.stores.extend((!node.servers.is_empty()).then(|| (node.node, node.servers.clone())));
             if let Ok(address) = node.address.parse() {
                 let NodeAddress { alive, failed_disks, full_disks, slow_disks, zone, .. } = node.clone();
                 let place = NodePlace { address, alive, failed_disks, full_disks, slow_disks, zone };
@@ -187,6 +193,9 @@ impl Members {
     pub(crate) fn locate(&self, chunk: &ChunkRecord, shard: usize) -> Option<Member> {
         let slot = *chunk.slots.get(shard)?;
         let at = self.groups.get(&GroupId(chunk.group))?.slots.get(usize::from(slot))?;
+        if holdfast_proto::stores::is_store(at.disk) {
+            return self.locate_object(chunk, at.disk);
+        }
         let former = || self.member(slot, DiskId(at.former_disk), NodeId(at.former_node));
         let next = || {
             self.member(slot, DiskId(at.next_disk), NodeId(at.next_node)).map(|next| Member { alive: false, ..next })
@@ -197,7 +206,7 @@ impl Members {
 
     /// Whether a read should turn to other members first.
     pub(crate) fn is_doubtful(&self, member: &Member, now: Moment) -> bool {
-        !member.alive || member.slow || self.is_suspect(member, now)
+        !member.is_store() && (!member.alive || member.slow || self.is_suspect(member, now))
     }
 
     /// Disks that have failed again and again, up to a moment ago.

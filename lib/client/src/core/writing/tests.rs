@@ -16,7 +16,7 @@ const COLD_DISKS: [u64; 3] = [21, 22, 23];
 fn with_classes() -> Bench {
     let (mut bench, mut storage) = (Bench::mounted(), Storage::plain(2, 1));
     storage.layouts.push(Layout { data_shards: 1, parity_shards: 2, ..Layout::default() });
-    storage.classes.push(Class { name: "cold".into(), layout: 1, transition: None });
+    storage.classes.push(Class { name: "cold".into(), layout: 1, ..Class::default() });
     bench.storage = Some(Box::new(storage));
     bench.step(Input::DoubtGroups);
     bench

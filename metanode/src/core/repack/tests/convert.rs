@@ -67,7 +67,7 @@ impl World {
         for (layout, data_shards, parity_shards, zones_count) in [(COLD, 1, 2, 0), (ZONED, 2, 4, 2), (WIDE, 16, 22, 2)]
         {
             storage.layouts.push(Layout { data_shards, parity_shards, zones_count, ..Layout::default() });
-            storage.classes.push(Class { name: format!("c{layout}"), layout, transition: None });
+            storage.classes.push(Class { name: format!("c{layout}"), layout, ..Class::default() });
         }
         let groups = (0..).zip(&storage.layouts).map(|(layout, shape)| {
             let mut slots: Vec<_> = group(0).slots.into_iter().cycle().take(shape.width() as usize).collect();

@@ -26,7 +26,8 @@ impl Chunks {
         else {
             return Ok(Err(Code::RewriteChunk));
         };
-        let Some(chunk) = self.well_formed(record, group, level) else {
+        let Some(chunk) = self.well_formed(record, group, level).filter(|_| session.is_none() || !record.is_in_store())
+        else {
             return Ok(Err(Code::Invalid));
         };
         if record.chunk < self.floor && !self.breaks(Sabotage::CommitsBelowFloorTaken) {

@@ -128,7 +128,8 @@ impl Chunks {
                 *census.damaged.entry((wanted, there)).or_default() += 1;
             }
         }
-        census.chunks.retain(|_, count| *count > 0);
+        // A store keeps its own redundancy. Only the objects that it lacks are counted, as damaged.
+        census.chunks.retain(|((width, _), _), count| *count > 0 && *width > 1);
         census
     }
 

@@ -60,6 +60,20 @@ holdfast up --dir /srv/new --no-mount --listen 127.0.0.1:7500
 )
 stop $!
 
+(
+    holdfast volume create archive
+    holdfast volume create projects
+    mkdir /mnt/projects
+    holdfast mount 127.0.0.1/projects /mnt/projects
+    mkdir /mnt/projects/2020
+    printf '%s\n' "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY" | tee store.key > new.key
+    follow docs/operate/object-stores.md#add-a-store
+    follow docs/operate/object-stores.md#bring-files-back
+    follow docs/operate/object-stores.md#change-a-store
+    follow docs/operate/object-stores.md#remove-a-store
+    holdfast umount /mnt/projects
+)
+
 follow docs/access/s3-api.md#notifications
 stop $!
 

@@ -138,7 +138,7 @@ fn what_was_deleted_never_returns_and_only_a_proof_deletes() {
 #[test]
 fn a_put_below_the_floor_is_refused() {
     let mut shards = Shards::default();
-    let request = SetFloorRequest { volume: VOLUME, incarnation: 1, floor: 5, proof: None };
+    let request = SetFloorRequest { store: 0, volume: VOLUME, incarnation: 1, floor: 5, proof: None };
     let response = DataResponse::SetFloor(SetFloorResponse::default());
     answers(&mut shards, DataRequest::SetFloor(request), true, response).expect("a floor");
     assert!(put(&mut shards, 4, 1, Status::Ok).is_err());

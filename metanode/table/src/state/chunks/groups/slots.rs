@@ -246,7 +246,8 @@ impl Groups {
     pub fn lacks(&self, health: impl Fn(SlotKey, Member) -> Health) -> Lacks {
         let mut lacks = Lacks::default();
         for (id, group) in &self.index.troubled(|member| health((GroupId(0), 0), member).serves()) {
-            let (parity_shards, mut unreadable) = (self.parity_of(*id), 0);
+            // A store that is unreachable has lost no redundancy.
+            let (parity_shards @ 1.., mut unreadable) = (self.parity_of(*id), 0) else { continue };
             for (index, slot) in (0u8..).zip(group.slots.iter()) {
                 let health = |member| health((*id, index), member);
                 let serves = |member| health(member).serves();
@@ -256,7 +257,7 @@ impl Groups {
                 lacks.open_bytes += is_open * self.slot_bytes(group);
             }
             let unserved = unserved_count(group, |index, member| health((*id, index), member));
-            lacks.bare_groups += u64::from(unserved >= parity_shards.max(1));
+            lacks.bare_groups += u64::from(unserved >= parity_shards);
             lacks.unreadable_groups += u64::from(unreadable > parity_shards);
         }
         lacks

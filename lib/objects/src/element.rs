@@ -1,24 +1,27 @@
-//! The XML of a source's responses as a tree. Pure.
+//! The XML of a server's responses as a tree. Pure.
 //!
 //! s3s refuses the elements that other servers add, and loses the order between versions and delete markers.
 
 use quick_xml::events::Event;
 
-use super::error::{Error, Result};
+use crate::error::{Error, Result};
 
 const DEPTH_MAX: usize = 16;
 /// A page of 1,000 versions has about 15,000.
 const ELEMENTS_MAX: usize = 200_000;
 
+/// An element without its attributes.
 #[derive(Debug, Default)]
-pub(super) struct Element {
-    pub(super) name: String,
-    pub(super) text: String,
-    pub(super) children: Vec<Element>,
+#[allow(missing_docs, reason = "the names describe the fields")]
+pub struct Element {
+    pub name: String,
+    pub text: String,
+    pub children: Vec<Element>,
 }
 
 impl Element {
-    pub(super) fn parse(body: &[u8]) -> Result<Self> {
+    /// The root of a document.
+    pub fn parse(body: &[u8]) -> Result<Self> {
         Self::read(body).ok_or(Error::Malformed("expected XML; is this the port of the S3 API?"))
     }
 
@@ -52,21 +55,22 @@ impl Element {
     }
 
     /// The text of a child; empty if there is none.
-    pub(super) fn get(&self, name: &str) -> &str {
+    pub fn get(&self, name: &str) -> &str {
         self.children.iter().find(|it| it.name == name).map_or("", |it| &it.text)
     }
 
     /// The outermost descendants with this name.
-    pub(super) fn all(&self, name: &str) -> Vec<&Self> {
+    pub fn all(&self, name: &str) -> Vec<&Self> {
         self.children.iter().flat_map(|it| if it.name == name { vec![it] } else { it.all(name) }).collect()
     }
 
     /// Whether it contains no text at any depth.
-    pub(super) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         self.text.trim().is_empty() && self.children.iter().all(Self::is_blank)
     }
 
-    pub(super) fn to_xml(&self) -> String {
+    /// Its text as a document.
+    pub fn to_xml(&self) -> String {
         let children: String = self.children.iter().map(Self::to_xml).collect();
         format!("<{0}>{1}{children}</{0}>", self.name, quick_xml::escape::escape(&self.text))
     }

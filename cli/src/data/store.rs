@@ -1,0 +1,205 @@
+//! `holdfast store ...`: the object stores of a cluster.
+
+mod drain;
+mod settings;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Subcommand;
+use holdfast_admin::Admin;
+use holdfast_admin::stores::{layouts_in, usage_of};
+use holdfast_admin::volume::storage_of;
+use holdfast_objects::StoreUrl;
+use holdfast_proto::classes::STANDARD;
+use holdfast_proto::control::{ChangeStorageRequest, ClassChange, Volume, VolumeState};
+use holdfast_proto::definitions::Kind;
+use holdfast_proto::store::{Status, Store};
+use serde_json::{Value, json};
+
+use self::settings::Settings;
+use crate::common::admin::{Administer, cell, print_all};
+use crate::common::output::{listing, parse_duration, show_size};
+
+const STORE_HELP: &str = "\
+A store is a prefix in an S3 bucket. Only the classes that name it use it. It is not a backup:
+its objects are useless without the volumes' metadata.
+
+The key is read from --key-file, or from HOLDFAST_STORE_ACCESS_KEY_ID and
+HOLDFAST_STORE_SECRET_ACCESS_KEY.
+
+Examples:
+  holdfast store add cold https://s3.example.com/bucket/holdfast --volume photos --after 30d
+  holdfast store set cold --key-file new.key --rate 50M
+  holdfast store list
+  holdfast store drain cold
+  holdfast store remove cold";
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = STORE_HELP)]
+pub(crate) enum StoreCommand {
+    /// Test a bucket, claim an empty prefix in it, and optionally move a volume's old files there
+    Add {
+        /// Name of the store, and of the class that --volume creates
+        name: String,
+        /// Server, bucket and prefix, such as `https://HOST/BUCKET/PREFIX`
+        url: StoreUrl,
+        /// Give this volume a class in the store
+        #[arg(long, value_name = "NAME")]
+        volume: Option<String>,
+        /// Move its files there after this time without reads or writes, such as 30d
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "volume")]
+        after: Option<Duration>,
+        /// Accept a volume that is not encrypted
+        #[arg(long, requires = "volume")]
+        allow_plaintext: bool,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Change a store's key, address or limits
+    Set {
+        /// Store name
+        name: String,
+        /// New address of the same objects; needs the key
+        #[arg(long)]
+        url: Option<StoreUrl>,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// List the stores, their state and their usage
+    List,
+    /// Move all data of a store back to disks; its classes then have the code of 'standard'
+    Drain {
+        /// Store name
+        name: String,
+    },
+    /// Forget a store that no volume uses
+    #[command(alias = "delete")]
+    Remove {
+        /// Store name
+        name: String,
+        /// Leave the objects of volumes that are still being deleted
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+async fn find(admin: &Admin, name: &str) -> Result<Option<Status>> {
+    Ok(admin.cluster().await?.stores.into_iter().find(|it| it.name == name))
+}
+
+async fn existing(admin: &Admin, name: &str) -> Result<Store> {
+    let store = find(admin, name).await?.and_then(|it| it.store);
+    store.with_context(|| format!("there is no store '{name}'; see 'holdfast store list'"))
+}
+
+async fn set_class(admin: &Admin, volume: &str, change: ClassChange) -> Result<()> {
+    let request = ChangeStorageRequest { name: volume.to_owned(), set_class: Some(change), ..Default::default() };
+    admin.change_storage(request).await.map(drop).with_context(|| format!("cannot change volume '{volume}'"))
+}
+
+/// Refuses what would fail after the prefix has been claimed, or change other data than was meant.
+fn check_volume(volume: &Volume, class: &str, moves: bool, allows_plaintext: bool) -> Result<()> {
+    let (storage, name) = (storage_of(volume), &volume.name);
+    ensure!(
+        storage.is_encrypted || allows_plaintext,
+        "volume '{name}' is not encrypted, so whoever can read the bucket could read its files; to accept that, give --allow-plaintext"
+    );
+    let own = storage.class_named(class);
+    let is_on_disks = own.and_then(|it| storage.class(it)).is_some_and(|it| storage.store_of(it.layout).is_none());
+    let next = storage.class(0).and_then(|it| it.transition).filter(|it| moves && Some(it.class) != own);
+    ensure!(
+        !is_on_disks && next.is_none(),
+        "volume '{name}' has a class '{class}' or a transition already; omit --volume, and see 'holdfast class set --help'"
+    );
+    Ok(())
+}
+
+pub(crate) async fn run(Administer { command, admin: args }: Administer<StoreCommand>) -> Result<()> {
+    let admin = &args.connect().await?;
+    match command {
+        StoreCommand::List => {}
+        StoreCommand::Add { name, url, volume, after, allow_plaintext, settings } => {
+            if let Some(volume) = &volume {
+                check_volume(&admin.volume(volume).await?, &name, after.is_some(), allow_plaintext)?;
+            }
+            let present = find(admin, &name).await?.and_then(|it| it.store);
+            if let Some(Store { url, .. }) = present.as_ref().filter(|it| it.url != url.to_string()) {
+                bail!("store '{name}' exists, at {url}; see 'holdfast store set --help'");
+            }
+            Box::pin(settings.define(admin, &name, present, Some(&url))).await?;
+            if let Some(volume) = &volume {
+                let class = ClassChange { name: name.clone(), store: Some(name.clone()), ..ClassChange::default() };
+                set_class(admin, volume, ClassChange { allows_plaintext: allow_plaintext, ..class }).await?;
+                if let Some(after_s) = after.map(|it| it.as_secs()) {
+                    let standard = ClassChange { name: STANDARD.to_owned(), ..ClassChange::default() };
+                    set_class(admin, volume, ClassChange { move_to: Some(name), after_s: Some(after_s), ..standard })
+                        .await?;
+                }
+            }
+        }
+        StoreCommand::Set { name, url, settings } => {
+            Box::pin(settings.define(admin, &name, Some(existing(admin, &name).await?), url.as_ref())).await?;
+        }
+        StoreCommand::Drain { name } => drain::run(admin, existing(admin, &name).await?.id, args.json).await?,
+        StoreCommand::Remove { name, force } => {
+            let status = find(admin, &name).await?;
+            let store = status.with_context(|| format!("there is no store '{name}'; see 'holdfast store list'"))?.store;
+            let is_pending = |volume: &&Volume| {
+                volume.state() == VolumeState::Deleting
+                    && store.iter().any(|it| layouts_in(volume, it.id).next().is_some())
+            };
+            if let Some(Volume { name, .. }) = admin.volumes().await?.iter().find(is_pending).filter(|_| !force) {
+                bail!(
+                    "volume '{name}' is still being deleted; wait, or give --force to leave its objects in the bucket"
+                );
+            }
+            admin.undefine(&Kind::Store.path(&name)).await?;
+        }
+    }
+    let (stores, volumes) = (admin.cluster().await?.stores, admin.volumes().await?);
+    let rows = listing(["STORE", "URL", "STATE", "OBJECTS", "STORED"], stores.iter().map(|it| row_of(it, &volumes)));
+    print_all(args.json, &stores, |it| json_of(it, &volumes), rows)
+}
+
+fn state_of(status: &Status) -> &'static str {
+    match (status.servers.is_empty(), status.failing.is_empty()) {
+        _ if status.store.is_none() => "lost",
+        (false, true) => "online",
+        (false, false) => "degraded",
+        (true, false) => "unreachable",
+        (true, true) => "unchecked",
+    }
+}
+
+fn row_of(status: &Status, volumes: &[Volume]) -> Vec<String> {
+    let store = status.store.as_ref();
+    let (count, bytes) = store.map(|it| usage_of(volumes, it.id)).unzip();
+    vec![
+        status.name.clone(),
+        cell(store.map(|it| &it.url)),
+        state_of(status).into(),
+        cell(count),
+        cell(bytes.map(show_size)),
+    ]
+}
+
+fn json_of(status: &Status, volumes: &[Volume]) -> Value {
+    let store = status.store.as_ref();
+    let ((count, bytes), policy) = (store.map(|it| usage_of(volumes, it.id)).unzip(), store.and_then(|it| it.policy));
+    json!({
+        "name": status.name,
+        "url": store.map(|it| &it.url),
+        "region": store.map(|it| &it.region),
+        "state": state_of(status),
+        "error": Some(&status.error).filter(|it| !it.is_empty()),
+        "datanodes": status.servers,
+        "failing_datanodes": status.failing,
+        "objects_count": count,
+        "stored_bytes": bytes,
+        "bytes_per_s": policy.map(|it| it.bytes_per_s).filter(|it| *it > 0),
+        "gather_s": policy.map(|it| it.gather_s),
+        "repack_after_s": policy.map(|it| it.repack_after_s),
+        "repack_waste_percent": policy.map(|it| it.repack_waste_percent),
+    })
+}

@@ -1,0 +1,260 @@
+//! Serves object stores as disks (decision 41). A datanode keeps nothing of them, so any may answer any request.
+
+mod format;
+mod health;
+mod tier;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use holdfast_common::proof::ClusterSecret;
+use holdfast_common::{ChunkId, ClusterId, Incarnation, Nonce, OrderedMap, VolumeId};
+use holdfast_objects::{Bucket, Claim};
+use holdfast_proto::control::VolumeDrop;
+use holdfast_proto::data::{
+    DeleteShardsRequest, DeleteShardsResponse, ListShardsRequest, ListShardsResponse, PutShardRequest,
+    PutShardResponse, ReadShardsRequest, ReadShardsResponse, RebuildShardsRequest, RebuildShardsResponse,
+    SetFloorRequest, SetFloorResponse, ShardHeader, Status,
+};
+use holdfast_proto::store::{Order, Report, Store};
+use holdfast_transport::Refusal;
+use parking_lot::Mutex;
+
+use self::format::{Object, position};
+use self::tier::Tier;
+use crate::protocol::{self, Denied, Judge, ListQuery, ReadPlan, ReadResult, invalid};
+use crate::store::Sabotage;
+use crate::store::runs::is_adjacent;
+use crate::store::types::{Done, Purpose, ReadRange, Request, ShardError};
+use crate::store::units::{saturating_u32, to_usize};
+
+/// Opens the bucket of a store, without a request.
+type Open = dyn Fn(&Store) -> holdfast_objects::Result<Arc<dyn Bucket>> + Send + Sync;
+
+/// The deletion of a volume from a store.
+#[derive(Debug, Default)]
+struct Dropping {
+    /// Its last pass begins at this time or later, when uploads that were under way are listed.
+    settled_at: Duration,
+    next_pass_at: Duration,
+    is_running: bool,
+    is_done: bool,
+}
+
+struct Served {
+    revision: u64,
+    tier: Arc<Tier>,
+    drops: OrderedMap<VolumeId, Arc<Mutex<Dropping>>>,
+}
+
+/// The stores of the cluster, as one datanode serves them.
+pub struct Tiers {
+    cluster: ClusterId,
+    judge: Judge,
+    open: Box<Open>,
+    /// The time within which an upload ends and is listed.
+    settling: Duration,
+    served: Mutex<OrderedMap<u64, Served>>,
+}
+
+fn object_of(header: &ShardHeader) -> Object {
+    Object { volume: VolumeId(header.volume), chunk: ChunkId(header.chunk), nonce: Nonce(header.nonce) }
+}
+
+impl Tiers {
+    /// It serves nothing until it [follows](Self::follow) a heartbeat.
+    #[must_use]
+    pub fn new(cluster: ClusterId, secret: ClusterSecret, settling: Duration, open: Box<Open>) -> Self {
+        Self { cluster, judge: Judge::new(secret, Sabotage::None), open, settling, served: Mutex::default() }
+    }
+
+    /// Takes the stores in the answer to a heartbeat. Returns the checks and deletions that are due, which the caller must run to their end.
+    pub fn follow(&self, now: Duration, orders: &[Order]) -> Vec<BoxFuture<'static, ()>> {
+        let (mut served, mut work) = (self.served.lock(), Vec::new());
+        let mut former = std::mem::take(&mut *served);
+        for (order, store) in orders.iter().filter_map(|order| Some((order, order.store.as_ref()?))) {
+            let kept = former.remove(&store.id).filter(|it| it.revision == order.revision);
+            let Some(mut it) = kept.or_else(|| self.begin(store, order.revision)) else { continue };
+            if it.tier.health.lock().begin_check(now) {
+                work.push(check(Arc::clone(&it.tier)));
+            }
+            let mut drops = std::mem::take(&mut it.drops);
+            for drop in &order.drops {
+                let order = VolumeDrop {
+                    volume: drop.volume,
+                    incarnation: Incarnation::FIRST.0,
+                    mac: drop.mac.clone(),
+                    replica: 0,
+                };
+                let Some((key, _)) = protocol::ordered_drop(&order, &self.judge) else { continue };
+                let new = || Arc::new(Mutex::new(Dropping { settled_at: now + self.settling, ..Dropping::default() }));
+                let dropping = drops.remove(&key.volume).unwrap_or_else(new);
+                work.extend(drop_pass(&it.tier, key.volume, &dropping, now, self.settling));
+                it.drops.insert(key.volume, dropping);
+            }
+            served.insert(store.id, it);
+        }
+        work
+    }
+
+    fn begin(&self, store: &Store, revision: u64) -> Option<Served> {
+        let bucket = (self.open)(store).inspect_err(|error| tracing::debug!(%error, "cannot open a store")).ok()?;
+        let claim = Claim { cluster: self.cluster.to_string(), store: store.id };
+        let tier =
+            Tier { bucket, claim, url: store.url.clone(), reads_back: store.reads_back, health: Mutex::default() };
+        Some(Served { revision, tier: Arc::new(tier), drops: OrderedMap::new() })
+    }
+
+    /// For the next heartbeat: the stores that have been checked.
+    pub fn reports(&self) -> Vec<Report> {
+        let report = |(store, it): (&u64, &Served)| {
+            let error = it.tier.health.lock().outcome()?.clone().err().unwrap_or_default();
+            let dropped = it.drops.iter().filter(|(_, it)| it.lock().is_done).map(|(volume, _)| volume.0).collect();
+            Some(Report { store: *store, revision: it.revision, error, dropped })
+        };
+        self.served.lock().iter().filter_map(report).collect()
+    }
+
+    /// A store that has failed its check is refused at once, so that its requests do not pile up.
+    fn find(&self, store: u64) -> Result<Arc<Tier>, Denied> {
+        let tier = self.served.lock().get(&store).map(|it| Arc::clone(&it.tier));
+        let tier = tier
+            .ok_or_else(|| Denied(Status::Busy, "no volume manager has told this datanode of the store".to_owned()))?;
+        let outcome = tier.health.lock().outcome().cloned().unwrap_or_else(|| Err("it is being checked".to_owned()));
+        outcome.map_err(|error| tier.busy(error)).map(|()| tier)
+    }
+
+    /// Uploads a chunk that a table has ordered.
+    pub async fn put(&self, request: PutShardRequest, payload: Bytes) -> PutShardResponse {
+        protocol::put_answer(match protocol::put(request, payload, &self.judge, |id| self.find(id)) {
+            Ok((tier, Request::Put(put))) if put.purpose == Purpose::Repack => tier.put(put).await.map(|()| u64::MAX),
+            Ok(_) => Err(invalid("clients do not write to a store")),
+            Err(denied) => Err(denied),
+        })
+    }
+
+    /// Fetches each run of adjacent ranges with one request.
+    ///
+    /// # Errors
+    /// The request as a whole is invalid.
+    pub async fn read(&self, request: ReadShardsRequest) -> Result<(ReadShardsResponse, Vec<Bytes>), Refusal> {
+        let ReadPlan { mut results, by_disk } = protocol::plan_read(&request)?;
+        let mut reads = Vec::new();
+        for (store, ranges) in &by_disk {
+            reads.extend(
+                ranges.chunk_by(|last, next| is_adjacent(&last.1, &next.1)).map(|run| self.read_run(*store, run)),
+            );
+        }
+        for (number, result) in join_all(reads).await.into_iter().flatten() {
+            results[number] = Some(result);
+        }
+        Ok(protocol::read_answer(results, request.verify_only))
+    }
+
+    async fn read_run(&self, store: u64, run: &[(usize, ReadRange)]) -> Vec<(usize, ReadResult)> {
+        let (first, last) = (run[0].1, run[run.len() - 1].1);
+        let object = Object { volume: first.key.chunk.volume.volume, chunk: first.key.chunk.chunk, nonce: first.nonce };
+        let fetch = async {
+            let end = last
+                .end()
+                .filter(|_| first.key.shard == 0)
+                .ok_or_else(|| invalid("expected whole pages of the only shard"))?;
+            self.find(store)?.fetch(object, first.offset..end).await
+        };
+        let fetched = fetch.await;
+        let cut = |range: &ReadRange| {
+            let rest =
+                fetched.as_ref().map_err(Denied::clone)?.bytes.get(to_usize(position(range.offset - first.offset))..);
+            Ok(rest
+                .and_then(|rest| object.decode(range.offset..range.offset + range.length_bytes, rest))
+                .ok_or(ShardError::Corrupt)?)
+        };
+        run.iter().map(|(number, range)| (*number, cut(range))).collect()
+    }
+
+    /// Deletes objects by their names.
+    pub async fn delete(&self, request: DeleteShardsRequest) -> DeleteShardsResponse {
+        protocol::delete_answer(match protocol::delete(request, &self.judge, |id| self.find(id)) {
+            Ok((tier, Request::Delete { volume, chunks, shards, table, .. })) if chunks.is_empty() => {
+                let objects = Vec::from_iter(shards.iter().map(|it| Object {
+                    volume: volume.volume,
+                    chunk: it.chunk,
+                    nonce: it.nonce,
+                }));
+                let done = Done { deleted_count: saturating_u32(objects.len()), kept_count: 0 };
+                tier.delete(volume.volume, table, &objects).await.map(|()| done)
+            }
+            Ok(_) => Err(invalid("objects can be deleted only by shard name")),
+            Err(denied) => Err(denied),
+        })
+    }
+
+    /// Keeps the tables of earlier incarnations from deleting.
+    pub async fn set_floor(&self, request: SetFloorRequest) -> SetFloorResponse {
+        let (store, volume, floor) = (request.store, VolumeId(request.volume), ChunkId(request.floor));
+        let set = async {
+            protocol::set_floor(request, &self.judge)?;
+            self.find(store)?.set_floor(volume, floor).await
+        };
+        protocol::set_floor_answer(&set.await)
+    }
+
+    /// A page of a volume's objects.
+    pub async fn list(&self, request: ListShardsRequest) -> ListShardsResponse {
+        protocol::list_answer(async { self.find(request.disk)?.list(ListQuery::of(&request)).await }.await)
+    }
+
+    /// There is no other shard to rebuild from. This confirms the objects that only the listing has lacked.
+    ///
+    /// # Errors
+    /// The request as a whole is invalid.
+    pub async fn rebuild(&self, request: RebuildShardsRequest) -> Result<RebuildShardsResponse, Refusal> {
+        protocol::check_rebuild(&request)?;
+        let headers = Vec::from_iter(request.shards.iter().filter_map(|lost| lost.header.clone()));
+        let tier = match protocol::rebuild(request, &self.judge, |id| self.find(id)) {
+            Ok((tier, ..)) => tier,
+            Err(denied) => return Ok(protocol::rebuild_answer(Err(denied))),
+        };
+        let results = join_all(headers.iter().map(|it| tier.confirm(object_of(it), it.shard_length_bytes))).await;
+        Ok(RebuildShardsResponse {
+            results: results.iter().map(|it| protocol::said(it).0).collect(),
+            ..Default::default()
+        })
+    }
+}
+
+fn check(tier: Arc<Tier>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let outcome = tier.claim.verify(&*tier.bucket).await.map_err(|error| error.to_string());
+        match (tier.health.lock().checked(outcome.clone()), outcome) {
+            (true, Err(error)) => tracing::warn!(url = tier.url, error, "cannot use a store"),
+            (true, Ok(())) => tracing::info!(url = tier.url, "serving a store"),
+            (false, _) => {}
+        }
+    })
+}
+
+/// The next pass over a deleted volume, if one is due.
+fn drop_pass(
+    tier: &Arc<Tier>,
+    volume: VolumeId,
+    shared: &Arc<Mutex<Dropping>>,
+    now: Duration,
+    pause: Duration,
+) -> Option<BoxFuture<'static, ()>> {
+    let mut state = shared.lock();
+    if state.is_running || state.is_done || now < state.next_pass_at {
+        return None;
+    }
+    (state.is_running, state.next_pass_at) = (true, now + pause);
+    let (tier, shared, is_last) = (Arc::clone(tier), Arc::clone(shared), now >= state.settled_at);
+    Some(Box::pin(async move {
+        let outcome = tier.drop_volume(volume).await;
+        let outcome =
+            outcome.inspect_err(|Denied(_, error)| tracing::warn!(%volume, error, "cannot delete a volume's objects"));
+        let mut state = shared.lock();
+        (state.is_running, state.is_done) = (false, is_last && outcome.is_ok());
+    }))
+}

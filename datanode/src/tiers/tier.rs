@@ -1,0 +1,161 @@
+//! The operations of the shard protocol on one store. It has no clock and no task, so the simulation runs it unchanged.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_common::limits::PAGE_BYTES;
+use holdfast_common::{ChunkId, Incarnation, Nonce, VolumeId};
+use holdfast_objects::{Bucket, Claim, Error, Fetched};
+use holdfast_proto::data::{ListShardsResponse, ShardSummary, Status};
+use parking_lot::Mutex;
+
+use super::format::{Object, fence_of, position, prefix_of, shard_length};
+use super::health::Health;
+use crate::protocol::{Denied, ListQuery, ReadResult, invalid};
+use crate::store::types::{Put, ShardError};
+
+/// The longest page of S3.
+const PAGE_KEYS: usize = 1000;
+const DELETIONS_AT_ONCE: usize = 32;
+
+pub(super) struct Tier {
+    pub(super) bucket: Arc<dyn Bucket>,
+    pub(super) claim: Claim,
+    pub(super) url: String,
+    pub(super) reads_back: bool,
+    pub(super) health: Mutex<Health>,
+}
+
+impl Tier {
+    /// Every failure of a store is one that may pass.
+    pub(super) fn busy(&self, why: impl std::fmt::Display) -> Denied {
+        Denied(Status::Busy, format!("the store at {}: {why}", self.url))
+    }
+
+    fn failed(&self, error: Error) -> Denied {
+        self.health.lock().doubt();
+        self.busy(error)
+    }
+
+    /// Precedes every answer that says that an object does not exist.
+    async fn verify_claim(&self) -> Result<(), Denied> {
+        self.claim.verify(&*self.bucket).await.map_err(|error| self.failed(error))
+    }
+
+    /// The stored bytes of a range of a shard.
+    pub(super) async fn fetch(&self, object: Object, range: Range<u32>) -> Result<Fetched, Denied> {
+        match self.bucket.get(&object.key(), Some(position(range.start)..position(range.end))).await {
+            Err(error) if error.has_status(&[404]) => self.verify_claim().await.and(Err(ShardError::NotFound.into())),
+            Err(error) if error.has_status(&[416]) => Err(ShardError::Corrupt.into()),
+            fetched => fetched.map_err(|error| self.failed(error)),
+        }
+    }
+
+    /// Reads a shard from an offset to its end, and checks the object's size.
+    async fn read_rest(&self, object: Object, range: Range<u32>) -> ReadResult {
+        let fetched = self.fetch(object, range.clone()).await?;
+        let is_whole = fetched.size_bytes == position(range.end);
+        Ok(object.decode(range, &fetched.bytes).filter(|_| is_whole).ok_or(ShardError::Corrupt)?)
+    }
+
+    /// Asks for the object itself, because a listing may omit it.
+    pub(super) async fn confirm(&self, object: Object, length_bytes: u32) -> Result<(), Denied> {
+        self.read_rest(object, length_bytes.saturating_sub(PAGE_BYTES)..length_bytes.max(PAGE_BYTES)).await.map(drop)
+    }
+
+    /// Succeeds once the store has returned the object, or its end if the server has checked the rest.
+    pub(super) async fn put(&self, Put { meta, payload, .. }: Put) -> Result<(), Denied> {
+        let object = Object { volume: meta.key.chunk.volume.volume, chunk: meta.key.chunk.chunk, nonce: meta.nonce };
+        let is_whole = meta.stripe.slots.len() == 1 && payload.len() == meta.shard_length_bytes as usize;
+        let body = object.encode(&payload, &meta.page_checksums).filter(|_| is_whole);
+        let body = body.ok_or_else(|| invalid("a store takes only whole chunks that match their checksums"))?;
+        self.bucket.put(&object.key(), body).await.map_err(|error| self.failed(error))?;
+        let first = if self.reads_back { 0 } else { meta.shard_length_bytes - PAGE_BYTES };
+        match self.read_rest(object, first..meta.shard_length_bytes).await {
+            Ok(data) if data.bytes == payload[first as usize..] => Ok(()),
+            Err(denied @ Denied(Status::Busy, _)) => Err(denied),
+            _ => Err(self.busy("it does not return an object that it has accepted")),
+        }
+    }
+
+    /// The incarnation below which tables may no longer delete.
+    async fn fence(&self, volume: VolumeId) -> Result<Incarnation, Denied> {
+        let fetched = match self.bucket.get(&fence_of(volume), None).await {
+            Err(error) if error.has_status(&[404]) => return Ok(Incarnation::FIRST),
+            fetched => fetched.map_err(|error| self.failed(error))?,
+        };
+        let number = str::from_utf8(&fetched.bytes).ok().and_then(|text| text.parse().ok());
+        number.map(Incarnation).ok_or_else(|| self.busy(format!("its object '{}' is damaged", fence_of(volume))))
+    }
+
+    /// A late upload below the floor is not refused. The table cannot commit it, and a later comparison deletes it.
+    pub(super) async fn set_floor(&self, volume: VolumeId, floor: ChunkId) -> Result<(), Denied> {
+        let incarnation = Incarnation::of_id(floor.0);
+        if incarnation > Incarnation::FIRST && incarnation > self.fence(volume).await? {
+            self.bucket
+                .put(&fence_of(volume), incarnation.0.to_string().into())
+                .await
+                .map_err(|error| self.failed(error))?;
+        }
+        Ok(())
+    }
+
+    async fn delete_keys(&self, keys: Vec<String>) -> Result<(), Denied> {
+        let deletions = stream::iter(keys).map(|key| async move { self.bucket.delete(&key).await });
+        deletions.buffer_unordered(DELETIONS_AT_ONCE).try_collect().await.map_err(|error| self.failed(error))
+    }
+
+    pub(super) async fn delete(&self, volume: VolumeId, table: Incarnation, objects: &[Object]) -> Result<(), Denied> {
+        self.verify_claim().await?;
+        if table < self.fence(volume).await? {
+            return Err(ShardError::Outdated.into());
+        }
+        self.delete_keys(objects.iter().map(|it| it.key()).collect()).await
+    }
+
+    /// A page that has all the listed objects of its chunks.
+    pub(super) async fn list(&self, query: ListQuery) -> Result<ListShardsResponse, Denied> {
+        let (volume, mut shards) = (query.volume.volume, Vec::<ShardSummary>::new());
+        let (prefix, mut after) =
+            (prefix_of(volume), Object { volume, chunk: query.after, nonce: Nonce(u64::MAX) }.key());
+        loop {
+            let count_max = query.max_count.clamp(2, PAGE_KEYS);
+            let page = self.bucket.list(&prefix, &after, count_max).await.map_err(|error| self.failed(error))?;
+            for (key, size_bytes) in page.objects {
+                let (length, object) = (shard_length(size_bytes), Object::parse(volume, &key));
+                shards.extend(object.map(|it| ShardSummary {
+                    chunk: it.chunk.0,
+                    nonce: it.nonce.0,
+                    shard_length_bytes: length.unwrap_or(0),
+                    damaged: length.is_none(),
+                    ..ShardSummary::default()
+                }));
+                after = key;
+            }
+            let whole_count = shards.last().map_or(0, |last| shards.partition_point(|it| it.chunk < last.chunk));
+            if !page.is_truncated {
+                self.verify_claim().await?;
+                return Ok(ListShardsResponse { shards, end: true, ..ListShardsResponse::default() });
+            } else if whole_count > 0 {
+                shards.truncate(whole_count);
+                return Ok(ListShardsResponse { shards, ..ListShardsResponse::default() });
+            }
+        }
+    }
+
+    /// Deletes all that is listed of a volume. Objects that are not ours stay.
+    pub(super) async fn drop_volume(&self, volume: VolumeId) -> Result<(), Denied> {
+        let (prefix, mut after) = (prefix_of(volume), String::new());
+        loop {
+            self.verify_claim().await?;
+            let page = self.bucket.list(&prefix, &after, PAGE_KEYS).await.map_err(|error| self.failed(error))?;
+            after = page.objects.last().map(|(key, _)| key.clone()).unwrap_or_default();
+            let is_ours = |key: &String| Object::parse(volume, key).is_some() || *key == fence_of(volume);
+            self.delete_keys(page.objects.into_iter().map(|(key, _)| key).filter(is_ours).collect()).await?;
+            if !page.is_truncated {
+                return Ok(());
+            }
+        }
+    }
+}

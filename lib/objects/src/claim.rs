@@ -1,0 +1,116 @@
+//! The object that says whose store a prefix is, and the examination of a new store.
+
+use bytes::Bytes;
+use holdfast_common::Random;
+use holdfast_proto::stores::{is_store, store_id};
+use holdfast_security::sigv4::content_hash;
+
+use crate::bucket::Bucket;
+use crate::error::{Error, Result};
+use crate::s3::S3Bucket;
+
+const KEY: &str = "holdfast-store";
+/// It begins the claim, and names the format of all objects.
+const FORMAT: &str = "Holdfast store, format 1";
+const PROBES: &str = "probe/";
+
+/// The owner of a prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The cluster's ID.
+    pub cluster: String,
+    /// The store's.
+    pub store: u64,
+}
+
+fn require(holds: bool, why: &str) -> Result<()> {
+    if holds { Ok(()) } else { Err(Error::Unusable(why.to_owned())) }
+}
+
+impl Claim {
+    fn text(&self) -> Bytes {
+        format!("{FORMAT}\ncluster {}\nstore {}\n", self.cluster, self.store).into()
+    }
+
+    /// `None` unless it has this release's format.
+    #[must_use]
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let rest = str::from_utf8(text).ok()?.strip_prefix(FORMAT)?.strip_prefix("\ncluster ")?;
+        let (cluster, store) = rest.strip_suffix('\n')?.split_once("\nstore ")?;
+        Some(Self { cluster: cluster.to_owned(), store: store.parse().ok().filter(|id| is_store(*id))? })
+    }
+
+    async fn read(bucket: &dyn Bucket) -> Result<Option<Self>> {
+        match bucket.get(KEY, None).await {
+            Err(Error::Refused(status, code, _)) if status == 404 && code != "NoSuchBucket" => Ok(None),
+            fetched => Self::parse(&fetched?.bytes)
+                .map(Some)
+                .ok_or_else(|| Error::Unusable(format!("its object '{KEY}' is damaged, or of a later release"))),
+        }
+    }
+
+    /// Stores it.
+    pub async fn write(&self, bucket: &dyn Bucket) -> Result<()> {
+        bucket.put(KEY, self.text()).await
+    }
+
+    /// Fails unless the bucket has this claim. Without it, the absence of an object says nothing.
+    pub async fn verify(&self, bucket: &dyn Bucket) -> Result<()> {
+        let found = Self::read(bucket).await?;
+        require(found.is_some(), &format!("its object '{KEY}' is missing; the bucket looks empty, or is another"))?;
+        require(found.as_ref() == Some(self), "the prefix belongs to another store")
+    }
+
+    /// Claims an empty prefix for a cluster, or returns the claim that the cluster has there.
+    pub async fn acquire(bucket: &S3Bucket, cluster: &str, random: u64) -> Result<Self> {
+        if Self::read(bucket).await?.is_none() {
+            let is_empty = bucket
+                .list("", "", 1000)
+                .await?
+                .objects
+                .iter()
+                .all(|(key, _)| key.is_empty() || key.starts_with(PROBES));
+            require(is_empty, "the prefix has other objects; choose an empty one")?;
+            let text = Self { cluster: cluster.to_owned(), store: store_id(random) }.text();
+            let put = bucket.request(KEY).put(text.clone(), content_hash(&text));
+            match bucket.send("put", put.clone().header("if-none-match", "*".to_owned())).await {
+                Err(error) if error.has_status(&[400, 501]) => _ = bucket.send("put", put).await?,
+                Err(error) if error.has_status(&[409, 412]) => {}
+                outcome => _ = outcome?,
+            }
+        }
+        let claim = Self::read(bucket).await?.ok_or(Error::Malformed("a new object cannot be read"))?;
+        require(
+            claim.cluster == cluster,
+            &format!("the prefix belongs to cluster {}; choose another", claim.cluster.escape_debug()),
+        )?;
+        Ok(claim)
+    }
+}
+
+/// Properties of a store's server.
+#[derive(Clone, Copy, Debug)]
+pub struct Examination {
+    /// It refuses an upload that does not have its stated hash.
+    pub checks_hashes: bool,
+    /// It keeps deleted objects as versions.
+    pub is_versioned: bool,
+}
+
+/// Tries each operation with an object of its own. An error comes with the operation that has failed.
+pub async fn examine(bucket: &S3Bucket, random: u64) -> std::result::Result<Examination, (&'static str, Error)> {
+    let (key, body) = (format!("{PROBES}{random:016x}"), Bytes::from(Random::new(random).bytes(10_000)));
+    let put = |hashed: &[u8]| bucket.send("put", bucket.request(&key).put(body.clone(), content_hash(hashed)));
+    let checks_hashes = put(b"").await.is_err_and(|error| error.has_status(&[400]));
+    let (headers, _) = put(&body).await.map_err(|error| ("write", error))?;
+    let read = bucket
+        .get(&key, Some(4100..8200))
+        .await
+        .and_then(|it| require(it.bytes == body[4100..8200], "it returns other bytes than were written"));
+    let listed = bucket.list(PROBES, "", 1000).await;
+    let deleted = bucket.delete(&key).await;
+    read.map_err(|error| ("read a range of", error))?;
+    listed.map_err(|error| ("list", error))?;
+    deleted.map_err(|error| ("delete", error))?;
+    Ok(Examination { checks_hashes, is_versioned: headers.get("x-amz-version-id").is_some_and(|id| id != "null") })
+}

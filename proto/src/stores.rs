@@ -1,0 +1,97 @@
+//! Object stores, as all roles interpret them (decision 41).
+
+use std::fmt;
+
+use holdfast_common::{DiskId, NodeId};
+
+use crate::meta::ChunkRecord;
+use crate::storage::{Layout, Storage};
+use crate::store::Key;
+
+/// The protocol level of nodes and clients that a volume with a store requires.
+pub const STORES_PROTOCOL_LEVEL: u32 = 7;
+/// The feature level of tables that know stores.
+pub const STORES_LEVEL: u32 = 24;
+/// Longest wait for a datanode that asks a store. The datanode gives up sooner.
+pub const STORE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+/// Stores have random ids from here to twice as much, which no node or disk reaches.
+const FIRST_ID: u64 = 1 << 40;
+
+/// Whether the id of a node or a disk is that of a store.
+#[must_use]
+pub fn is_store(id: u64) -> bool {
+    (FIRST_ID..2 * FIRST_ID).contains(&id)
+}
+
+/// The id of a new store.
+#[must_use]
+pub fn store_id(random: u64) -> u64 {
+    FIRST_ID + random % FIRST_ID
+}
+
+/// A store as the member of a block group.
+#[must_use]
+pub fn member(store: u64) -> (NodeId, DiskId) {
+    (NodeId(store), DiskId(store))
+}
+
+/// The datanode that is asked about a chunk or a volume.
+#[must_use]
+pub fn server(servers: &[u64], subject: u64) -> Option<NodeId> {
+    let index = subject.checked_rem(servers.len() as u64)?;
+    servers.get(usize::try_from(index).ok()?).copied().map(NodeId)
+}
+
+/// The nonce of a chunk in a store: the second of its upload, and 32 random bits.
+#[must_use]
+pub fn dated_nonce(uploaded_s: u64, random: u64) -> u64 {
+    uploaded_s << 32 | random & u64::from(u32::MAX)
+}
+
+/// The inverse of [`dated_nonce`].
+#[must_use]
+pub fn uploaded_s(nonce: u64) -> u64 {
+    nonce >> 32
+}
+
+impl Layout {
+    /// The layout of a store.
+    #[must_use]
+    pub fn of_store(store: u64, name: &str) -> Self {
+        Self { data_shards: 1, parity_shards: 0, label: name.to_owned(), zones_count: 0, store }
+    }
+
+    /// Whether its data is on the cluster's own disks.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        self.store == 0
+    }
+}
+
+impl Storage {
+    /// Whether a class has ever used a store.
+    #[must_use]
+    pub fn has_stores(&self) -> bool {
+        !self.layouts.iter().all(Layout::is_local)
+    }
+
+    /// The store of a layout, if it has one.
+    #[must_use]
+    pub fn store_of(&self, layout: u32) -> Option<u64> {
+        self.layout(layout).filter(|it| !it.is_local()).map(|it| it.store)
+    }
+}
+
+impl ChunkRecord {
+    /// Whether it is an object in a store. Chunks on disks have at least two shards.
+    #[must_use]
+    pub fn is_in_store(&self) -> bool {
+        self.slots.len() == 1
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str("Key(..)")
+    }
+}

@@ -1,0 +1,264 @@
+"""Cold data in the buckets of other servers."""
+
+import contextlib
+import json
+import os
+import signal
+import sqlite3
+import subprocess
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import sources
+from peer import minio
+from relay import relay
+from support import MIB, Bucket, Cluster, until
+
+FILES = int(os.environ.get("STORE_FILES", "0"))
+
+
+@contextlib.contextmanager
+def holdfast(root):
+    with Cluster(root) as other:
+        yield other.gateway
+
+
+@pytest.fixture(scope="module", params=os.environ.get("STORE_SERVERS", "minio").split())
+def server(request, tmp_path_factory):
+    start = {"minio": minio, "seaweedfs": sources.seaweedfs, "holdfast": holdfast}[request.param]
+    with start(tmp_path_factory.mktemp("server")) as server:
+        yield server
+
+
+class Tier:
+    """A cluster whose files move to a bucket after two seconds."""
+
+    def __init__(self, cluster, server, proxy):
+        self.cluster, self.proxy, self.mount = cluster, proxy, cluster.mount
+        self.bucket = Bucket(server.client(), f"cold-{uuid.uuid4()}")
+        self.bucket.create_bucket()
+        self.url, self.key = f"{proxy.url}/{self.bucket.name}/p", cluster.root / "key"
+        self.key.write_text("\n".join(server.secrets.values()))
+        self.add = ["store", "add", "cold", self.url, "--key-file", self.key, "--volume", "demo", "--after", "2s"]
+
+    def objects(self):
+        return [key for key in self.bucket.names() if key != "p/holdfast-store"]
+
+    def stores_of(self, *names):
+        files = self.cluster.ask("info", *(self.mount / name for name in names))
+        return {chunk["store"] for file in files for chunk in file["chunks"]}
+
+    def write(self, files):
+        for name, data in files.items():
+            (self.mount / name).parent.mkdir(exist_ok=True)
+            (self.mount / name).write_bytes(data)
+
+    def is_cold(self):
+        classes = {it["name"]: it["logical_bytes"] for it in self.cluster.ask("class", "list", "demo")}
+        return classes["cold"] and not classes["standard"]
+
+    def problems(self):
+        return {it["kind"]: it["text"] for it in json.loads(self.cluster.run("status", "--json").stdout)["problems"]}
+
+    @contextlib.contextmanager
+    def uncached(self):
+        point = self.cluster.root / str(uuid.uuid4())
+        point.mkdir()
+        assert self.cluster.run("mount", f"{self.cluster.ready['volmgr']}/demo", point).returncode == 0
+        try:
+            yield point
+        finally:
+            self.cluster.run("umount", point)
+
+    def assert_has(self, files):
+        with self.uncached() as point:
+            assert [name for name, data in files.items() if (point / name).read_bytes() != data] == []
+
+
+@contextlib.contextmanager
+def tier_of(server, root, *options):
+    with relay(server.url) as proxy, Cluster(root, "--asyncdirs", *options) as cluster:
+        yield Tier(cluster, server, proxy)
+
+
+@pytest.fixture
+def tier(server, tmp_path):
+    with tier_of(server, tmp_path, "--separate-processes") as tier:
+        tier.cluster.ask(*tier.add, "--allow-plaintext", "--gather", "1s")
+        yield tier
+
+
+def test_data_ages_out_is_read_and_deleted_and_drains_back(tier):
+    cluster, demo = tier.cluster, Bucket(tier.cluster.gateway.client(), "demo")
+    files = {f"tree/{number}": os.urandom(4096) for number in range(1000)} | {"film": os.urandom(20 * MIB + 1)}
+    tier.write(files | {"tree/0": b"before", "junk": os.urandom(20 * MIB)})
+    cluster.ask("snapshot", "create", tier.mount / "tree", "first")
+    tier.write({"tree/0": files["tree/0"]})
+    demo.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
+    versions = {demo.put("key", body)["VersionId"]: body for body in (os.urandom(MIB), os.urandom(MIB))}
+    with contextlib.closing(sqlite3.connect(tier.mount / "db")) as database, database:
+        database.execute("create table t (n, text)")
+        database.executemany("insert into t values (?, ?)", ((n, "x" * 500) for n in range(5000)))
+    until(lambda: tier.is_cold() and tier.stores_of(*files, "db", "junk") == {"cold"})
+    assert len(tier.objects()) < 30
+
+    def assert_whole():
+        tier.assert_has(files | {"tree/.snapshots/first/0": b"before"})
+        assert {it: demo.get("key", VersionId=it) for it in versions} == versions
+        with tier.uncached() as point, contextlib.closing(sqlite3.connect(point / "db")) as database:
+            assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
+            assert database.execute("select sum(n) from t").fetchall() == [(sum(range(5000)),)]
+
+    with tier.uncached() as point, open(point / "film", "rb", buffering=0) as film:
+        tier.proxy.requests.clear()
+        os.posix_fadvise(film.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+        assert os.pread(film.fileno(), 4096, 9 * MIB) == files["film"][9 * MIB :][:4096]
+        assert [size for _, path, size in tier.proxy.requests if "list-type" not in path] == [4100]
+    os.kill(next(it["pid"] for it in cluster.ready["processes"] if it["role"] == "datanode"), signal.SIGKILL)
+    assert_whole()
+    assert tier.stores_of(*files) == {"cold"}
+    until(lambda: not tier.problems())
+    cluster.ask("fsck", "demo", "--verify-data")
+
+    count = len(tier.objects())
+    (tier.mount / "junk").unlink()
+    until(lambda: len(tier.objects()) <= count - 3)
+    assert b"uses this store" in cluster.run("store", "remove", "cold").stderr
+    cluster.ask("store", "drain", "cold")
+    assert tier.objects() == [] and cluster.ask("store", "remove", "cold") == []
+    assert_whole()
+
+
+def test_a_failing_store_delays_only_its_reads_and_loses_nothing(tier):
+    files = {"old": os.urandom(5 * MIB)}
+    tier.proxy.fault = "mute"
+    tier.write(files)
+    until(tier.objects)
+    assert tier.stores_of("old") == {None}
+    tier.proxy.fault = ""
+    until(lambda: tier.stores_of("old") == {"cold"})
+    live = tier.cluster.ask("info", tier.mount / "old")[0]["chunks"]
+    tier.proxy.fault = "unlisted"
+    tier.cluster.ask("fsck", "demo")
+    for fault, error in (("throttled", "SlowDown"), ("empty", "looks empty")):
+        with tier.uncached() as point, ThreadPoolExecutor() as pool:
+            tier.proxy.fault = fault
+            reading = pool.submit((point / "old").read_bytes)
+            until(lambda error=error: error in tier.problems().get("store_unreachable", ""))
+            assert set(tier.problems()) <= {"store_unreachable", "converting"}
+            tier.write({"new": files["old"]})
+            assert (point / "new").read_bytes() == files["old"] and not reading.done()
+            (tier.mount / "new").unlink()
+            tier.proxy.fault = ""
+            assert reading.result() == files["old"]
+        until(lambda: not tier.problems())
+    assert tier.cluster.ask("info", tier.mount / "old")[0]["chunks"] == live
+
+    # The uploads whose answers were lost go too.
+    tier.cluster.ask("volume", "delete", "demo", "--yes", "--force")
+    until(lambda: not tier.objects())
+
+
+def test_an_export_is_imported_only_while_the_store_answers(tier):
+    files, export = {"old": os.urandom(5 * MIB)}, tier.cluster.root / "export"
+    tier.write(files)
+    until(lambda: tier.stores_of("old") == {"cold"})
+    tier.cluster.ask("volume", "export-metadata", "demo", export)
+    restore = ["volume", "import-metadata", "demo", export, "--yes", "--force"]
+    tier.proxy.fault = "empty"
+    assert b"an object store does not answer" in tier.cluster.run(*restore).stderr
+    tier.proxy.fault = ""
+    until(lambda: tier.cluster.run(*restore).returncode == 0)
+    tier.assert_has(files)
+    until(lambda: any(key.endswith("/incarnation") for key in tier.objects()))
+    tier.cluster.ask("fsck", "demo", "--verify-data")
+
+
+def test_files_are_recalled_and_pinned(tier):
+    files = {f"{name}/file": os.urandom(MIB) for name in ("pinned", "recalled", "left")}
+    tier.write(files)
+    until(lambda: tier.stores_of(*files) == {"cold"})
+    assert tier.cluster.ask("storage", "recall", tier.mount / "pinned", "--pin")["recalled_files_count"] == 1
+    assert tier.cluster.ask("storage", "recall", tier.mount / "recalled")["recalled_files_count"] == 1
+    until(lambda: tier.stores_of("recalled/file") == {"cold"})
+    assert tier.stores_of("pinned/file") == {None} and tier.stores_of("left/file") == {"cold"}
+    tier.assert_has(files)
+
+
+def test_a_store_is_tested_and_claimed_and_gets_no_plaintext(server, tmp_path):
+    for name in ("a", "b"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "wrong").write_text("id wrong")
+    master = ["--encrypt", "--master-key-command", f"echo {'12' * 32}"]
+    with tier_of(server, tmp_path / "a", *master) as tier, Cluster(tmp_path / "b") as other:
+        assert b"--allow-plaintext" in other.run(*tier.add).stderr and tier.bucket.names() == []
+        tier.cluster.ask(*tier.add, "--gather", "1s")
+        assert b"belongs to cluster" in other.run(*tier.add, "--allow-plaintext").stderr
+        assert b"403" in tier.cluster.run("store", "set", "cold", "--key-file", tmp_path / "wrong").stderr
+        [store] = tier.cluster.ask("store", "set", "cold", "--rate", "50M")
+        assert (store["state"], store["bytes_per_s"], store["gather_s"]) == ("online", 50 * MIB, 1)
+        assert server.key["secret_access_key"] not in json.dumps([store, tier.cluster.ask("status")])
+        files = {"text": b"confidential" * 100_000}
+        tier.write(files)
+        until(lambda: tier.stores_of("text") == {"cold"})
+        assert not any(b"confidential" in tier.bucket.get(key) for key in tier.objects())
+        tier.assert_has(files)
+
+
+def test_a_restored_cluster_uses_its_store_only_when_told(server, tmp_path):
+    files = {"old": os.urandom(MIB)}
+    with relay(server.url) as proxy:
+        with Cluster(tmp_path) as cluster:
+            tier = Tier(cluster, server, proxy)
+            cluster.ask(*tier.add, "--allow-plaintext", "--gather", "1s")
+            tier.write(files)
+            until(lambda: tier.stores_of("old") == {"cold"})
+            cluster.ask("volmgr", "backup", tmp_path / "backup")
+        cluster.ask("volmgr", "restore", tmp_path / "backup", "--dir", tmp_path / "data/volmgr", "--yes")
+        with Cluster(tmp_path) as tier.cluster:
+            until(lambda: "store add cold" in tier.problems().get("store_unreachable", ""))
+            tier.cluster.ask(*tier.add[:6])
+            tier.assert_has(files)
+
+
+@pytest.fixture
+def direct(tmp_path_factory):
+    """MinIO without a relay."""
+    with minio(tmp_path_factory.mktemp("minio")) as server:
+        yield server
+
+
+@pytest.mark.skipif(not FILES, reason="only in the long run")
+def test_a_volume_holds_three_times_its_disks(direct, tmp_path):
+    size, body = 512 * MIB, os.urandom(64 * MIB)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "disks", tmp_path], check=True)
+    try:
+        with Cluster(tmp_path, "--code", "2+1", "--datanodes", "3") as cluster:
+            tier = Tier(cluster, direct, direct)
+            cluster.ask(*tier.add, "--allow-plaintext")
+            names = [str(number) for number in range(3 * size // len(body) + 1)]
+            for name in names:
+                until(lambda: os.statvfs(tier.mount).f_bavail * 4096 > len(body) * 1.2)
+                tier.write({name: name.encode() + body})
+            until(lambda: tier.stores_of(*names[:-1]) == {"cold"})
+            with tier.uncached() as point:
+                assert all((point / name).read_bytes() == name.encode() + body for name in names)
+    finally:
+        subprocess.run(["umount", "--lazy", tmp_path], check=True)
+
+
+@pytest.mark.skipif(not FILES, reason="only in the long run")
+def test_small_files_share_objects(direct, tmp_path):
+    with Cluster(tmp_path, "--asyncdirs") as cluster:
+        tier, body = Tier(cluster, direct, direct), os.urandom(4088)
+        cluster.ask(*tier.add, "--allow-plaintext", "--gather", "10s")
+        for first in range(0, FILES, 1000):
+            tier.write({f"{first}/{number}": b"%8d" % number + body for number in range(first, first + 1000)})
+        while not tier.is_cold():
+            count = len(tier.objects())
+            until(lambda count=count: tier.is_cold() or len(tier.objects()) > count)
+        print(f"{FILES} files in {len(tier.objects())} objects")
+        assert len(tier.objects()) < FILES / 200
+        tier.assert_has({f"{first}/{first}": b"%8d" % first + body for first in range(0, FILES, 1000)})

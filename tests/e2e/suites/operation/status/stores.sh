@@ -1,0 +1,24 @@
+# shellcheck shell=bash
+cluster
+export HOLDFAST_S3_ACCESS_KEY_ID=store-key HOLDFAST_S3_SECRET_ACCESS_KEY=store-secret
+export HOLDFAST_STORE_ACCESS_KEY_ID=store-key HOLDFAST_STORE_SECRET_ACCESS_KEY=store-secret
+serve_bucket() {
+    start holdfast up --dir /srv/other --listen 127.0.0.1:7500 --mount /mnt/cold --volume cold --s3 127.0.0.1:9000
+    bucket=$!
+    retry holdfast store add cold http://127.0.0.1:9000/cold --volume demo --after 1s --gather 1s --allow-plaintext
+}
+serve_bucket
+retry query '.[0].objects_count > 0' store list
+healthy
+
+stop "$bucket"
+reported store_unreachable "store 'cold'"
+serve_bucket
+healthy
+
+mv /mnt/cold/0* /srv/objects
+holdfast scrub start
+reported missing_objects demo
+mv /srv/objects "/mnt/cold/$(printf %016x "$(query .id volume show demo)")"
+holdfast scrub start
+healthy

@@ -385,9 +385,17 @@ impl Core {
 
     /// Continues an operation once no other mount has pages from before this mount's changes of the file.
     pub(super) fn settle(&mut self, op: OpId, inode: InodeId, then: Then) {
-        let last = self.recalls.settling.range_mut((inode, 0)..=(inode, u64::MAX)).next_back();
+        let keys = (inode, 0)..=(inode, u64::MAX);
+        let is_first = self.recalls.settling.range(keys.clone()).all(|(_, waiting)| waiting.is_empty());
+        let last = self.recalls.settling.range_mut(keys.clone()).next_back();
         let Some((_, waiting)) = last else { return self.go_on(op, then) };
         waiting.push(op);
+        // The time for which an invalidation has already been slow does not count as blocked.
+        for (_, it) in self.recalls.pending.range_mut(keys) {
+            if is_first && it.recall.kind() == RecallKind::Pages {
+                it.kernel_until = it.kernel_until.and(Some(self.now + BLOCKED_AFTER));
+            }
+        }
         self.operations.set(op, State::Settling(inode, then));
     }
 

@@ -150,6 +150,11 @@ fn failed(desk: &Desk, held: &mut Held, error: &Error) {
         return;
     }
     if !has_lost_session(desk) {
+        // A former leader whose clock has stood does not know the file (semantics.md, "Paused clocks").
+        let has_stopped_leader = !desk.truth().stopped_leaders.is_empty();
+        if has_stopped_leader && !desk.truth().is_coherent() {
+            return;
+        }
         wrong(desk, held.inode, &format!("it is open, and is gone: {error}"));
     }
     held.gone = true;

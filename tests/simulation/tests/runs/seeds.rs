@@ -41,3 +41,8 @@ fn a_silent_client_whose_session_nobody_needs_resumes() {
     }
     assert!(coverage.suspended_sessions > 0);
 }
+
+#[test]
+fn a_slow_invalidation_is_awaited_until_an_own_change_has_blocked_it_for_a_second() {
+    held(92_001_441);
+}

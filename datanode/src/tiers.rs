@@ -53,6 +53,7 @@ struct Served {
 pub struct Tiers {
     cluster: ClusterId,
     judge: Judge,
+    sabotage: Sabotage,
     open: Box<Open>,
     /// The time within which an upload ends and is listed.
     settling: Duration,
@@ -67,7 +68,14 @@ impl Tiers {
     /// It serves nothing until it [follows](Self::follow) a heartbeat.
     #[must_use]
     pub fn new(cluster: ClusterId, secret: ClusterSecret, settling: Duration, open: Box<Open>) -> Self {
-        Self { cluster, judge: Judge::new(secret, Sabotage::None), open, settling, served: Mutex::default() }
+        let sabotage = Sabotage::None;
+        Self { cluster, judge: Judge::new(secret, sabotage), sabotage, open, settling, served: Mutex::default() }
+    }
+
+    /// For the simulation.
+    #[must_use]
+    pub fn with_bug(self, sabotage: Sabotage) -> Self {
+        Self { sabotage, ..self }
     }
 
     /// Takes the stores in the answer to a heartbeat. Returns the checks and deletions that are due, which the caller must run to their end.
@@ -102,8 +110,8 @@ impl Tiers {
     fn begin(&self, store: &Store, revision: u64) -> Option<Served> {
         let bucket = (self.open)(store).inspect_err(|error| tracing::debug!(%error, "cannot open a store")).ok()?;
         let claim = Claim { cluster: self.cluster.to_string(), store: store.id };
-        let tier =
-            Tier { bucket, claim, url: store.url.clone(), reads_back: store.reads_back, health: Mutex::default() };
+        let (url, reads_back, sabotage) = (store.url.clone(), store.reads_back, self.sabotage);
+        let tier = Tier { bucket, claim, url, reads_back, health: Mutex::default(), sabotage };
         Some(Served { revision, tier: Arc::new(tier), drops: OrderedMap::new() })
     }
 

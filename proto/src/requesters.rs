@@ -58,7 +58,8 @@ impl Usage {
     /// The usage of one inode.
     #[must_use]
     pub fn of(is_directory: bool, allocated_bytes: u64, size_bytes: u64) -> Self {
-        Self { allocated_bytes, apparent_bytes: if is_directory { 0 } else { size_bytes }, inodes_count: 1 }
+        let apparent_bytes = if is_directory { 0 } else { size_bytes };
+        Self { allocated_bytes, apparent_bytes, inodes_count: 1, store_bytes: 0 }
     }
 
     /// Saturates, because a few sparse files can exceed any sum.
@@ -66,5 +67,6 @@ impl Usage {
         self.allocated_bytes = self.allocated_bytes.saturating_add(other.allocated_bytes);
         self.apparent_bytes = self.apparent_bytes.saturating_add(other.apparent_bytes);
         self.inodes_count = self.inodes_count.saturating_add(other.inodes_count);
+        self.store_bytes = self.store_bytes.saturating_add(other.store_bytes);
     }
 }

@@ -29,6 +29,7 @@ The exit status is 1 if a directory cannot be read. The rest is still counted.
 
 Examples:
   holdfast du -sh /mnt/data/*
+  holdfast du --store -sh /mnt/data/*
   holdfast du --inodes -d 1 :/data";
 
 #[derive(clap::Args, Debug)]
@@ -66,6 +67,9 @@ pub(crate) struct DuArgs {
     /// Count inodes instead of space
     #[arg(long)]
     inodes: bool,
+    /// Count only the data in object stores; an estimate for a large file that is partly there
+    #[arg(long, conflicts_with_all = ["inodes", "apparent_size"])]
+    store: bool,
     /// Skip other file systems
     #[arg(short = 'x', long)]
     one_file_system: bool,
@@ -82,7 +86,8 @@ pub(crate) struct DuArgs {
 pub(crate) async fn run(args: DuArgs) -> Result<ExitCode> {
     let purpose = if args.one_file_system { Purpose::CountOneFileSystem } else { Purpose::Count };
     let depth_max = if args.summarize { 0 } else { args.max_depth.unwrap_or(usize::MAX) };
-    let detail = Detail { shows_files: args.all, depth_max, may_overlap: overlap(&args.paths) };
+    let detail =
+        Detail { shows_files: args.all, depth_max, may_overlap: overlap(&args.paths), counts_stores: args.store };
     let mut counter = Counter::new(detail);
     let (walks, mut total) = (Walks::begin(purpose, args.admin.json), Usage::default());
     let mut lines = Lines { args: &args, on_terminal: std::io::stdout().is_terminal(), text: Vec::new() };
@@ -145,6 +150,9 @@ impl Lines<'_> {
                 "path": path.to_string_lossy(), "inodes": usage.inodes_count,
                 "allocated_bytes": usage.allocated_bytes, "apparent_bytes": usage.apparent_bytes,
             });
+            if args.store {
+                row["store_bytes"] = usage.store_bytes.into();
+            }
             if path.to_str().is_none() {
                 row["path_hex"] = hex::encode(raw).into();
             }
@@ -152,6 +160,7 @@ impl Lines<'_> {
             return self.text.extend_from_slice(format!("{separator}{row}").as_bytes());
         }
         let bytes = if args.bytes || args.apparent_size { usage.apparent_bytes } else { usage.allocated_bytes };
+        let bytes = if args.store { usage.store_bytes } else { bytes };
         let number = if args.inodes { usage.inodes_count } else { bytes };
         let unit = if args.inodes || args.bytes {
             1

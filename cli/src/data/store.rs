@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Subcommand;
 use holdfast_admin::Admin;
-use holdfast_admin::stores::{layouts_in, usage_of};
+use holdfast_admin::stores::{layouts_in, state_of, usage_of};
 use holdfast_admin::volume::storage_of;
 use holdfast_objects::StoreUrl;
 use holdfast_proto::classes::STANDARD;
@@ -160,16 +160,6 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<StoreCom
     let (stores, volumes) = (admin.cluster().await?.stores, admin.volumes().await?);
     let rows = listing(["STORE", "URL", "STATE", "OBJECTS", "STORED"], stores.iter().map(|it| row_of(it, &volumes)));
     print_all(args.json, &stores, |it| json_of(it, &volumes), rows)
-}
-
-fn state_of(status: &Status) -> &'static str {
-    match (status.servers.is_empty(), status.failing.is_empty()) {
-        _ if status.store.is_none() => "lost",
-        (false, true) => "online",
-        (false, false) => "degraded",
-        (true, false) => "unreachable",
-        (true, true) => "unchecked",
-    }
 }
 
 fn row_of(status: &Status, volumes: &[Volume]) -> Vec<String> {

@@ -21,6 +21,7 @@ Examples:
   holdfast plan --code 8+4 --disks 48 --disk-size 16T
   holdfast plan --code 6+6 --zones 3 --replicas 5 --disks 36 --disk-size 16T
   holdfast plan --hosts 20 --disks 240 --disk-size 18T --files 1000000000
+  holdfast plan --disks 12 --disk-size 4T --store-data 500T
   holdfast plan --disks 8 --disk-size 4T --failure-rate 0.5% --rebuild-rate 200M --json";
 
 #[derive(clap::Args, Debug)]
@@ -60,6 +61,9 @@ pub(crate) struct PlanArgs {
     /// Number of files and directories
     #[arg(long, value_name = "COUNT", default_value = "10000000")]
     pub(crate) files: u64,
+    /// Cold data in object stores, in addition to that on disks
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub(crate) store_data: Option<u64>,
     /// Data that a disk transfers per second
     #[arg(long, value_name = "SIZE", default_value = "200M", value_parser = parse_size)]
     pub(crate) disk_speed: u64,
@@ -90,6 +94,7 @@ pub(crate) fn run(args: &PlanArgs) -> Result<()> {
         failures_per_year: args.failure_rate / 100.0,
         grace: args.grace,
         rebuild_bytes_per_s: args.rebuild_rate,
+        store_bytes: args.store_data.unwrap_or(0),
     };
     let estimate = plan.estimate()?;
     let assumed = assumptions(args, &plan, &estimate).join("\n- ");
@@ -110,7 +115,7 @@ fn text_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> String {
     let [disk, raw, usable] = [plan.disk_bytes, estimate.raw_bytes, estimate.usable_bytes].map(show_size);
     let percent = estimate.usable_bytes as f64 / estimate.raw_bytes as f64 * 100.0;
     let Estimate { data_loss, quorum_loss, .. } = estimate;
-    let rows = [
+    let mut rows = vec![
         ("layout", format!("{}{zones}, {}", args.code, counted(args.replicas.into(), "metadata replica"))),
         ("raw capacity", format!("{raw} on {} disks of {disk}", plan.disks_count)),
         ("usable capacity", format!("{usable} ({percent:.0}%)")),
@@ -119,7 +124,11 @@ fn text_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> String {
         ("annual durability", counted(nines(estimate.loss()), "nine")),
         ("annual risk", format!("{data_loss:.1e} of losing any data, {quorum_loss:.1e} of losing the metadata quorum")),
     ];
-    table(&rows.map(|(label, text)| vec![label.to_owned(), text]))
+    if plan.store_bytes > 0 {
+        let objects = counted(plan.objects_count(), "object");
+        rows.insert(3, ("in object stores", format!("{} more, in {objects}", show_size(plan.store_bytes))));
+    }
+    table(&Vec::from_iter(rows.into_iter().map(|(label, text)| vec![label.to_owned(), text])))
 }
 
 fn assumptions(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Vec<String> {
@@ -139,6 +148,9 @@ fn assumptions(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Vec<String>
     ];
     if args.zones.is_some() {
         lines.push("Metanodes and volume managers are spread over three zones.".to_owned());
+    }
+    if plan.store_bytes > 0 {
+        lines.push("Objects are full. Their durability is that of their bucket, and is not counted.".to_owned());
     }
     if let Some(percent) = plan.host_rebuild_fill_percent() {
         lines.push(format!("A dead host is rebuilt automatically only while the disks are below {percent}% full."));
@@ -166,6 +178,8 @@ fn json_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Value {
         "host_rebuild_fill_percent": plan.host_rebuild_fill_percent(),
         "raw_bytes": estimate.raw_bytes,
         "usable_bytes": estimate.usable_bytes,
+        "store_bytes": plan.store_bytes,
+        "store_objects_count": plan.objects_count(),
         "survives": crate::common::survival::json_of(estimate.survival),
         "failure_rate_percent": args.failure_rate,
         "rebuild_bytes_per_s": plan.rebuild_bytes_per_s,

@@ -6,13 +6,12 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use holdfast_common::random_bytes;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
 use holdfast_proto::volume::{Query, Removal, RemovedName, TreePosition};
 use holdfast_volume::trees::{Entry, Listing, Pending, Tree};
 
-use super::{Channel, TICKET_XATTR, open_directory, set_xattr};
+use super::{Channel, TICKET_XATTR, set_xattr};
 use crate::mountinfo::{Device, mounted_volumes};
 use plain::Plain;
 
@@ -52,9 +51,7 @@ pub fn open_tree(path: &Path, purpose: Purpose) -> Result<(Box<dyn Tree>, Option
 
 /// Also returns the table's next inode number.
 fn connect(plain: &Plain, purpose: Purpose) -> io::Result<(Channel, u64)> {
-    let (top, (device, shown)) = (plain.pinned_path(), plain.top().identity);
-    let (directory, inode) = (open_directory(&top)?.into(), crate::inode_of(&top, shown)?);
-    let channel = Channel { top, inode, device, directory, ticket: random_bytes()? };
+    let channel = plain.channel()?;
     let subject = if purpose == Purpose::Remove { Subject::TreeNames(true) } else { Subject::TreeUsage(true) };
     let report = channel.ask(Request::Query(Query { subject: Some(subject), ..Query::default() }))?;
     if purpose == Purpose::Remove {
@@ -74,6 +71,10 @@ impl Tree for Batched {
         let mut top = self.plain.top();
         top.listed.inode = self.channel.inode.0;
         top
+    }
+
+    fn top_store_bytes(&self) -> Pending<'_, u64> {
+        Box::pin(std::future::ready(Ok(0)))
     }
 
     fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>> {

@@ -43,5 +43,7 @@ holdfast_common::injected_bugs! {
         AssignedForgotten,
         /// The scrubber verifies nothing (D10).
         NothingScrubbed,
+        /// An upload to an object store that has failed is reported as done (decision 41).
+        UploadAssumed,
     }
 }

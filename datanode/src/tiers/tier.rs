@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use super::format::{Object, fence_of, position, prefix_of, shard_length};
 use super::health::Health;
 use crate::protocol::{Denied, ListQuery, ReadResult, invalid};
+use crate::store::Sabotage;
 use crate::store::types::{Put, ShardError};
 
 /// The longest page of S3.
@@ -25,6 +26,7 @@ pub(super) struct Tier {
     pub(super) url: String,
     pub(super) reads_back: bool,
     pub(super) health: Mutex<Health>,
+    pub(super) sabotage: Sabotage,
 }
 
 impl Tier {
@@ -70,7 +72,10 @@ impl Tier {
         let is_whole = meta.stripe.slots.len() == 1 && payload.len() == meta.shard_length_bytes as usize;
         let body = object.encode(&payload, &meta.page_checksums).filter(|_| is_whole);
         let body = body.ok_or_else(|| invalid("a store takes only whole chunks that match their checksums"))?;
-        self.bucket.put(&object.key(), body).await.map_err(|error| self.failed(error))?;
+        match self.bucket.put(&object.key(), body).await {
+            Err(_) if self.sabotage == Sabotage::UploadAssumed => return Ok(()),
+            outcome => outcome.map_err(|error| self.failed(error))?,
+        }
         let first = if self.reads_back { 0 } else { meta.shard_length_bytes - PAGE_BYTES };
         match self.read_rest(object, first..meta.shard_length_bytes).await {
             Ok(data) if data.bytes == payload[first as usize..] => Ok(()),

@@ -23,6 +23,8 @@ pub(crate) fn render(name: &str, seen: &Observation, query: &Query) -> Result<Va
         "hosts" => devices::hosts(seen, query),
         "nodes" => devices::nodes(seen, query),
         "disks" => devices::disks(seen, query),
+        "stores" => devices::stores(seen, query),
+        "classes" => volumes::classes(seen, query),
         "volumes" => volumes::listing(seen).page(query),
         "volume" => volumes::details(seen, query),
         "replications" => volumes::replications(seen, query),

@@ -121,6 +121,7 @@ export interface VolumeDetails extends Volume {
   is_limited_by_metadata: boolean;
   compression: string;
   is_encrypted: boolean;
+  classes: number;
   metanodes: number[];
   leader: number;
 }
@@ -180,6 +181,17 @@ export interface Rows {
     write_bytes_per_s: number | null;
     latency_us: number | null;
     can_drain: boolean;
+  };
+  stores: { name: string; url: string | null; state: string; objects: number; stored_bytes: number };
+  classes: {
+    name: string;
+    store: string | null;
+    label: string | null;
+    code: string;
+    logical_bytes: number;
+    stored_bytes: number;
+    move_to: string | null;
+    after_s: number;
   };
   volumes: Volume;
   replications: {

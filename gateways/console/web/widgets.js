@@ -6,10 +6,10 @@ import { NONE, capitalized, size } from "./format.js";
 import { href } from "./route.js";
 
 const TONES = {
-  good: ["healthy", "active", "done", "ok"],
+  good: ["healthy", "active", "done", "ok", "online"],
   busy: ["running", "draining", "creating", "counting"],
-  warn: ["mending", "suspect", "blocked", "restoring", "denied", "unconfirmed", "retrying"],
-  bad: ["danger", "out_of_reach", "failed", "failing", "unavailable", "full"],
+  warn: ["mending", "suspect", "blocked", "restoring", "denied", "unconfirmed", "retrying", "degraded"],
+  bad: ["danger", "out_of_reach", "failed", "failing", "unavailable", "full", "unreachable", "lost"],
 };
 
 /** @param {string} state */

@@ -5,9 +5,10 @@ use std::sync::atomic::AtomicU64;
 
 use anyhow::Result;
 use holdfast_admin::Admin;
-use holdfast_admin::classes::classes_of;
+use holdfast_admin::classes::{ClassSummary, classes_of};
 use holdfast_admin::cluster::disks_of;
 use holdfast_admin::health::{BrokenLink, DutyStatus, Grade, Problem, Status, broken_links};
+use holdfast_admin::stores::usage_of;
 use holdfast_proto::control::{Node, VolmgrPart, Volume, VolumeState};
 use holdfast_proto::security::Mode;
 use holdfast_security::Keyring;
@@ -26,6 +27,7 @@ pub(crate) async fn measure(registry: &mut Registry, volmgrs: &[String], keyring
         add_summary(registry, &status);
         add_nodes(registry, &status.cluster.nodes);
         add_volumes(registry, &status);
+        add_stores(registry, &status);
         add_jobs(registry, &status);
     }
     Ok(())
@@ -131,11 +133,31 @@ fn add_volumes(registry: &mut Registry, status: &Status) {
             it.unreadable_groups
         });
     let classes = volumes.filter(|it| it.storage.is_some()).flat_map(|it| std::iter::repeat(it).zip(classes_of(it)));
-    Gauges::of(registry, classes, |(volume, it)| vec![("volume", volume.name.clone()), ("class", it.name.clone())])
-        .gauge("holdfast_class_stored_bytes", "Disk space of a storage class, with parity", |(_, it)| {
-            it.usage.stored_bytes
-        })
-        .gauge("holdfast_class_available_bytes", "Free space for data of a class", |(_, it)| it.status.available_bytes);
+    add_classes(registry, &Vec::from_iter(classes));
+}
+
+/// The free space of a bucket is unknown.
+fn add_classes(registry: &mut Registry, classes: &[(&Volume, ClassSummary)]) {
+    let labels = |it: &&(&Volume, ClassSummary)| vec![("volume", it.0.name.clone()), ("class", it.1.name.clone())];
+    Gauges::of(registry, classes, labels).gauge(
+        "holdfast_class_stored_bytes",
+        "Disk space of a storage class, with parity",
+        |it| it.1.usage.stored_bytes,
+    );
+    Gauges::of(registry, classes.iter().filter(|it| it.1.store().is_none()), labels).gauge(
+        "holdfast_class_available_bytes",
+        "Free space for data of a class",
+        |it| it.1.status.available_bytes,
+    );
+}
+
+fn add_stores(registry: &mut Registry, status: &Status) {
+    let stores = status.cluster.stores.iter();
+    let stores = stores.map(|it| (it, it.store.as_ref().map_or((0, 0), |store| usage_of(&status.volumes, store.id))));
+    Gauges::of(registry, stores, |(it, _)| vec![("store", it.name.clone())])
+        .gauge("holdfast_store_datanodes", "Datanodes that reach an object store", |(it, _)| it.servers.len() as u64)
+        .gauge("holdfast_store_objects", "Objects that volumes have in a store", |(_, (count, _))| *count)
+        .gauge("holdfast_store_used_bytes", "Size of the objects in a store", |(_, (_, bytes))| *bytes);
 }
 
 fn add_jobs(registry: &mut Registry, status: &Status) {

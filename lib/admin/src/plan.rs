@@ -36,6 +36,8 @@ pub struct Plan {
     pub grace: Duration,
     /// Rate at which the contents of a lost disk are restored.
     pub rebuild_bytes_per_s: u64,
+    /// Further file data, in object stores.
+    pub store_bytes: u64,
 }
 
 /// The properties of a [`Plan`].
@@ -168,6 +170,7 @@ mod tests {
             disks_count,
             disk_bytes: 1004 << 30,
             hosts_count: None,
+            store_bytes: 0,
             failures_per_year: 0.01,
             grace: Duration::from_secs_f64(YEAR_S / 1000.0 - 1004.0),
             rebuild_bytes_per_s: 1 << 30,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use holdfast_proto::control::{Cluster, Volume};
 use holdfast_proto::storage::Usage;
+use holdfast_proto::store::Status;
 use holdfast_proto::stores::server;
 
 use crate::client::Admin;
@@ -22,6 +23,17 @@ pub fn layouts_in(volume: &Volume, store: u64) -> impl Iterator<Item = u32> {
 pub(crate) fn stores_of(volume: &Volume) -> BTreeSet<u64> {
     let layouts = volume.storage.iter().flat_map(|it| it.layouts.iter().zip(&volume.layouts));
     layouts.filter(|(layout, status)| !layout.is_local() && status.groups_count > 0).map(|it| it.0.store).collect()
+}
+
+/// The state of a store, as commands and the console name it.
+pub fn state_of(status: &Status) -> &'static str {
+    match (status.servers.is_empty(), status.failing.is_empty()) {
+        _ if status.store.is_none() => "lost",
+        (false, true) => "online",
+        (false, false) => "degraded",
+        (true, false) => "unreachable",
+        (true, true) => "unchecked",
+    }
 }
 
 /// The objects that volumes have in a store, and their bytes.

@@ -26,13 +26,16 @@ pub struct Inode {
     pub attr: Attr,
     /// With whether the content has changed since it was set.
     pub record: Option<(Bytes, bool)>,
+    /// The part of its data that is in object stores.
+    pub store_bytes: u64,
 }
 
 impl From<KeyEntry> for Inode {
-    fn from(KeyEntry { attr, record, is_modified, .. }: KeyEntry) -> Self {
+    fn from(KeyEntry { attr, record, is_modified, in_store, .. }: KeyEntry) -> Self {
         let attr = attr.unwrap_or_default();
         let has_record = !record.is_empty() || (attr.kind() == Kind::File && !is_modified);
-        Self { id: InodeId(attr.inode), attr, record: has_record.then_some((record, is_modified)) }
+        let (record, store_bytes) = (has_record.then_some((record, is_modified)), in_store.map_or(0, |it| it.bytes));
+        Self { id: InodeId(attr.inode), attr, record, store_bytes }
     }
 }
 

@@ -33,6 +33,8 @@ pub type Pending<'a, T> = LocalBoxFuture<'a, io::Result<T>>;
 pub trait Tree {
     /// The file or directory itself.
     fn top(&self) -> Entry;
+    /// The bytes of the top itself that are in object stores. It fails if the listings would lack such figures.
+    fn top_store_bytes(&self) -> Pending<'_, u64>;
     /// Lists the first positions, and at least one if there is any.
     fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>>;
     /// Handles the first names, and at least one. Returns an errno for each of those, or 0.
@@ -119,7 +121,7 @@ impl<T: Default> Nodes<T> {
     fn unread(&self, indexes: impl Iterator<Item = usize>) -> Vec<Vec<Unread>> {
         let directories = indexes.map(|index| (index, &self.0[index].entry.listed)).filter(|it| it.1.is_directory);
         let all: Vec<_> = directories
-            .map(|(index, it)| (index, TreePosition { directory: it.inode, cursor: Bytes::new() }))
+            .map(|(index, it)| (index, TreePosition { directory: it.inode, ..TreePosition::default() }))
             .collect();
         all.chunks(POSITIONS_MAX).map(<[Unread]>::to_vec).collect()
     }
@@ -133,8 +135,7 @@ async fn list(tree: &dyn Tree, subject: Subject, unread: &mut Vec<Unread>) -> io
     }
     let (mut asked, mut found) = (std::mem::take(unread).into_iter(), Vec::new());
     for (mut listing, (index, position)) in listings.into_iter().zip(asked.by_ref()) {
-        unread
-            .extend(listing.next.take().map(|cursor| (index, TreePosition { cursor, directory: position.directory })));
+        unread.extend(listing.next.take().map(|cursor| (index, TreePosition { cursor, ..position })));
         found.push((index, listing));
     }
     unread.extend(asked);

@@ -167,7 +167,9 @@ impl Collector {
 
     /// This leader has ordered objects below this chunk.
     pub(crate) fn note_uploads(&mut self, below: ChunkId) {
-        self.uploaded_below = self.uploaded_below.max(below);
+        if self.sabotage != Sabotage::UploadsNotCompared {
+            self.uploaded_below = self.uploaded_below.max(below);
+        }
     }
 
     fn grounds(&self, member: Member, view: &impl View) -> Grounds {

@@ -114,9 +114,9 @@ impl Repacker {
         self.transfers.uploaded_below
     }
 
-    /// The time at which data becomes due for another class. A sleeping table has to be woken then.
+    /// The time at which data becomes due for another class, or for repacking. A sleeping table has to be woken then.
     pub(crate) fn due_ns(&self) -> Option<i64> {
-        self.converter.due_ns()
+        self.converter.due_ns().into_iter().chain(self.compactor.due_ns()).min()
     }
 
     /// Whether the last surveys saw the table as it is, and nothing came of them.

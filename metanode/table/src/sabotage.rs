@@ -69,6 +69,8 @@ holdfast_common::injected_bugs! {
         FormersUncounted,
         /// Deletions of orphans do not say when these were looked up.
         LookUpsUndated,
+        /// An object store is not compared with the table after uploads (decision 41).
+        UploadsNotCompared,
         /// Shards that a member lacks, or has damaged, are left so (R15).
         LostShardsLeft,
         /// Extents pass to a repacked chunk although they lead elsewhere by now (R10).

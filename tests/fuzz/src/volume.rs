@@ -167,9 +167,10 @@ pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
     let first = Bytes::from(input.list(48, Input::byte));
     let requester = subject.filter(|it| it.is_personal()).and_then(|_| requester(input));
     let positions = match subject.is_some_and(Subject::is_tree) {
-        true => input.list(3, |input| TreePosition {
-            directory: tagged(tag(input), InodeId(input.inode())).0,
-            cursor: name(input),
+        true => input.list(3, |input| {
+            let (directory, cursor) = (tagged(tag(input), InodeId(input.inode())).0, name(input));
+            let name = if cursor.len().is_multiple_of(3) { cursor.clone() } else { Bytes::new() };
+            TreePosition { directory, cursor, name }
         }),
         false => Vec::new(),
     };

@@ -128,7 +128,7 @@ impl DatanodeRole {
         truth.counts.unopened_segments += unopened_count;
         audit(&mut node, &identity, times, truth).unwrap_or_else(|wrong| panic!("{} starts: {wrong}", identity.node));
         Ok(Self {
-            stores: Stores::new(&identity, truth.bucket.clone()),
+            stores: Stores::new(&identity, truth.bucket.clone(), sabotage.datanode()),
             identity,
             node,
             requests: DiskQueue::new(truth.demands.features.has(Feature::SlowDisks)),

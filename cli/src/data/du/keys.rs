@@ -36,6 +36,7 @@ impl<'a> Keys<'a> {
                 .chain((detail.shows_files || rest.is_empty()).then_some(rest.len()));
             for end in ends.take(detail.depth_max.saturating_add(1)) {
                 let own = Usage::of(false, it.inode.attr.mapped_bytes, it.inode.attr.size_bytes);
+                let own = Usage { store_bytes: it.inode.store_bytes, ..own };
                 usage.entry(rest[..end].to_vec()).or_default().include(own);
             }
         }
@@ -67,6 +68,7 @@ impl<'a> Keys<'a> {
             usage.allocated_bytes = usage.allocated_bytes.saturating_sub(counted.allocated_bytes);
             usage.apparent_bytes = usage.apparent_bytes.saturating_sub(counted.apparent_bytes);
             usage.inodes_count = usage.inodes_count.saturating_sub(counted.inodes_count);
+            usage.store_bytes = usage.store_bytes.saturating_sub(counted.store_bytes);
         }
         let top = self.operand.components().as_path().as_os_str().as_encoded_bytes();
         Some((if role == Role::Plain { path.into() } else { as_path(&[top, &rest].concat()).into() }, usage))

@@ -13,13 +13,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use holdfast_common::random_bytes;
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{RemovedName, TreeEntry, TreePosition, Usage};
+use holdfast_proto::volume::question::Request;
+use holdfast_proto::volume::{Query, RemovedName, TreeEntry, TreePosition, Usage};
 use holdfast_volume::as_path;
 use holdfast_volume::trees::{Entry, Listing, Pending, Tree};
 
 use super::Purpose;
-use crate::questions::mount_id;
+use crate::questions::{Channel, mount_id, open_directory};
 
 const STAT_BLOCK_BYTES: u64 = 512;
 
@@ -77,8 +79,23 @@ impl Plain {
         Ok(Self { path: path.into(), purpose, file, top, mount, directories: RefCell::default() })
     }
 
-    pub(super) fn pinned_path(&self) -> PathBuf {
-        within(&self.file)
+    /// Opens the top, a directory, for questions to its mount.
+    pub(super) fn channel(&self) -> io::Result<Channel> {
+        let (top, (device, shown)) = (within(&self.file), self.top.identity);
+        let (directory, inode) = (open_directory(&top)?.into(), crate::inode_of(&top, shown)?);
+        Ok(Channel { top, inode, device, directory, ticket: random_bytes()? })
+    }
+
+    /// No system call tells this, so it asks the mount about the name in its directory.
+    fn store_bytes(&self) -> io::Result<u64> {
+        let name = self.path.file_name().filter(|_| !self.top.listed.is_directory);
+        let name = name.ok_or_else(|| io::Error::other("--store needs batches; give the volume's address instead"))?;
+        let channel = Self::open(&self.path.with_file_name("."), self.purpose).map_err(io::Error::other)?.channel()?;
+        let (directory, name) = (channel.inode.0, Bytes::copy_from_slice(name.as_encoded_bytes()));
+        let positions = vec![TreePosition { directory, name: name.clone(), ..TreePosition::default() }];
+        let query = Query { subject: Some(Subject::TreeNames(true)), positions, ..Query::default() };
+        let mut entries = channel.ask(Request::Query(query))?.listings.into_iter().flat_map(|it| it.entries);
+        Ok(entries.find(|it| it.name == name).and_then(|it| it.usage).map_or(0, |it| it.store_bytes))
     }
 
     /// A directory and those above it, without the top.
@@ -138,6 +155,10 @@ impl Plain {
 impl Tree for Plain {
     fn top(&self) -> Entry {
         self.top.clone()
+    }
+
+    fn top_store_bytes(&self) -> Pending<'_, u64> {
+        Box::pin(ready(self.store_bytes()))
     }
 
     fn list(&self, _: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>> {

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin::cluster::{Space, label_of};
 use holdfast_admin::health::{DiskState, Health};
+use holdfast_admin::stores::{state_of, usage_of};
 use holdfast_admin::text::word;
 use holdfast_proto::control::{Disk, Node, Role};
+use holdfast_proto::store::Status as StoreStatus;
 use serde_json::{Value, json};
 
 use crate::error::Result;
@@ -77,6 +79,17 @@ pub(super) fn nodes(seen: &Observation, query: &Query) -> Result<Value> {
         .field("urgency", |it| rank(Health::of_node(it)))
         .field("silent_s", |it| it.last_seen_ms_ago / 1000)
         .field("protocol_level", |it| it.protocol_level)
+        .page(query)
+}
+
+pub(super) fn stores(seen: &Observation, query: &Query) -> Result<Value> {
+    let usage = |it: &StoreStatus| it.store.as_ref().map_or((0, 0), |store| usage_of(&seen.status.volumes, store.id));
+    Listing::of(&seen.status.cluster.stores)
+        .searched("name", |it| &*it.name)
+        .searched("url", |it| it.store.as_ref().map(|store| &*store.url))
+        .searched("state", state_of)
+        .field("objects", |it| usage(it).0)
+        .field("stored_bytes", |it| usage(it).1)
         .page(query)
 }
 

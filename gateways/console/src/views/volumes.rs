@@ -1,5 +1,6 @@
 //! Volumes and their replications, as the volume managers know them. Pure.
 
+use holdfast_admin::classes::classes_of;
 use holdfast_admin::survival::Survival;
 use holdfast_admin::volume::{
     compression_name, domain_name, fault_tolerance, is_served, missing_shards, show_fault_tolerance, state_name,
@@ -49,9 +50,23 @@ pub(super) fn details(seen: &Observation, query: &Query) -> Result<Value> {
         })
         .field("compression", |it| compression_name(storage_of(it).compression()))
         .field("is_encrypted", |it| storage_of(it).is_encrypted)
+        .field("classes", |it| storage_of(it).live_classes().count())
         .field("metanodes", |it| it.metanodes.iter().map(|it| it.node).collect::<Value>())
         .field("leader", |it| it.leader_node);
     Ok(fields.render(seen.volume(query.volume.as_deref().unwrap_or_default())?))
+}
+
+pub(super) fn classes(seen: &Observation, query: &Query) -> Result<Value> {
+    Listing::of(&classes_of(seen.volume(query.volume.as_deref().unwrap_or_default())?))
+        .searched("name", |it| &*it.name)
+        .searched("store", |it| it.store())
+        .searched("label", |it| it.label())
+        .field("code", |it| it.code())
+        .field("logical_bytes", |it| it.usage.plain_bytes)
+        .field("stored_bytes", |it| it.usage.stored_bytes)
+        .field("move_to", |it| it.transition.as_ref().map(|(class, _)| &**class))
+        .field("after_s", |it| it.transition.as_ref().map_or(0, |(_, age_s)| *age_s))
+        .page(query)
 }
 
 pub(super) fn replications(seen: &Observation, query: &Query) -> Result<Value> {

@@ -4,9 +4,9 @@
 /** @import { Column, Table } from "../table.js" */
 import { drainDisk, isAdmin } from "../actions.js";
 import { h } from "../dom.js";
-import { NONE, duration, latency, rate, size } from "../format.js";
+import { NONE, duration, latency, number, rate, size } from "../format.js";
 import { parameter } from "../route.js";
-import { table } from "../table.js";
+import { table, usePage } from "../table.js";
 import { badge, link, muted, spaceMeter } from "../widgets.js";
 
 /** @type {Table<"hosts">} */
@@ -71,6 +71,22 @@ const DISKS = {
   ],
 };
 
+/** @type {Table<"stores">} */
+const STORES = {
+  name: "stores",
+  title: "Object stores",
+  sort: "name",
+  empty: "The cluster has no object store.",
+  key: (it) => it.name,
+  columns: [
+    ["Store", "name", (it) => it.name, "text"],
+    ["State", "state", (it) => badge(it.state)],
+    ["URL", "url", (it) => it.url ?? NONE, "text"],
+    ["Objects", "objects", (it) => number(it.objects), "number"],
+    ["Stored", "stored_bytes", (it) => size(it.stored_bytes), "number"],
+  ],
+};
+
 /** @type {Column<Rows["disks"]>} */
 const DRAIN = [
   "Action",
@@ -85,8 +101,11 @@ const diskTable = () => (isAdmin() ? { ...DISKS, columns: [...DISKS.columns, DRA
 /** @type {() => View} */
 export const hosts = () => ({ title: "Hosts", content: [table(HOSTS), table(NODES)] });
 
-/** @type {() => View} */
-export const disks = () => ({ title: "Disks", content: table(diskTable()) });
+/** @returns {View} */
+export function disks() {
+  const hasStores = Boolean(usePage("stores", { sort: STORES.sort }).data?.total);
+  return { title: "Disks", content: [table(diskTable()), hasStores && table(STORES)] };
+}
 
 /** @returns {View} */
 export function host() {

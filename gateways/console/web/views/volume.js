@@ -13,6 +13,22 @@ import { CLIENTS } from "./activity.js";
 import { problemList, redundancy } from "./health.js";
 import { lag } from "./volumes.js";
 
+/** @type {Table<"classes">} */
+const CLASSES = {
+  name: "classes",
+  title: "Storage classes",
+  sort: "-logical_bytes",
+  empty: "The volume has no storage classes.",
+  key: (it) => it.name,
+  columns: [
+    ["Class", "name", (it) => it.name, "text"],
+    ["Location", "", (it) => (it.store ? `store ${it.store}` : `${it.code} on ${it.label ?? "all"} disks`), "text"],
+    ["Data", "logical_bytes", (it) => size(it.logical_bytes), "number"],
+    ["Stored", "stored_bytes", (it) => size(it.stored_bytes), "number"],
+    ["Moves to", "", (it) => (it.move_to ? `${it.move_to} after ${duration(it.after_s)}` : NONE), "text"],
+  ],
+};
+
 /** @type {Table<"snapshots">} */
 const SNAPSHOTS = {
   name: "snapshots",
@@ -88,6 +104,7 @@ export function volume() {
       problems && card("Problems", null, problems),
       tiles(data),
       h("div.pair", {}, properties(data), redundancy(scope)),
+      data.classes > 1 && table(CLASSES, scope),
       protection(ofTable, reloadButton()),
       table(SNAPSHOTS, ofTable, reloadButton()),
       table(QUOTAS, ofTable, reloadButton()),

@@ -62,7 +62,7 @@ impl Listing {
             e_tag: metadata::etag(&it.record),
             last_modified: metadata::time(it.attr.mtime_ns),
             size: Some(signed(it.attr.size_bytes)),
-            storage_class: Some(context.bucket().class_of(it).into()),
+            storage_class: Some(context.bucket().shown_class(it).into()),
             owner: with_owner.then(metadata::owner).flatten(),
             ..Default::default()
         };
@@ -168,7 +168,7 @@ pub(super) async fn versions(
             owner,
             e_tag: metadata::etag(&it.record),
             size: Some(signed(it.attr.size_bytes)),
-            storage_class: Some(context.bucket().class_of(it).into()),
+            storage_class: Some(context.bucket().shown_class(it).into()),
             ..Default::default()
         });
     }
@@ -205,7 +205,7 @@ pub(super) async fn uploads(
         upload_id: Some(it.name.clone()),
         initiated: metadata::time(it.attr.btime_ns),
         owner: metadata::owner(),
-        storage_class: Some(context.bucket().class_of(it).into()),
+        storage_class: Some(context.bucket().shown_class(it).into()),
         checksum_algorithm: checksum::algorithm_of(&it.record),
         checksum_type: checksum::type_of(&it.record),
         initiator: None,

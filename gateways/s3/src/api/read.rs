@@ -163,7 +163,7 @@ fn describe(context: &Context<'_>, entry: &Entry, range: Option<dto::Range>, par
         ),
         ("x-amz-version-id", metadata::version(context.bucket(), entry)),
         ("x-amz-expiration", metadata::expiration(context.bucket(), entry)),
-        ("x-amz-storage-class", Some(context.bucket().class_of(entry)).filter(|class| class != "STANDARD")),
+        ("x-amz-storage-class", Some(context.bucket().shown_class(entry)).filter(|class| class != "STANDARD")),
         ("x-amz-tagging-count", shows_tags.then(|| record.tags.len().to_string())),
         (
             "x-amz-mp-parts-count",
@@ -276,7 +276,7 @@ pub(super) async fn attributes(
         e_tag: metadata::etag(record).filter(|_| wants("ETag")),
         object_parts: (wants("ObjectParts") && !record.part_sizes.is_empty()).then_some(parts),
         object_size: wants("ObjectSize").then_some(signed(entry.attr.size_bytes)),
-        storage_class: wants("StorageClass").then(|| context.bucket().class_of(&entry).into()),
+        storage_class: wants("StorageClass").then(|| context.bucket().shown_class(&entry).into()),
         last_modified: metadata::time(entry.attr.mtime_ns),
         version_id: metadata::version(context.bucket(), &entry),
         ..Default::default()

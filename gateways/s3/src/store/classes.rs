@@ -25,6 +25,18 @@ impl Path {
 }
 
 impl Bucket {
+    /// The class that clients are told. An object that has moved to a store by its age has that store's class.
+    pub(crate) fn shown_class(&self, entry: &Entry) -> String {
+        let aged = entry.store_layout.and_then(|layout| {
+            let storage = self.fs.storage();
+            let own = storage.class(storage.class_after(entry.preference().class, 0));
+            let mut path = std::iter::successors(own, |it| storage.class(it.transition?.class));
+            path.find(|it| it.layout == layout).map(|it| it.name.to_uppercase())
+        });
+        aged.unwrap_or_else(|| self.class_of(entry))
+    }
+
+    /// The class that was chosen for it.
     pub(crate) fn class_of(&self, entry: &Entry) -> String {
         match entry.preference().class {
             0 => STANDARD.to_uppercase(),

@@ -30,11 +30,13 @@ pub(crate) struct Entry {
     pub(super) is_modified: bool,
     /// The table enforces its Object Lock, or that of a file below it.
     pub(crate) is_retained: bool,
+    /// The layout of the object store that has most of its data.
+    pub(super) store_layout: Option<u32>,
 }
 
 impl From<KeyEntry> for Entry {
     /// A file that a mount has written keeps its tags and most headers. The suffix of its ETag tells clients that this is no MD5.
-    fn from(KeyEntry { key, attr, record, is_modified, is_empty, is_retained }: KeyEntry) -> Self {
+    fn from(KeyEntry { key, attr, record, is_modified, is_empty, is_retained, in_store }: KeyEntry) -> Self {
         let (mut attr, mut record) = (attr.unwrap_or_default(), Record::read(record));
         if is_modified {
             let Record { version, headers, tags, moved_ns, .. } = record;
@@ -48,7 +50,9 @@ impl From<KeyEntry> for Entry {
                 record.etag = EMPTY_ETAG.to_owned();
             }
         }
-        Self { key, name: String::new(), attr, moved_ns: record.moved_ns, record, is_empty, is_modified, is_retained }
+        let store_layout = in_store.filter(|it| it.bytes > attr.mapped_bytes / 2).map(|it| it.layout);
+        let (name, moved_ns) = (String::new(), record.moved_ns);
+        Self { key, name, attr, moved_ns, record, is_empty, is_modified, is_retained, store_layout }
     }
 }
 

@@ -66,7 +66,7 @@ impl Plan {
             return Err(PlanError::Speed);
         }
         let (chunks, speed) = (self.estimate()?.usable_bytes as f64 / CHUNK_BYTES, disk_bytes_per_s as f64);
-        let table_bytes = files_count as f64 * FILE_BYTES + chunks * CHUNK_RECORD_BYTES;
+        let table_bytes = files_count as f64 * FILE_BYTES + (chunks + self.objects_count() as f64) * CHUNK_RECORD_BYTES;
         let shards = self.disk_bytes as f64 / self.shard_bytes();
         let restart_s = TAIL_SCAN_S + shards * (SHARD_LOG_BYTES / speed + SHARD_LOAD_S);
         let (bytes, time) = (|it| Amount::Bytes(whole(it)), |it| Amount::Time(Duration::from_secs(whole(it))));
@@ -88,6 +88,11 @@ impl Plan {
             .chain(of_host)
             .map(|(name, amount, scope, basis)| Figure { name, amount, scope, basis })
             .collect())
+    }
+
+    /// The full objects that the data in stores takes.
+    pub fn objects_count(&self) -> u64 {
+        self.store_bytes.div_ceil(CHUNK_BYTES_MAX as u64)
     }
 
     fn shard_bytes(&self) -> f64 {
@@ -118,6 +123,14 @@ mod tests {
         let [seven, many, more] = [7, 240, 2400].map(|disks| plan((4, 2, 0), disks).rebuild_s(200e6));
         // One spare takes everything, or 80 disks read four times as much.
         assert!((seven / many - 20.0).abs() < 1e-9 && (many - more).abs() < 1e-9);
+    }
+
+    #[test]
+    fn data_in_stores_costs_only_the_metanodes() {
+        let [none, some] = [0, 1 << 50].map(|store_bytes| Plan { store_bytes, ..plan((4, 2, 0), 12) });
+        let mut pairs = none.resources(0, 1).unwrap().into_iter().zip(some.resources(0, 1).unwrap());
+        assert!(pairs.all(|(none, some)| (none.amount < some.amount) == none.name.starts_with("metanode")));
+        assert_eq!(some.objects_count(), 1 << 28);
     }
 
     #[test]

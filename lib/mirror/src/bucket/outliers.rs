@@ -143,7 +143,7 @@ pub fn differences<'a>(
     target: Listing<'a>,
 ) -> BoxStream<'a, Result<(Option<Stored>, Option<Stored>)>> {
     let state = |it: &Stored| {
-        let Inode { id, attr, record } = it.inode.clone();
+        let Inode { id, attr, record, .. } = it.inode.clone();
         (record, (!it.inode.is_directory()).then_some((live(id), attr.ctime_ns, attr.data_version)))
     };
     let start = (base.fuse(), target.fuse(), None::<Stored>, None::<Stored>);

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use holdfast_client::{Attributes, Error, FileSystem, NodeKind};
 use holdfast_common::InodeId;
-use holdfast_proto::meta::Code;
+use holdfast_proto::meta::{Code, Resolve};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Removal, RemovedName, Remover, Requester, TreeEntry, TreePosition, Usage};
 use nix::errno::Errno;
@@ -54,6 +54,13 @@ impl Tree for SessionTree {
         let has_other_names = !is_directory && self.top.nlink > 1;
         let listed = TreeEntry { inode, is_directory, has_other_names, usage, ..TreeEntry::default() };
         Entry { listed, identity: (self.device, inode) }
+    }
+
+    fn top_store_bytes(&self) -> Pending<'_, u64> {
+        Box::pin(async move {
+            let page = self.fs.resolve(Resolve { inode: self.top.inode.0, ..Resolve::default() }).await;
+            Ok(page.map_err(failure)?.entries.first().and_then(|it| it.in_store).map_or(0, |it| it.bytes))
+        })
     }
 
     fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>> {

@@ -22,6 +22,8 @@ pub struct Detail {
     pub depth_max: usize,
     /// One tree may be a part of another, so any inode may be met twice.
     pub may_overlap: bool,
+    /// [`Usage::store_bytes`] is needed.
+    pub counts_stores: bool,
 }
 
 #[derive(Default)]
@@ -54,7 +56,11 @@ impl Counter {
     ) -> Pending<'a, Usage> {
         Box::pin(async move {
             let lists_files = self.detail.shows_files || self.detail.may_overlap;
-            let (nodes, requests) = (RefCell::new(Nodes::new(tree.top())), Semaphore::new(REQUESTS_MAX));
+            let mut top = tree.top();
+            if self.detail.counts_stores {
+                top.listed.usage.get_or_insert_default().store_bytes = tree.top_store_bytes().await?;
+            }
+            let (nodes, requests) = (RefCell::new(Nodes::new(top)), Semaphore::new(REQUESTS_MAX));
             let reader = Reader { tree, path, observer, lists_files, nodes, requests };
             let first = reader.nodes.borrow().unread(0..1);
             walk(first, |unread| reader.read(unread)).await?;

@@ -59,6 +59,10 @@ impl Compactor {
             && (table.live_count() == 0 || self.hidden.is_current(table))
     }
 
+    pub(super) fn due_ns(&self) -> Option<i64> {
+        self.reclaimers.values().filter_map(Reclaimer::due_ns).min()
+    }
+
     /// Whether a pass is under way, or waits to be repeated after a failure.
     pub(super) fn has_work(&self) -> bool {
         self.pass.is_some() || (self.has_failed && self.reclaimers.values().any(|it| it.pacing.is_paused()))

@@ -4,7 +4,7 @@ use super::URGENT_PART;
 use super::hidden::HiddenWaste;
 use super::pacing::{self, Pacing};
 use super::survey::{Aims, Survey};
-use super::targets::now_s;
+use super::targets::{NS_PER_S, now_s};
 use crate::core::marks::Marks;
 use crate::core::patience::Patience;
 use crate::core::view::View;
@@ -69,6 +69,11 @@ impl Reclaimer {
     pub(super) fn is_idle(&self, table: &Table) -> bool {
         let is_same = self.surveyed == Some((table.last_time_ns(), table.next_chunk()));
         self.survey.is_none() && !self.has_deferred && (is_same || table.live_count() == 0)
+    }
+
+    /// When a sparse object of a store becomes old enough to be repacked.
+    pub(super) fn due_ns(&self) -> Option<i64> {
+        self.ripe_s.and_then(|ripe_s| i64::try_from(ripe_s.checked_mul(NS_PER_S)?).ok())
     }
 
     /// The next survey takes place even if the table is unchanged.

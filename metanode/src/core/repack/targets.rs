@@ -9,7 +9,7 @@ use holdfast_proto::storage::{Compression, Storage};
 use holdfast_table::Table;
 use std::cmp::Reverse;
 
-const NS_PER_S: u64 = 1_000_000_000;
+pub(super) const NS_PER_S: u64 = 1_000_000_000;
 /// A transition may be late by this part of its age, up to an hour. Files then move together, and the table sleeps in between.
 const LATE_PART: u64 = 16;
 const LATE_S_MAX: u64 = 3600;

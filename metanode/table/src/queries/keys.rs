@@ -7,7 +7,7 @@ mod escaped;
 
 use crate::Table;
 use crate::records::{Dentry, NameKey, NameProbe};
-use crate::state::{Quotas, View};
+use crate::state::View;
 use holdfast_common::InodeId;
 use holdfast_common::limits::NAME_BYTES_MAX;
 use holdfast_proto::Wire as _;
@@ -53,13 +53,15 @@ impl<I: Iterator<Item = (NameKey, Dentry)>> Iterator for Children<I> {
 #[derive(Clone, Copy)]
 struct Keys<'a> {
     view: View<'a>,
-    quotas: &'a Quotas,
+    table: &'a Table,
 }
 
 impl<'a> Keys<'a> {
     /// A directory with a quota does not count as empty.
     fn key_entry(self, id: InodeId) -> Result<KeyEntry, Code> {
-        self.view.key_entry(id).map(|it| KeyEntry { is_empty: it.is_empty && !self.quotas.limits_directory(id), ..it })
+        let entry = self.view.key_entry(id)?;
+        let in_store = entry.attr.as_ref().and_then(|attr| self.table.in_store(attr));
+        Ok(KeyEntry { is_empty: entry.is_empty && !self.table.quotas.limits_directory(id), in_store, ..entry })
     }
 
     /// Begins at the first entry whose key, or a key below it, may be at least `from`.
@@ -214,6 +216,6 @@ impl Table {
     }
 
     fn keys(&self) -> Keys<'_> {
-        Keys { view: self.view(), quotas: &self.quotas }
+        Keys { view: self.view(), table: self }
     }
 }

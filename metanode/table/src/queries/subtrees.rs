@@ -62,6 +62,7 @@ impl<'a> Scope<'a> {
 
 /// The listings of one answer.
 struct Page<'a> {
+    table: &'a Table,
     view: View<'a>,
     scope: Scope<'a>,
     sums_files: bool,
@@ -84,6 +85,20 @@ impl Page<'_> {
             Err(denial) => denial == DENIED,
         };
         Ok(TreeListing { is_denied, ..TreeListing::default() })
+    }
+
+    fn look_up(&mut self, directory: Shown, name: &[u8]) -> TreeListing {
+        self.bytes += LISTING_BYTES;
+        let mut listing = TreeListing::default();
+        match self.scope.enter(self.view, directory.inode, SEARCH) {
+            Ok(_) => {
+                if let Ok(attr) = self.view.lookup(directory.inode, name) {
+                    self.add(&mut listing, name, 0, &directory.attr(attr));
+                }
+            }
+            Err(denial) => listing.is_denied = denial == DENIED,
+        }
+        listing
     }
 
     /// Saves the lookup of each name.
@@ -127,7 +142,8 @@ impl Page<'_> {
         self.scope.read.push(InodeId(attr.inode));
         let is_directory = attr.kind() == Kind::Directory;
         let has_other_names = !is_directory && attr.nlink > 1;
-        let usage = Usage::of(is_directory, attr.mapped_bytes, attr.size_bytes);
+        let store_bytes = self.table.in_store(attr).map_or(0, |it| it.bytes);
+        let usage = Usage { store_bytes, ..Usage::of(is_directory, attr.mapped_bytes, attr.size_bytes) };
         if self.sums_files && !is_directory && !has_other_names {
             return listing.unlisted.get_or_insert_default().include(usage);
         }
@@ -153,10 +169,14 @@ impl Table {
             return Err(Code::Stale);
         }
         let sums_files = matches!(query.subject, Some(Subject::TreeUsage(_)));
-        let mut page = Page { view: self.view(), scope: Scope::new(by, top), sums_files, bytes: 0 };
+        let mut page = Page { table: self, view: self.view(), scope: Scope::new(by, top), sums_files, bytes: 0 };
         let mut report = Report { next_inode: self.next_inode().0, ..Report::default() };
         for position in &query.positions {
-            report.listings.push(page.list(self.shown(session, InodeId(position.directory)), &position.cursor)?);
+            let directory = self.shown(session, InodeId(position.directory));
+            report.listings.push(match &position.name[..] {
+                [] => page.list(directory, &position.cursor)?,
+                name => page.look_up(directory, name),
+            });
             if page.is_full() {
                 break;
             }

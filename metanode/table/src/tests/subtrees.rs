@@ -61,7 +61,8 @@ fn pages_fit_into_an_ioctl_and_have_each_entry_once() {
     for (subject, expected) in [(Subject::TreeNames(true), (3, 140, 0)), (Subject::TreeUsage(true), (2, 70, 70))] {
         let (mut next, mut pages_count, mut listed_count, mut summed_count) = (Some(bytes::Bytes::new()), 0, 0, 0);
         while let Some(cursor) = next {
-            let mut report = list(&fixture, subject, ROOT, TreePosition { directory: ROOT, cursor });
+            let mut report =
+                list(&fixture, subject, ROOT, TreePosition { directory: ROOT, cursor, ..TreePosition::default() });
             assert!(holdfast_proto::Wire::encoded_len(&report) < 16_000);
             let listing = report.listings.remove(0);
             pages_count += 1;

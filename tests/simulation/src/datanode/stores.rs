@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use holdfast_datanode::{DataRequest, DataResponse, Tiers};
+use holdfast_datanode::{DataRequest, DataResponse, Sabotage, Tiers};
 use holdfast_proto::data::Status;
 use holdfast_proto::store::{Order, Report};
 use holdfast_proto::stores::is_store;
@@ -67,10 +67,10 @@ async fn execute(tiers: Arc<Tiers>, call: u64, request: Request) -> Option<Outco
 }
 
 impl Stores {
-    pub(super) fn new(identity: &DatanodeIdentity, bucket: SimulatedBucket) -> Self {
+    pub(super) fn new(identity: &DatanodeIdentity, bucket: SimulatedBucket, sabotage: Sabotage) -> Self {
         let (secret, settling) = (identity.secret.clone(), Duration::from_nanos(3 * LATE_NS));
         let tiers = Tiers::new(identity.cluster, secret, settling, Box::new(move |_| Ok(Arc::new(bucket.clone()))));
-        Self { tiers: Arc::new(tiers), tasks: Vec::new(), is_armed: false }
+        Self { tiers: Arc::new(tiers.with_bug(sabotage)), tasks: Vec::new(), is_armed: false }
     }
 
     pub(super) fn reports(&self) -> Vec<Report> {

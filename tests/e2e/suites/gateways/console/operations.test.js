@@ -157,5 +157,20 @@ describe("an admin", () => {
     }
   });
 
+  it("sees which data is in an object store", async () => {
+    const other = new Cluster();
+    cluster.stoppers.push(() => other.stop());
+    const { s3 } = (await other.up("--no-mount --datanodes 3 --code 2+1 --s3 127.0.0.1:0")).ready;
+    writeFileSync(`${cluster.root}/key`, `${s3.access_key_id}\n${s3.secret_access_key}`);
+    cluster.ask(
+      `store add cold ${s3.endpoint}/demo/p --key-file key --volume demo --after 1s --gather 1s --allow-plaintext`,
+    );
+    await go(page, "Volumes", "demo");
+    await seeRow(page, "standard", "2+2 on all disks", "cold after 1 s");
+    await seeRow(page, "store cold", /[1-9][\d.]* MiB/);
+    await go(page, "Disks");
+    await seeRow(page, "cold", "online", s3.endpoint, /[1-9][\d.]* MiB/);
+  });
+
   it("has met no script error, policy violation or request to another site", () => assert.deepEqual(incidents, []));
 });

@@ -59,14 +59,18 @@ class Tier:
         classes = {it["name"]: it["logical_bytes"] for it in self.cluster.ask("class", "list", "demo")}
         return classes["cold"] and not classes["standard"]
 
+    def usage(self, *paths):
+        """The bytes of each path in the store, and in all."""
+        return [(it["store_bytes"], it["allocated_bytes"]) for it in self.cluster.ask("du", "--store", "-s", *paths)]
+
     def problems(self):
         return {it["kind"]: it["text"] for it in json.loads(self.cluster.run("status", "--json").stdout)["problems"]}
 
     @contextlib.contextmanager
-    def uncached(self):
+    def uncached(self, volume="demo"):
         point = self.cluster.root / str(uuid.uuid4())
         point.mkdir()
-        assert self.cluster.run("mount", f"{self.cluster.ready['volmgr']}/demo", point).returncode == 0
+        assert self.cluster.run("mount", f"{self.cluster.ready['volmgr']}/{volume}", point).returncode == 0
         try:
             yield point
         finally:
@@ -103,6 +107,9 @@ def test_data_ages_out_is_read_and_deleted_and_drains_back(tier):
         database.executemany("insert into t values (?, ?)", ((n, "x" * 500) for n in range(5000)))
     until(lambda: tier.is_cold() and tier.stores_of(*files, "db", "junk") == {"cold"})
     assert len(tier.objects()) < 30
+    assert {it["StorageClass"] for it in demo.list_object_versions(Prefix="key")["Versions"]} == {"COLD"}
+    assert demo.head_object(Key="film")["StorageClass"] == "COLD"
+    assert tier.usage(":/demo/key") == [(2 * MIB, 2 * MIB)]
 
     def assert_whole():
         tier.assert_has(files | {"tree/.snapshots/first/0": b"before"})
@@ -179,12 +186,51 @@ def test_an_export_is_imported_only_while_the_store_answers(tier):
 def test_files_are_recalled_and_pinned(tier):
     files = {f"{name}/file": os.urandom(MIB) for name in ("pinned", "recalled", "left")}
     tier.write(files)
-    until(lambda: tier.stores_of(*files) == {"cold"})
+    with open(tier.mount / "sparse", "wb") as sparse:
+        for number in range(128):
+            os.pwrite(sparse.fileno(), b"x" * 4096, number * MIB)
+    until(lambda: tier.stores_of(*files, "sparse") == {"cold"})
+    assert tier.usage(tier.mount / "sparse") == [(128 * 4096, 128 * 4096)]
     assert tier.cluster.ask("storage", "recall", tier.mount / "pinned", "--pin")["recalled_files_count"] == 1
     assert tier.cluster.ask("storage", "recall", tier.mount / "recalled")["recalled_files_count"] == 1
     until(lambda: tier.stores_of("recalled/file") == {"cold"})
     assert tier.stores_of("pinned/file") == {None} and tier.stores_of("left/file") == {"cold"}
+    for top in (tier.mount, ":/demo"):
+        assert [cold for cold, _ in tier.usage(f"{top}/pinned", f"{top}/left", f"{top}/recalled/file")] == [0, MIB, MIB]
     tier.assert_has(files)
+
+
+def test_lifecycle_rules_choose_the_store(server, tmp_path):
+    with tier_of(server, tmp_path) as tier:
+        tier.cluster.ask(*tier.add[:-2], "--allow-plaintext", "--gather", "1s")
+        demo, body = Bucket(tier.cluster.gateway.client(), "demo"), os.urandom(MIB)
+        demo.put("old", body)
+        demo.put("stays", body)
+        demo.put("chosen", body, StorageClass="COLD")
+        rule = {"Status": "Enabled", "Filter": {"Prefix": "old"}, "Transitions": [{"Days": 0, "StorageClass": "COLD"}]}
+        demo.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": [rule]})
+        tier.cluster.serve(HOLDFAST_S3_DAY="1s")
+        until(lambda: tier.stores_of("old", "chosen") == {"cold"})
+        classes = {it["Key"]: it["StorageClass"] for it in demo.list_objects_v2()["Contents"]}
+        assert classes == {"chosen": "COLD", "old": "COLD", "stays": "STANDARD"}
+        assert tier.stores_of("stays") == {None} and demo.get("old") == body
+
+
+def test_a_sleeping_volume_repacks_its_objects_at_their_age(server, tmp_path):
+    with tier_of(server, tmp_path) as tier:
+        tier.cluster.ask("volume", "create", "idle")
+        policy = ["--allow-plaintext", "--gather", "1s", "--repack-after", "45s"]
+        tier.cluster.ask(*tier.add[:6], "--volume", "idle", "--after", "2s", *policy)
+        files = {f"{number}": os.urandom(256 * 1024) for number in range(32)}
+        kept = dict(list(files.items())[::8])
+        with tier.uncached("idle") as tier.mount:
+            tier.write(files)
+            until(lambda: tier.stores_of(*files) == {"cold"})
+            for name in files.keys() - kept.keys():
+                (tier.mount / name).unlink()
+        until(lambda: 0 < sum(it["Size"] for it in tier.bucket.list_objects_v2()["Contents"]) < 2 * MIB)
+        with tier.uncached("idle") as point:
+            assert {name: (point / name).read_bytes() for name in kept} == kept
 
 
 def test_a_store_is_tested_and_claimed_and_gets_no_plaintext(server, tmp_path):

@@ -27,7 +27,7 @@ use self::tier::Tier;
 use crate::protocol::{self, Denied, Judge, ListQuery, ReadPlan, ReadResult, invalid};
 use crate::store::Sabotage;
 use crate::store::runs::is_adjacent;
-use crate::store::types::{Done, Purpose, ReadRange, Request, ShardError};
+use crate::store::types::{Done, Purpose, ReadRange, Request};
 use crate::store::units::{saturating_u32, to_usize};
 
 /// Opens the bucket of a store, without a request.
@@ -118,9 +118,11 @@ impl Tiers {
     /// For the next heartbeat: the stores that have been checked.
     pub fn reports(&self) -> Vec<Report> {
         let report = |(store, it): (&u64, &Served)| {
-            let error = it.tier.health.lock().outcome()?.clone().err().unwrap_or_default();
+            let health = it.tier.health.lock();
+            let error = health.outcome()?.clone().err().unwrap_or_default();
+            let refusal = health.refusal().unwrap_or_default().to_owned();
             let dropped = it.drops.iter().filter(|(_, it)| it.lock().is_done).map(|(volume, _)| volume.0).collect();
-            Some(Report { store: *store, revision: it.revision, error, dropped })
+            Some(Report { store: *store, revision: it.revision, error, dropped, refusal })
         };
         self.served.lock().iter().filter_map(report).collect()
     }
@@ -169,15 +171,16 @@ impl Tiers {
                 .end()
                 .filter(|_| first.key.shard == 0)
                 .ok_or_else(|| invalid("expected whole pages of the only shard"))?;
-            self.find(store)?.fetch(object, first.offset..end).await
+            let tier = self.find(store)?;
+            tier.fetch(object, first.offset..end).await.map(|fetched| (tier, fetched))
         };
         let fetched = fetch.await;
         let cut = |range: &ReadRange| {
-            let rest =
-                fetched.as_ref().map_err(Denied::clone)?.bytes.get(to_usize(position(range.offset - first.offset))..);
+            let (tier, fetched) = fetched.as_ref().map_err(Denied::clone)?;
+            let rest = fetched.bytes.get(to_usize(position(range.offset - first.offset))..);
             Ok(rest
                 .and_then(|rest| object.decode(range.offset..range.offset + range.length_bytes, rest))
-                .ok_or(ShardError::Corrupt)?)
+                .ok_or_else(|| tier.damaged(object))?)
         };
         run.iter().map(|(number, range)| (*number, cut(range))).collect()
     }

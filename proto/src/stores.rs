@@ -42,6 +42,12 @@ pub fn server(servers: &[u64], subject: u64) -> Option<NodeId> {
     servers.get(usize::try_from(index).ok()?).copied().map(NodeId)
 }
 
+/// The key of a chunk's object, after the store's prefix.
+#[must_use]
+pub fn object_key(volume: u64, chunk: u64, nonce: u64) -> String {
+    format!("{volume:016x}/{chunk:016x}-{nonce:016x}")
+}
+
 /// The nonce of a chunk in a store: the second of its upload, and 32 random bits.
 #[must_use]
 pub fn dated_nonce(uploaded_s: u64, random: u64) -> u64 {

@@ -15,11 +15,17 @@ pub(crate) struct Progress {
     on_terminal: bool,
     begun: Instant,
     shown: Option<Instant>,
+    obstacle: Option<String>,
 }
 
 impl Progress {
     pub(crate) fn begin(json: bool) -> Self {
-        Self { on_terminal: std::io::stderr().is_terminal() && !json, begun: Instant::now(), shown: None }
+        Self {
+            on_terminal: std::io::stderr().is_terminal() && !json,
+            begun: Instant::now(),
+            shown: None,
+            obstacle: None,
+        }
     }
 
     /// `line` is given the time since the beginning.
@@ -28,6 +34,15 @@ impl Progress {
             self.shown = Some(Instant::now());
             eprint!("\r{}\x1b[K", line(self.begun.elapsed()));
         }
+    }
+
+    /// Prints what the command waits for, when that changes. Scripts get it too.
+    pub(crate) fn wait_for(&mut self, obstacle: Option<String>) {
+        if let Some(new) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
+            self.clear();
+            eprintln!("holdfast: waiting for {new}");
+        }
+        self.obstacle = obstacle;
     }
 
     /// Wipes the line, so that a message can be printed.

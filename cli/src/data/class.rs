@@ -152,8 +152,8 @@ pub(crate) fn text_of(volume: &Volume) -> String {
             cell(class.label()),
             nonzero(class.layout.zones_count.into()),
             cell(class.domain()),
-            show_size(class.usage.plain_bytes),
-            show_size(class.usage.stored_bytes),
+            class.counted_in.as_ref().map_or_else(|| show_size(class.usage.plain_bytes), |other| format!("in {other}")),
+            cell(class.counted_in.is_none().then(|| show_size(class.usage.stored_bytes))),
             cell(class.layout.is_local().then(|| show_size(class.status.available_bytes))),
             cell(class.transition.as_ref().map(transition)),
         ]
@@ -175,6 +175,7 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
             "failure_domain": class.domain(),
             "move_to": move_to,
             "after_s": after_s,
+            "counted_in": class.counted_in,
             "logical_bytes": class.usage.plain_bytes,
             "encoded_bytes": class.usage.encoded_bytes,
             "stored_bytes": class.usage.stored_bytes,

@@ -49,7 +49,7 @@ pub(crate) enum PathStorageCommand {
         #[arg(value_parser = variants(&["none", "lz4", "zstd", "inherit"], Compression::from_str_name))]
         compression: Option<Compression>,
     },
-    /// Move the data of a file or directory back from an object store, and wait for it
+    /// Move the data of a file or directory back from an object store, and wait for it; repeat it if it is interrupted
     Recall {
         #[command(flatten)]
         at: PlaceArg,

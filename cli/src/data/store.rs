@@ -15,6 +15,7 @@ use holdfast_proto::classes::STANDARD;
 use holdfast_proto::control::{ChangeStorageRequest, ClassChange, Volume, VolumeState};
 use holdfast_proto::definitions::Kind;
 use holdfast_proto::store::{Status, Store};
+use holdfast_volmgr::check_volume_name;
 use serde_json::{Value, json};
 
 use self::settings::Settings;
@@ -26,7 +27,8 @@ A store is a prefix in an S3 bucket. Only the classes that name it use it. It is
 its objects are useless without the volumes' metadata.
 
 The key is read from --key-file, or from HOLDFAST_STORE_ACCESS_KEY_ID and
-HOLDFAST_STORE_SECRET_ACCESS_KEY.
+HOLDFAST_STORE_SECRET_ACCESS_KEY. For a private CA, set SSL_CERT_FILE for this command
+and for all datanodes.
 
 Examples:
   holdfast store add cold https://s3.example.com/bucket/holdfast --volume photos --after 30d
@@ -63,6 +65,9 @@ pub(crate) enum StoreCommand {
         /// New address of the same objects; needs the key
         #[arg(long)]
         url: Option<StoreUrl>,
+        /// Write the object 'holdfast-store' again if it is missing; needs the key. Objects that the bucket lacks then count as lost
+        #[arg(long, conflicts_with = "url")]
+        restore_claim: bool,
         #[command(flatten)]
         settings: Settings,
     },
@@ -98,6 +103,26 @@ async fn set_class(admin: &Admin, volume: &str, change: ClassChange) -> Result<(
     admin.change_storage(request).await.map(drop).with_context(|| format!("cannot change volume '{volume}'"))
 }
 
+/// Refuses an invalid name, and a prefix within or around that of another store.
+fn check_new(name: &str, url: &StoreUrl, stores: &[Status]) -> Result<()> {
+    ensure!(
+        check_volume_name(name).is_ok() && name != "none",
+        "invalid store name: use lowercase letters, digits, '.', '_' and '-', as for a volume"
+    );
+    let folder = format!("{url}/");
+    for (other, store) in
+        stores.iter().filter(|it| it.name != name).filter_map(|it| Some((&it.name, it.store.as_ref()?)))
+    {
+        let taken = format!("{}/", store.url);
+        ensure!(
+            !taken.starts_with(&folder) && !folder.starts_with(&taken),
+            "store '{other}' uses {}; choose a prefix beside it",
+            store.url
+        );
+    }
+    Ok(())
+}
+
 /// Refuses what would fail after the prefix has been claimed, or change other data than was meant.
 fn check_volume(volume: &Volume, class: &str, moves: bool, allows_plaintext: bool) -> Result<()> {
     let (storage, name) = (storage_of(volume), &volume.name);
@@ -106,7 +131,10 @@ fn check_volume(volume: &Volume, class: &str, moves: bool, allows_plaintext: boo
         "volume '{name}' is not encrypted, so whoever can read the bucket could read its files; to accept that, give --allow-plaintext"
     );
     let own = storage.class_named(class);
-    let is_on_disks = own.and_then(|it| storage.class(it)).is_some_and(|it| storage.store_of(it.layout).is_none());
+    // A drain leaves the class with the layout of 'standard'.
+    let is_special =
+        |layout| storage.store_of(layout).is_none() && storage.class(0).is_some_and(|it| it.layout != layout);
+    let is_on_disks = own.and_then(|it| storage.class(it)).is_some_and(|it| is_special(it.layout));
     let next = storage.class(0).and_then(|it| it.transition).filter(|it| moves && Some(it.class) != own);
     ensure!(
         !is_on_disks && next.is_none(),
@@ -120,6 +148,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<StoreCom
     match command {
         StoreCommand::List => {}
         StoreCommand::Add { name, url, volume, after, allow_plaintext, settings } => {
+            check_new(&name, &url, &admin.cluster().await?.stores)?;
             if let Some(volume) = &volume {
                 check_volume(&admin.volume(volume).await?, &name, after.is_some(), allow_plaintext)?;
             }
@@ -138,8 +167,12 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<StoreCom
                 }
             }
         }
-        StoreCommand::Set { name, url, settings } => {
-            Box::pin(settings.define(admin, &name, Some(existing(admin, &name).await?), url.as_ref())).await?;
+        StoreCommand::Set { name, url, restore_claim, settings } => {
+            let store = existing(admin, &name).await?;
+            if restore_claim {
+                Box::pin(settings.restore_claim(admin, &store)).await?;
+            }
+            Box::pin(settings.define(admin, &name, Some(store), url.as_ref())).await?;
         }
         StoreCommand::Drain { name } => drain::run(admin, existing(admin, &name).await?.id, args.json).await?,
         StoreCommand::Remove { name, force } => {
@@ -177,12 +210,13 @@ fn row_of(status: &Status, volumes: &[Volume]) -> Vec<String> {
 fn json_of(status: &Status, volumes: &[Volume]) -> Value {
     let store = status.store.as_ref();
     let ((count, bytes), policy) = (store.map(|it| usage_of(volumes, it.id)).unzip(), store.and_then(|it| it.policy));
+    let error = [&status.error, &status.refusal].into_iter().find(|it| !it.is_empty());
     json!({
         "name": status.name,
         "url": store.map(|it| &it.url),
         "region": store.map(|it| &it.region),
         "state": state_of(status),
-        "error": Some(&status.error).filter(|it| !it.is_empty()),
+        "error": error,
         "datanodes": status.servers,
         "failing_datanodes": status.failing,
         "objects_count": count,

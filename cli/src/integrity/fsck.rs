@@ -93,7 +93,10 @@ fn text_of(report: &Report, volume: &str, verified: bool) -> String {
     let row = |finding: &Finding| {
         let mut files: Vec<String> = paths_of(report, finding).take(FILES_SHOWN_MAX + 1).collect();
         files.iter_mut().skip(FILES_SHOWN_MAX).for_each(|more| "...".clone_into(more));
-        let fault = |fault: &Fault| format!("{} on disk {}", names_of(fault.reason).0, fault.disk);
+        let fault = |fault: &Fault| match report.objects.get(&finding.chunk.chunk) {
+            Some(url) => format!("{}: {url}", names_of(fault.reason).0),
+            None => format!("{} on disk {}", names_of(fault.reason).0, fault.disk),
+        };
         let faults = finding.faults.iter().map(fault).collect::<Vec<_>>().join(", ");
         let intact = format!("{} of {}", finding.shards_left(), finding.chunk.slots.len());
         vec![files.join(", "), finding.chunk.chunk.to_string(), intact, finding.chunk.data_shards.to_string(), faults]
@@ -117,8 +120,16 @@ fn inline_of(report: &Report) -> String {
 
 fn advice_of(report: &Report) -> String {
     let has = |reason| report.faults().any(|fault| fault.reason == reason);
+    let is_in_stores = report.findings.iter().filter(|it| !it.is_readable()).all(|it| it.chunk.is_in_store())
+        && !report.objects.is_empty();
     match report.unreadable_count() {
         0 => format!("all data is readable; {}", report.outlook.as_deref().unwrap_or_default()),
+        lost if is_in_stores && has(Reason::Unreachable) => {
+            format!("{lost} cannot be read until their store is reachable; see 'holdfast store list'")
+        }
+        lost if is_in_stores => {
+            format!("{lost} cannot be read: restore their objects in the bucket, or else the files from a backup")
+        }
         lost if has(Reason::Unreachable) => format!("{lost} cannot be read until more of their disks are online"),
         // The intact pages of a damaged shard are still served.
         lost if has(Reason::Damaged) => format!(
@@ -154,6 +165,7 @@ fn json_of(report: &Report, volume: &str, verified: bool) -> Value {
             "files": Some(paths_of(report, finding).collect::<Vec<_>>()).filter(|paths| !paths.is_empty()),
             "data_shards": finding.chunk.data_shards,
             "parity_shards": finding.chunk.parity_shards,
+            "object": report.objects.get(&finding.chunk.chunk),
             "readable": finding.is_readable(),
             "lacks": finding.faults.iter().map(fault).collect::<Value>(),
         })

@@ -52,6 +52,11 @@ pub(crate) async fn run(args: Administer<ScrubCommand>) -> Result<()> {
     if wait && !json {
         let damaged: u64 = disks_of(&cluster.nodes).map(|(_, disk)| disk.damaged_shards).sum();
         println!("\nscrub complete; damaged shards awaiting rebuild: {damaged}");
+        if !cluster.stores.is_empty() {
+            println!(
+                "object stores are compared in the background; 'holdfast status' reports missing objects in a few minutes"
+            );
+        }
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ use holdfast_proto::classes::Preference;
 use holdfast_proto::control::{Node, Volume};
 use holdfast_proto::meta::{Attr, BlockGroup, ChunkRecord, Extent, GroupSlot, Kind};
 use holdfast_proto::storage::Compression;
+use holdfast_proto::stores::object_key;
 use serde_json::{Value, json};
 
 use crate::common::admin::{AdminArgs, nonzero};
@@ -198,6 +199,7 @@ fn json_of(layout: &Layout<'_>) -> Value {
             "logical_bytes": chunk.plain_bytes(),
             "class": layout.class_of(chunk),
             "store": layout.store_of(chunk),
+            "object": chunk.is_in_store().then(|| object_key(layout.volume.volume, chunk.chunk, chunk.nonce)),
             "compression": compression_name(chunk.compression()),
             "encrypted": chunk.encoding.as_ref().is_some_and(|encoding| !encoding.salt.is_empty())
                 || chunk.inline.as_ref().is_some_and(|inline| inline.is_sealed),

@@ -43,7 +43,7 @@ pub(super) fn shard_length(size_bytes: u64) -> Option<u32> {
 
 impl Object {
     pub(super) fn key(self) -> String {
-        format!("{}{:016x}-{:016x}", prefix_of(self.volume), self.chunk.0, self.nonce.0)
+        holdfast_proto::stores::object_key(self.volume.0, self.chunk.0, self.nonce.0)
     }
 
     /// `None` for a key that is not ours.

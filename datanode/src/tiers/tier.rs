@@ -37,7 +37,22 @@ impl Tier {
 
     fn failed(&self, error: Error) -> Denied {
         self.health.lock().doubt();
+        if !error.is_transient() {
+            self.report(error.to_string());
+        }
         self.busy(error)
+    }
+
+    fn report(&self, error: String) {
+        if self.health.lock().refused(error.clone()) {
+            tracing::warn!(url = self.url, error, "a request to a store has failed");
+        }
+    }
+
+    /// Reports an object whose bytes are wrong.
+    pub(super) fn damaged(&self, object: Object) -> ShardError {
+        self.report(format!("its object '{}' is damaged", object.key()));
+        ShardError::Corrupt
     }
 
     /// Precedes every answer that says that an object does not exist.
@@ -49,7 +64,7 @@ impl Tier {
     pub(super) async fn fetch(&self, object: Object, range: Range<u32>) -> Result<Fetched, Denied> {
         match self.bucket.get(&object.key(), Some(position(range.start)..position(range.end))).await {
             Err(error) if error.has_status(&[404]) => self.verify_claim().await.and(Err(ShardError::NotFound.into())),
-            Err(error) if error.has_status(&[416]) => Err(ShardError::Corrupt.into()),
+            Err(error) if error.has_status(&[416]) => Err(self.damaged(object).into()),
             fetched => fetched.map_err(|error| self.failed(error)),
         }
     }
@@ -58,7 +73,7 @@ impl Tier {
     async fn read_rest(&self, object: Object, range: Range<u32>) -> ReadResult {
         let fetched = self.fetch(object, range.clone()).await?;
         let is_whole = fetched.size_bytes == position(range.end);
-        Ok(object.decode(range, &fetched.bytes).filter(|_| is_whole).ok_or(ShardError::Corrupt)?)
+        Ok(object.decode(range, &fetched.bytes).filter(|_| is_whole).ok_or_else(|| self.damaged(object))?)
     }
 
     /// Asks for the object itself, because a listing may omit it.

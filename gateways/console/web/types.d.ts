@@ -188,6 +188,7 @@ export interface Rows {
     store: string | null;
     label: string | null;
     code: string;
+    counted_in: string | null;
     logical_bytes: number;
     stored_bytes: number;
     move_to: string | null;

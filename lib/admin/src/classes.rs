@@ -14,6 +14,8 @@ pub struct ClassSummary {
     pub layout: Layout,
     /// The next class, and the age in seconds.
     pub transition: Option<(String, u64)>,
+    /// An earlier class with the same layout, whose usage includes this one's.
+    pub counted_in: Option<String>,
 }
 
 impl ClassSummary {
@@ -32,6 +34,7 @@ impl ClassSummary {
             status: volume.layouts.get(number as usize).cloned().unwrap_or(whole),
             layout: layout.clone(),
             transition: None,
+            counted_in: None,
         }
     }
 
@@ -59,10 +62,12 @@ impl ClassSummary {
 /// The classes that have not been removed.
 pub fn classes_of(volume: &Volume) -> Vec<ClassSummary> {
     let storage = storage_of(volume);
-    let summary = |(_, class): (u32, &Class)| {
+    let summary = |(number, class): (u32, &Class)| {
+        let twin = storage.live_classes().find(|(other, it)| *other < number && it.layout == class.layout);
         let transition = class.transition.and_then(|it| Some((storage.class(it.class)?.name.clone(), it.after_s)));
         Some(ClassSummary {
             transition,
+            counted_in: twin.map(|(_, it)| it.name.clone()),
             ..ClassSummary::of(volume, &class.name, class.layout, storage.layout(class.layout)?)
         })
     };

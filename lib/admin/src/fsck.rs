@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use holdfast_proto::control::Volume;
+use holdfast_proto::stores::is_store;
 
 use self::report::confirmed;
 pub use self::report::{Fault, Finding, Omitted, Reason, Report};
@@ -18,6 +19,7 @@ use crate::client::Admin;
 use crate::disk::PAGE_SHARDS;
 use crate::error::Result;
 use crate::event::{Event, Observer};
+use crate::stores::object_url;
 pub use crate::table::ReplicaState;
 use crate::table::Table;
 
@@ -74,7 +76,14 @@ pub async fn check(
     if !report.findings.is_empty() {
         // The check may have taken long. If the volume managers are down by now, their first response must do.
         let (cluster, volume) = (admin.cluster().await.unwrap_or(cluster), admin.volume(name).await.unwrap_or(volume));
-        report.outlook = Some(outlook::of(&cluster, &volume, &report.unreachable_disks()));
+        let object =
+            |it: &Finding| Some((it.chunk.chunk, object_url(&cluster, it.faults.first()?.disk, &volume, &it.chunk)?));
+        report.objects = report.findings.iter().filter_map(object).collect();
+        let unreached = report.unreachable_disks();
+        report.outlook = Some(match unreached.is_empty() && report.faults().all(|it| is_store(it.disk)) {
+            true => "objects have no parity, and are not rebuilt".to_owned(),
+            false => outlook::of(&cluster, &volume, &unreached),
+        });
     }
     Ok(report)
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use holdfast_proto::control::{Cluster, Volume};
+use holdfast_proto::control::{Cluster, Volume, VolumeState};
+use holdfast_proto::meta::ChunkRecord;
 use holdfast_proto::storage::Usage;
 use holdfast_proto::store::Status;
-use holdfast_proto::stores::server;
+use holdfast_proto::stores::{object_key, server};
 
 use crate::client::Admin;
 use crate::disk::{Listing, RemoteDisk};
@@ -29,8 +30,8 @@ pub(crate) fn stores_of(volume: &Volume) -> BTreeSet<u64> {
 pub fn state_of(status: &Status) -> &'static str {
     match (status.servers.is_empty(), status.failing.is_empty()) {
         _ if status.store.is_none() => "lost",
-        (false, true) => "online",
-        (false, false) => "degraded",
+        (false, true) if status.refusal.is_empty() => "online",
+        (false, _) => "degraded",
         (true, false) => "unreachable",
         (true, true) => "unchecked",
     }
@@ -43,6 +44,26 @@ pub fn usage_of(volumes: &[Volume], store: u64) -> (u64, u64) {
         Vec::from_iter(volume.usage.iter().filter(is_there).copied())
     };
     volumes.iter().flat_map(of_volume).fold((0, 0), |sum, it| (sum.0 + it.chunks_count, sum.1 + it.stored_bytes))
+}
+
+/// What keeps a volume's data from leaving its stores; it follows "waiting for".
+pub fn obstacle(cluster: &Cluster, volume: &Volume) -> Option<String> {
+    let is_used = |it: &&Status| it.store.as_ref().is_some_and(|store| layouts_in(volume, store.id).next().is_some());
+    let of_store = cluster.stores.iter().filter(is_used).find_map(|it| {
+        let error = if it.servers.is_empty() { &it.error } else { &it.refusal };
+        (!error.is_empty()).then(|| format!("store '{}': {error}", it.name))
+    });
+    let held_back = volume.conversion.as_ref().map(|it| &it.held_back).filter(|it| !it.is_empty());
+    let is_deleted = volume.state() == VolumeState::Deleting;
+    of_store
+        .or_else(|| is_deleted.then(|| format!("the deletion of volume '{}'", volume.name)))
+        .or_else(|| Some(format!("volume '{}': {}", volume.name, held_back?)))
+}
+
+/// The URL of a chunk, if `disk` is a store.
+pub(crate) fn object_url(cluster: &Cluster, disk: u64, volume: &Volume, chunk: &ChunkRecord) -> Option<String> {
+    let store = cluster.stores.iter().filter_map(|it| it.store.as_ref()).find(|it| it.id == disk)?;
+    Some(format!("{}/{}", store.url, object_key(volume.volume, chunk.chunk, chunk.nonce)))
 }
 
 /// The address of a datanode, or of one that serves a store.

@@ -119,14 +119,14 @@ pub(crate) struct ChunkReader {
 }
 
 impl ChunkReader {
-    /// Whether a read that began at `begun`, and has failed, waits for the disks of its ranges. `None` if all are available.
-    pub(crate) fn awaits_disks(&self, ranges: &[ChunkRange], begun: Moment) -> Option<bool> {
+    /// Whether a read that has failed waits for the disks of its ranges. `None` if all are available.
+    pub(crate) fn awaits_disks(&self, ranges: &[ChunkRange], deadline: Moment) -> Option<bool> {
         let (disks, now) = self.shell.with(|core, now| {
             let shards = ranges.iter().flat_map(|it| (0..it.chunk.slots.len()).map(move |shard| (&it.chunk, shard)));
             let members = shards.filter_map(|(chunk, shard)| core.cluster.members.locate(chunk, shard));
             (Vec::from_iter(members.map(|member| member.disk)), now)
         });
-        self.outage.lock().waits(&disks, begun, now)
+        self.outage.lock().waits(&disks, deadline, now)
     }
 
     /// Whether a read is to fetch whole blocks. Those of a small file are charged to the allowance.

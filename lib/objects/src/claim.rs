@@ -54,6 +54,11 @@ impl Claim {
         bucket.put(KEY, self.text()).await
     }
 
+    /// Stores it again if the prefix has none.
+    pub async fn restore(&self, bucket: &dyn Bucket) -> Result<()> {
+        if Self::read(bucket).await?.is_none() { self.write(bucket).await } else { Ok(()) }
+    }
+
     /// Fails unless the bucket has this claim. Without it, the absence of an object says nothing.
     pub async fn verify(&self, bucket: &dyn Bucket) -> Result<()> {
         let found = Self::read(bucket).await?;
@@ -97,20 +102,33 @@ pub struct Examination {
     pub is_versioned: bool,
 }
 
-/// Tries each operation with an object of its own. An error comes with the operation that has failed.
+/// Tries each operation with objects of its own. An error comes with the operation that has failed.
 pub async fn examine(bucket: &S3Bucket, random: u64) -> std::result::Result<Examination, (&'static str, Error)> {
-    let (key, body) = (format!("{PROBES}{random:016x}"), Bytes::from(Random::new(random).bytes(10_000)));
-    let put = |hashed: &[u8]| bucket.send("put", bucket.request(&key).put(body.clone(), content_hash(hashed)));
-    let checks_hashes = put(b"").await.is_err_and(|error| error.has_status(&[400]));
-    let (headers, _) = put(&body).await.map_err(|error| ("write", error))?;
-    let read = bucket
-        .get(&key, Some(4100..8200))
-        .await
-        .and_then(|it| require(it.bytes == body[4100..8200], "it returns other bytes than were written"));
-    let listed = bucket.list(PROBES, "", 1000).await;
-    let deleted = bucket.delete(&key).await;
-    read.map_err(|error| ("read a range of", error))?;
-    listed.map_err(|error| ("list", error))?;
-    deleted.map_err(|error| ("delete", error))?;
-    Ok(Examination { checks_hashes, is_versioned: headers.get("x-amz-version-id").is_some_and(|id| id != "null") })
+    let (prefix, body) = (format!("{PROBES}{random:016x}-"), Bytes::from(Random::new(random).bytes(10_000)));
+    let keys = ["a", "b", "c", "d"].map(|name| format!("{prefix}{name}"));
+    let spoiled = bucket.request(&keys[0]).put(body.clone(), content_hash(b""));
+    let checks_hashes = bucket.send("put", spoiled).await.is_err_and(|error| error.has_status(&[400]));
+    let tested = async {
+        // Some servers list by time.
+        for index in [2, 0, 3, 1] {
+            bucket.put(&keys[index], body.clone()).await.map_err(|error| ("write", error))?;
+        }
+        let read = bucket.get(&keys[0], Some(4100..8200)).await;
+        read.and_then(|it| require(it.bytes == body[4100..8200], "it returns other bytes than were written"))
+            .map_err(|error| ("read a range of", error))?;
+        for after in ["", &keys[0]] {
+            bucket.list(&prefix, after, 1000).await.map_err(|error| ("list", error))?;
+        }
+        Ok(())
+    };
+    let tested = tested.await;
+    let mut deleted = Ok(());
+    for key in &keys {
+        deleted = bucket.delete(key).await;
+        if deleted.is_err() {
+            break;
+        }
+    }
+    tested.and(deleted.map_err(|error| ("delete", error)))?;
+    Ok(Examination { checks_hashes, is_versioned: bucket.is_versioned().await })
 }

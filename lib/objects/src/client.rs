@@ -19,6 +19,8 @@ use crate::error::{Error, Result};
 /// Longest wait for the next piece of a body.
 const STALL: Duration = Duration::from_secs(60);
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// The shortest secret key that S3 servers accept.
+const SECRET_BYTES_MIN: usize = 8;
 
 /// A request in path style.
 #[derive(Clone)]
@@ -160,6 +162,11 @@ impl Client {
             return Ok(response);
         }
         let error = Element::parse(&response.whole().await?.1).unwrap_or_default();
-        Err(Error::Refused(status, format!("{:.100}", error.get("Code")), format!("{:.300}", error.get("Message"))))
+        // Servers repeat an unknown key ID, which may be a secret that was given in its place.
+        let message = match self.signer.as_ref().filter(|it| it.id.len() >= SECRET_BYTES_MIN) {
+            Some(signer) => error.get("Message").replace(&signer.id, "(hidden)"),
+            None => error.get("Message").to_owned(),
+        };
+        Err(Error::Refused(status, format!("{:.100}", error.get("Code")), format!("{message:.300}")))
     }
 }

@@ -20,6 +20,8 @@ use crate::error::{Error, Result};
 
 /// For a request with its wait for a turn and its repetitions.
 const DEADLINE: Duration = Duration::from_secs(25);
+/// A read that gets no headers in this time is given up, so that its caller can turn to another datanode.
+const READ_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Callers repeat requests too, after longer pauses.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
 const REQUESTS_AT_ONCE: usize = 64;
@@ -37,16 +39,16 @@ impl FromStr for StoreUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
-        let server = holdfast_outbound::parse_url(text)?;
+        const EXPECTED: &str =
+            "expected http[s]://HOST[:PORT]/BUCKET[/PREFIX], with ASCII letters, digits, '.', '_' and '-' in each name";
+        let server = holdfast_outbound::parse_url(text).map_err(|_| EXPECTED)?;
         let names = Vec::from_iter(server.path().trim_matches('/').split('/'));
         let is_plain = |name: &&str| {
             name.starts_with(|it: char| it.is_ascii_alphanumeric())
                 && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it))
         };
         if server.query().is_some() || text.contains('#') || text.len() > 512 || !names.iter().all(is_plain) {
-            return Err(
-                "expected http[s]://HOST[:PORT]/BUCKET[/PREFIX], with letters, digits, '.', '_' and '-' in each name",
-            );
+            return Err(EXPECTED);
         }
         let (bucket, prefix) = (names[0].to_owned(), names[1..].iter().flat_map(|name| [*name, "/"]).collect());
         Ok(Self { server, bucket, prefix })
@@ -82,21 +84,29 @@ impl S3Bucket {
 
     /// Metrics count each attempt, because the provider does.
     pub(crate) async fn send(&self, operation: &'static str, request: Request) -> Result<(HeaderMap, Vec<u8>)> {
+        let silent = |_| Error::transport("it does not answer");
+        let silence_max = if operation == "get" { READ_SILENCE_MAX } else { DEADLINE };
         let attempts = async {
             let (_turn, mut pauses) = (self.turns.acquire().await, RETRY_PAUSES.into_iter());
             loop {
                 let _measuring = Stopwatch::start(Layer::Store, operation);
-                let outcome = async { self.client.exchange(&request).await?.whole().await }.await;
+                let response = timeout(silence_max, self.client.exchange(&request)).await.map_err(silent)?;
+                let outcome = async { response?.whole().await }.await;
                 match pauses.next().filter(|_| outcome.as_ref().is_err_and(Error::is_transient)) {
                     Some(pause) => sleep(pause).await,
                     None => return outcome,
                 }
             }
         };
-        let (headers, body) =
-            timeout(DEADLINE, Box::pin(attempts)).await.map_err(|_| Error::transport("it does not answer"))??;
+        let (headers, body) = timeout(DEADLINE, Box::pin(attempts)).await.map_err(silent)??;
         count_bytes(Layer::Store, operation, body.len());
         Ok((headers, body))
+    }
+
+    /// False also if the key may not ask.
+    pub(crate) async fn is_versioned(&self) -> bool {
+        let answer = self.send("list", Request::get(&self.url.bucket).with("versioning", "")).await;
+        answer.and_then(|(_, body)| Element::parse(&body)).is_ok_and(|it| it.get("Status") == "Enabled")
     }
 
     fn listed(&self, page: &Element) -> Result<Listing> {
@@ -107,7 +117,7 @@ impl S3Bucket {
         let listing = objects.zip(page.get("IsTruncated").parse().ok()).filter(|(objects, _)| objects.is_sorted());
         listing
             .map(|(objects, is_truncated)| Listing { objects, is_truncated })
-            .ok_or(Error::Malformed("expected a sorted listing"))
+            .ok_or(Error::Malformed("expected a listing in the order of its keys"))
     }
 }
 

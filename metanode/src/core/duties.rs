@@ -9,6 +9,7 @@ use holdfast_proto::duties::{Duty, DutyLog, PassState, TEXT_BYTES_MAX};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::snapshots::{RESTORE_HOLD, ROLLBACK_HOLD};
+use holdfast_proto::stores::is_store;
 use holdfast_proto::volume::manage::Change;
 use holdfast_table::{Freed, PURGED_MAX, Table};
 
@@ -47,6 +48,13 @@ pub(crate) const CONVERSION: Duty = Duty::new("conversion", "conversion").tolera
 
 pub(crate) const RESTART_LEADER: &str = "check the log of the volume's leader (see 'holdfast volume show :/VOLUME'), and run 'systemctl restart holdfast' on its host";
 pub(crate) const CHECK_DISKS: &str = "check 'holdfast disk list', and the network between the nodes";
+const CHECK_STORES: &str = "see 'holdfast store list'";
+const CHECK_BOTH: &str = "check 'holdfast store list', 'holdfast disk list', and the network between the nodes";
+
+/// The remedy for a failure to rewrite data.
+pub(crate) fn remedy_of(table: &Table) -> &'static str {
+    if table.storage().has_stores() { CHECK_BOTH } else { CHECK_DISKS }
+}
 
 /// The outcomes of one term. Those of earlier terms are void, because another replica may have led since.
 #[derive(Debug, Default)]
@@ -80,7 +88,10 @@ impl TermDuties {
         let DiskRequest { duty, disk, action } = request;
         let Some(log) = self.of(term) else { return };
         if let Err(error) = outcome {
-            log.failed(now_ms, duty, format!("cannot {action} on disk {disk}: {error}"), CHECK_DISKS);
+            match is_store(disk.0) {
+                true => log.failed(now_ms, duty, format!("cannot {action} in an object store: {error}"), CHECK_STORES),
+                false => log.failed(now_ms, duty, format!("cannot {action} on disk {disk}: {error}"), CHECK_DISKS),
+            }
             self.failed.insert(request, now_ms);
             return;
         }

@@ -23,7 +23,7 @@ mod targets;
 mod tests;
 mod transfers;
 
-use super::duties::{self, CHECK_DISKS, CONVERSION, REPACK, SPILL, outcome_of};
+use super::duties::{self, CONVERSION, REPACK, SPILL, outcome_of};
 use super::heal::Answer;
 use super::known::Known;
 use super::patience::Patience;
@@ -172,6 +172,7 @@ impl Repacker {
             (REPACK, self.compactor.has_work() && !view.known(Known::is_healing_paused)),
             (CONVERSION, self.converter.report().pending_bytes > 0 && !self.converter.is_suspended()),
         ];
+        let remedy = view.table(duties::remedy_of);
         view.duties(|log, now_ms| {
             for (purpose, outcome) in self.outcomes.drain(..) {
                 let duty = match purpose {
@@ -181,7 +182,7 @@ impl Repacker {
                 };
                 match outcome {
                     Ok(()) => log.idle(duty),
-                    Err(error) => log.failed(now_ms, duty, error, CHECK_DISKS),
+                    Err(error) => log.failed(now_ms, duty, error, remedy),
                 }
             }
             has_work.into_iter().filter(|(_, has_work)| !has_work).for_each(|(duty, _)| log.idle(duty));

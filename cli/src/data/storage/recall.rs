@@ -1,10 +1,12 @@
 //! `holdfast storage recall`. Files return because they get a class on disks, for good or until they have arrived.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_admin::Table;
+use holdfast_admin::stores::obstacle;
 use holdfast_admin::volume::storage_of;
+use holdfast_admin::{Admin, Table};
 use holdfast_client::{Error, NodeKind};
 use holdfast_common::InodeId;
 use holdfast_proto::classes::Preference;
@@ -19,68 +21,102 @@ use crate::common::place::Place;
 use crate::common::progress::{Progress, bar};
 
 const PINNED: &str = "pinned";
+/// Files have it until their data has arrived. It tells a repeated command which files an interrupted one has left.
+const RECALLING: &str = "recalling";
+/// One round ends at this many files that have not arrived.
+const AWAITED_MAX: usize = 64;
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 
-/// The class of a file that has data in a store.
-async fn class_if_cold(place: &Place, table: &mut Table, inode: InodeId) -> Result<Option<u32>> {
+/// A file's class, and whether it has data in a store. `None` if it was deleted.
+async fn examine(place: &Place, table: &mut Table, inode: InodeId) -> Result<Option<(u32, bool)>> {
     let is_gone = async || {
         matches!(place.fs.get_attributes(inode).await, Err(Error::Refused { code: Code::NotFound | Code::Stale, .. }))
     };
     let look = async {
         let attr = table.attributes(inode.0).await?;
         let is_cold = table.map(&attr).await?.1.values().any(ChunkRecord::is_in_store);
-        anyhow::Ok(is_cold.then(|| Preference::of(attr.flags).class))
+        anyhow::Ok(Some((Preference::of(attr.flags).class, is_cold)))
     };
     match look.await {
         Err(_) if is_gone().await => Ok(None),
-        class => class,
+        found => found,
     }
 }
 
-/// Returns the number of files that had data in a store.
-pub(super) async fn run(place: &Place, pins: bool, json: bool) -> Result<usize> {
-    ensure!(tag_of(place.existing()?.inode) == 0, "{place} is in a snapshot or a replica");
-    let admin = connect(&place.volmgr).await?;
-    let mut volume = admin.volume(&place.volume).await?;
-    ensure!(storage_of(&volume).has_stores(), "volume '{}' uses no store; see 'holdfast store --help'", volume.name);
-    if storage_of(&volume).class_named(PINNED).is_none() {
-        let set_class = Some(ClassChange { name: PINNED.to_owned(), ..ClassChange::default() });
-        volume =
-            admin.change_storage(ChangeStorageRequest { name: volume.name, set_class, ..Default::default() }).await?;
+/// The number of a class on disks without a transition, which is created on demand.
+async fn lasting_class(admin: &Admin, volume: &str, name: &str) -> Result<u32> {
+    let mut storage = storage_of(&admin.volume(volume).await?);
+    if storage.class_named(name).is_none() {
+        let set_class = Some(ClassChange { name: name.to_owned(), ..ClassChange::default() });
+        let request = ChangeStorageRequest { name: volume.to_owned(), set_class, ..Default::default() };
+        storage = storage_of(&admin.change_storage(request).await?);
     }
-    let storage = storage_of(&volume);
-    let stays = |class: &u32| {
+    let lasts = |class: &u32| {
         storage.class(*class).is_some_and(|it| it.transition.is_none() && storage.store_of(it.layout).is_none())
     };
-    let pinned = storage.class_named(PINNED).filter(stays).context("the class 'pinned' has a store or a transition")?;
-    let (files, mut table) = (Mutex::new(Vec::new()), Table::of(&admin, &volume)?);
+    storage.class_named(name).filter(lasts).with_context(|| format!("the class '{name}' has a store or a transition"))
+}
+
+/// The files at a place. All inodes get the class `pinned`, if that is given.
+async fn files_at(place: &Place, pinned: Option<u32>) -> Result<Vec<InodeId>> {
+    let files = Mutex::new(Vec::new());
     let gather = async |page: Vec<(InodeId, NodeKind)>| {
         files.lock().extend(page.iter().filter(|it| it.1 == NodeKind::File).map(|it| it.0));
         let inodes = Vec::from_iter(page.iter().map(|it| it.0));
-        Ok(if pins { place.fs.set_storage(&inodes, Some(pinned), None).await } else { Ok(()) }?)
+        Ok(if pinned.is_some() { place.fs.set_storage(&inodes, pinned, None).await } else { Ok(()) }?)
     };
     visit(place, gather).await?;
-    let (mut progress, mut cold) = (Progress::begin(json), Vec::new());
-    for (count, inode) in files.into_inner().into_iter().enumerate() {
-        cold.extend(class_if_cold(place, &mut table, inode).await?.map(|class| (inode, class)));
+    Ok(files.into_inner())
+}
+
+/// Makes a file's age begin now.
+async fn rejuvenate(place: &Place, inode: InodeId) -> Result<()> {
+    Ok(place.fs.note_accesses(&[(inode, i64::MAX)]).await?)
+}
+
+/// Returns the number of files that had data in a store, or that an earlier recall has left.
+pub(super) async fn run(place: &Place, pins: bool, json: bool) -> Result<usize> {
+    ensure!(tag_of(place.existing()?.inode) == 0, "{place} is in a snapshot or a replica");
+    let admin = connect(&place.volmgr).await?;
+    let volume = admin.volume(&place.volume).await?;
+    let (storage, name, mut table) = (storage_of(&volume), &volume.name, Table::of(&admin, &volume)?);
+    ensure!(storage.has_stores(), "volume '{name}' uses no store; see 'holdfast store --help'");
+    let pinned = if pins { Some(lasting_class(&admin, name, PINNED).await?) } else { None };
+    let (mut progress, mut awaited) = (Progress::begin(json), VecDeque::new());
+    for (count, inode) in files_at(place, pinned).await?.into_iter().enumerate() {
+        let Some((class, is_cold)) = examine(place, &mut table, inode).await? else { continue };
+        let is_left = Some(class) == storage.class_named(RECALLING);
+        // A class in a store would take the file back at once.
+        let is_kept = !is_left && storage.class(class).is_some_and(|it| storage.store_of(it.layout).is_none());
+        awaited.extend((is_cold || is_left).then_some((inode, if is_kept { class } else { 0 })));
         progress.show(|_| format!("files examined: {count}"));
     }
-    place.fs.set_storage(&Vec::from_iter(cold.iter().map(|it| it.0)), Some(pinned), None).await?;
-    for (count, (inode, class)) in (0..).zip(&cold) {
-        while class_if_cold(place, &mut table, *inode).await?.is_some() {
-            let reason = admin.volume(&volume.name).await?.conversion.unwrap_or_default().held_back;
-            let reason = if reason.is_empty() { reason } else { format!("; waiting: {reason}") };
-            progress.show(|_| {
-                format!("{} {count} of {} files recalled{reason}", bar(count, cold.len() as u64), cold.len())
-            });
+    if let Some((first, _)) = awaited.front().filter(|_| !pins) {
+        // A read-only volume refuses this, and must do so before anything has changed.
+        rejuvenate(place, *first).await.context("cannot recall files without --pin")?;
+        let class = lasting_class(&admin, name, RECALLING).await?;
+        place.fs.set_storage(&Vec::from_iter(awaited.iter().map(|it| it.0)), Some(class), None).await?;
+    }
+    let (total, mut misses_count) = (awaited.len(), 0);
+    while let Some((inode, class)) = awaited.pop_front() {
+        match examine(place, &mut table, inode).await? {
+            Some((_, true)) => {
+                awaited.push_back((inode, class));
+                misses_count += 1;
+            }
+            Some(_) if !pins => {
+                rejuvenate(place, inode).await?;
+                place.fs.set_storage(&[inode], Some(class), None).await?;
+            }
+            _ => {}
+        }
+        let done = total - awaited.len();
+        progress.show(|_| format!("{} {done} of {total} files recalled", bar(done as u64, total as u64)));
+        if misses_count >= awaited.len().clamp(1, AWAITED_MAX) {
+            progress.wait_for(obstacle(&admin.cluster().await?, &admin.volume(name).await?));
+            misses_count = 0;
             tokio::time::sleep(POLL_PAUSE).await;
         }
-        if !pins {
-            // It ages from now on. A class in a store would take it back at once.
-            let class = storage.class(*class).filter(|it| storage.store_of(it.layout).is_none()).map_or(0, |_| *class);
-            place.fs.note_accesses(&[(*inode, i64::MAX)]).await?;
-            place.fs.set_storage(&[*inode], Some(class), None).await?;
-        }
     }
-    Ok(cold.len())
+    Ok(total)
 }

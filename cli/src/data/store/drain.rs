@@ -2,10 +2,10 @@
 
 use anyhow::{Result, bail};
 use holdfast_admin::classes::classes_of;
-use holdfast_admin::stores::{is_empty, layouts_in, usage_of};
+use holdfast_admin::stores::{is_empty, layouts_in, obstacle, usage_of};
 use holdfast_admin::volume::storage_of;
 use holdfast_admin::{Admin, Poller};
-use holdfast_proto::control::{ClassChange, Cluster, Volume, VolumeState};
+use holdfast_proto::control::{ClassChange, Volume, VolumeState};
 
 use super::set_class;
 use crate::common::output::show_size;
@@ -13,9 +13,9 @@ use crate::common::progress::{Progress, bar};
 
 /// Returns when the store has no object of a volume. The data keeps moving if the command is interrupted.
 pub(super) async fn run(admin: &Admin, store: u64, json: bool) -> Result<()> {
-    let is_user = |it: &Volume| it.state() != VolumeState::Deleting && layouts_in(it, store).next().is_some();
+    let is_user = |it: &Volume| layouts_in(it, store).next().is_some();
     let users = async || admin.volumes().await.map(|all| Vec::from_iter(all.into_iter().filter(is_user)));
-    let volumes = users().await?;
+    let volumes = Vec::from_iter(users().await?.into_iter().filter(|it| it.state() != VolumeState::Deleting));
     let needed_bytes = usage_of(&volumes, store).1;
     let has_data = |it: &&Volume| usage_of(std::slice::from_ref(it), store).1 > 0;
     let free_bytes =
@@ -34,7 +34,6 @@ pub(super) async fn run(admin: &Admin, store: u64, json: bool) -> Result<()> {
         }
     }
     let (mut progress, mut poller, mut total_bytes) = (Progress::begin(json), Poller::default(), 0);
-    let mut reported = String::new();
     loop {
         let volumes = poller.next(&users).await?;
         let left_bytes = usage_of(&volumes, store).1;
@@ -42,11 +41,10 @@ pub(super) async fn run(admin: &Admin, store: u64, json: bool) -> Result<()> {
         if left_bytes == 0 && is_released(admin, &volumes, store).await? {
             return Ok(());
         }
-        let reason = obstacle(&admin.cluster().await.unwrap_or_default(), &volumes, store).unwrap_or_default();
-        if std::mem::replace(&mut reported, reason) != reported && !reported.is_empty() {
-            progress.clear();
-            eprintln!("holdfast: waiting for {reported}");
-        }
+        let hold = volumes.iter().find(|it| it.retained_bytes > 0);
+        let hold = hold.map(|it| format!("export holds, which keep data; see 'holdfast volume holds {}'", it.name));
+        let cluster = admin.cluster().await.unwrap_or_default();
+        progress.wait_for(volumes.iter().find_map(|it| obstacle(&cluster, it)).or(hold));
         progress.show(|_| match left_bytes {
             0 => "deleting the objects".to_owned(),
             _ => format!("{} {} left in the store", bar(total_bytes - left_bytes, total_bytes), show_size(left_bytes)),
@@ -57,21 +55,10 @@ pub(super) async fn run(admin: &Admin, store: u64, json: bool) -> Result<()> {
 async fn is_released(admin: &Admin, volumes: &[Volume], store: u64) -> Result<bool> {
     for volume in volumes {
         let has_groups = |layout: u32| volume.layouts.get(layout as usize).is_some_and(|it| it.groups_count > 0);
-        if layouts_in(volume, store).any(has_groups) || is_empty(admin, volume, store).await? != Some(true) {
+        let is_in_use = volume.state() == VolumeState::Deleting || layouts_in(volume, store).any(has_groups);
+        if is_in_use || is_empty(admin, volume, store).await? != Some(true) {
             return Ok(false);
         }
     }
     Ok(true)
-}
-
-fn obstacle(cluster: &Cluster, volumes: &[Volume], store: u64) -> Option<String> {
-    let status = cluster.stores.iter().find(|it| it.store.as_ref().is_some_and(|it| it.id == store))?;
-    let of_volume = |it: &Volume| {
-        let hold =
-            (it.retained_bytes > 0).then(|| format!("export holds keep data; see 'holdfast volume holds {}'", it.name));
-        let reason = it.conversion.as_ref().map(|it| it.held_back.clone()).filter(|it| !it.is_empty()).or(hold)?;
-        Some(format!("volume '{}': {reason}", it.name))
-    };
-    let is_unreachable = status.servers.is_empty() && !status.failing.is_empty();
-    is_unreachable.then(|| format!("the store: {}", status.error)).or_else(|| volumes.iter().find_map(of_volume))
 }

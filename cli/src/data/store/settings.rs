@@ -16,6 +16,8 @@ use crate::common::output::{parse_duration, parse_quota};
 
 const DEFAULT_POLICY: Policy =
     Policy { bytes_per_s: 0, gather_s: 3600, repack_after_s: 30 * 86_400, repack_waste_percent: 50 };
+const NO_KEY: &str =
+    "no key; give --key-file, or set HOLDFAST_STORE_ACCESS_KEY_ID and HOLDFAST_STORE_SECRET_ACCESS_KEY";
 /// Longest wait for the datanodes' first checks.
 const CHECK_WAIT: Duration = Duration::from_secs(10);
 
@@ -41,9 +43,23 @@ pub(crate) struct Settings {
     repack_waste: Option<u32>,
 }
 
-/// `None` unless it consists of two words that a request's header can carry.
+/// Windows PowerShell writes UTF-16.
+fn decode(bytes: &[u8]) -> String {
+    match bytes.strip_prefix(&[0xff, 0xfe]) {
+        Some(rest) => {
+            String::from_utf16_lossy(&Vec::from_iter(rest.as_chunks().0.iter().copied().map(u16::from_le_bytes)))
+        }
+        None => String::from_utf8_lossy(bytes).into_owned(),
+    }
+}
+
+/// `None` unless it consists of two words that a request's header can carry, or is the CSV file of AWS's console.
 fn parse_key(text: &str) -> Option<Key> {
-    let words = Vec::from_iter(text.trim_start_matches('\u{feff}').split_whitespace());
+    let text = text.trim_start_matches('\u{feff}');
+    let words = match text.strip_prefix("Access key ID,Secret access key") {
+        Some(row) => Vec::from_iter(row.trim().split(',')),
+        None => Vec::from_iter(text.split_whitespace()),
+    };
     let [id, secret] = words[..] else { return None };
     let is_plain = id.bytes().all(|it| it.is_ascii_graphic()) && text.len() <= 1024;
     is_plain.then(|| Key { id: id.to_owned(), secret: secret.to_owned() })
@@ -57,7 +73,7 @@ impl Settings {
     fn key(&self) -> Result<Option<Key>> {
         let variable = |name| std::env::var(format!("HOLDFAST_STORE_{name}")).ok().filter(|it| !it.is_empty());
         let text = match (&self.key_file, variable("ACCESS_KEY_ID"), variable("SECRET_ACCESS_KEY")) {
-            (Some(path), ..) => std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
+            (Some(path), ..) => decode(&std::fs::read(path).with_context(|| path.display().to_string())?),
             (None, None, None) => return Ok(None),
             (None, id, secret) => [id, secret].map(Option::unwrap_or_default).join("\n"),
         };
@@ -71,6 +87,12 @@ impl Settings {
             repack_after_s: self.repack_after.map_or(former.repack_after_s, |it| it.as_secs()),
             repack_waste_percent: self.repack_waste.unwrap_or(former.repack_waste_percent),
         }
+    }
+
+    pub(super) async fn restore_claim(&self, admin: &Admin, store: &Store) -> Result<()> {
+        let bucket = S3Bucket::new(&Store { key: Some(self.key()?.context(NO_KEY)?), ..store.clone() })?;
+        let claim = Claim { cluster: admin.cluster().await?.cluster, store: store.id };
+        claim.restore(&bucket).await.with_context(|| format!("cannot write the claim at {}", store.url))
     }
 
     /// Creates or changes a store. Whatever could cut the datanodes off from it is tested first.
@@ -88,7 +110,7 @@ impl Settings {
         if store.key.is_some() {
             test(&mut store, admin.cluster().await?.cluster).await?;
         } else if url.is_some() || self.region.is_some() {
-            bail!("no key; give --key-file, or set HOLDFAST_STORE_ACCESS_KEY_ID and HOLDFAST_STORE_SECRET_ACCESS_KEY");
+            bail!(NO_KEY);
         }
         admin
             .define(Definition { path: Kind::Store.path(name), store: Some(Box::new(store)), ..Definition::default() })
@@ -97,7 +119,7 @@ impl Settings {
         let status = status(&admin.await_cluster(CHECK_WAIT, |it| !status(it).servers.is_empty()).await?);
         ensure!(
             !status.servers.is_empty() || status.failing.is_empty(),
-            "the store was saved, but no datanode reaches it: {}; see 'holdfast store set --help'",
+            "the store was saved, but no datanode reaches it: {}; correct that, and repeat the command. See 'holdfast store --help'",
             status.error
         );
         Ok(())
@@ -132,6 +154,9 @@ mod tests {
     fn a_key_is_two_words_from_any_editor() {
         let key = Some(Key { id: "id".into(), secret: "s/+".into() });
         assert!(["id\ns/+", "\u{feff}id\r\ns/+\r\n\r\n", " id s/+"].into_iter().all(|text| parse_key(text) == key));
+        assert_eq!(parse_key("\u{feff}Access key ID,Secret access key\r\nid,s/+\r\n"), key);
+        let wide = Vec::from_iter("\u{feff}id\r\ns/+".encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(parse_key(&decode(&wide)), key);
         assert!(["", "id", "[default]\nid\ns", "\u{e4}\ns"].into_iter().all(|text| parse_key(text).is_none()));
     }
 }

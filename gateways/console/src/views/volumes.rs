@@ -62,6 +62,7 @@ pub(super) fn classes(seen: &Observation, query: &Query) -> Result<Value> {
         .searched("store", |it| it.store())
         .searched("label", |it| it.label())
         .field("code", |it| it.code())
+        .field("counted_in", |it| it.counted_in.as_deref())
         .field("logical_bytes", |it| it.usage.plain_bytes)
         .field("stored_bytes", |it| it.usage.stored_bytes)
         .field("move_to", |it| it.transition.as_ref().map(|(class, _)| &**class))

@@ -17,14 +17,14 @@ import { lag } from "./volumes.js";
 const CLASSES = {
   name: "classes",
   title: "Storage classes",
-  sort: "-logical_bytes",
+  sort: "",
   empty: "The volume has no storage classes.",
   key: (it) => it.name,
   columns: [
     ["Class", "name", (it) => it.name, "text"],
     ["Location", "", (it) => (it.store ? `store ${it.store}` : `${it.code} on ${it.label ?? "all"} disks`), "text"],
-    ["Data", "logical_bytes", (it) => size(it.logical_bytes), "number"],
-    ["Stored", "stored_bytes", (it) => size(it.stored_bytes), "number"],
+    ["Data", "logical_bytes", (it) => (it.counted_in ? `in ${it.counted_in}` : size(it.logical_bytes)), "number"],
+    ["Stored", "stored_bytes", (it) => (it.counted_in ? NONE : size(it.stored_bytes)), "number"],
     ["Moves to", "", (it) => (it.move_to ? `${it.move_to} after ${duration(it.after_s)}` : NONE), "text"],
   ],
 };

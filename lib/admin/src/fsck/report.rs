@@ -96,6 +96,8 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// The files that use them, by chunk.
     pub files: BTreeMap<u64, Vec<ChunkFile>>,
+    /// The URLs of those that are objects in a store.
+    pub objects: BTreeMap<u64, String>,
     /// Further degraded chunks.
     pub omitted: Omitted,
     /// Whether and when they will be rebuilt.

@@ -11,10 +11,16 @@ use crate::text::{counted, show_size};
 pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume]) -> Vec<Problem> {
     let active = volumes.iter().filter(|it| it.state() == VolumeState::Active);
     let of_volumes = active.flat_map(|volume| [of_unknown_store(cluster, volume), of_missing_objects(volume)]);
-    cluster.stores.iter().map(|it| of_store(it, volumes)).chain(of_volumes).flatten().collect()
+    cluster
+        .stores
+        .iter()
+        .map(|it| of_store(it, volumes).or_else(|| of_refusal(it)))
+        .chain(of_volumes)
+        .flatten()
+        .collect()
 }
 
-fn of_store(Status { name, store, servers, failing, error }: &Status, volumes: &[Volume]) -> Option<Problem> {
+fn of_store(Status { name, store, servers, failing, error, .. }: &Status, volumes: &[Volume]) -> Option<Problem> {
     let store = store.as_ref().filter(|_| !failing.is_empty())?;
     let (grade, effect) = match (servers.is_empty(), usage_of(volumes, store.id).1) {
         (false, _) => (Degraded, format!("fails on {}", counted(failing.len() as u64, "datanode"))),
@@ -23,6 +29,12 @@ fn of_store(Status { name, store, servers, failing, error }: &Status, volumes: &
     };
     let text = format!("store '{name}' at {} {effect}: {error}; see 'holdfast store set --help'", store.url);
     Some(grade.of("store_unreachable", text))
+}
+
+fn of_refusal(Status { name, store, refusal, .. }: &Status) -> Option<Problem> {
+    let url = &store.as_ref().filter(|_| !refusal.is_empty())?.url;
+    let remedy = "check the bucket's quota and the key's rights, or run 'holdfast fsck --verify-data' for damage";
+    Some(Degraded.of("store_errors", format!("requests to store '{name}' at {url} fail: {refusal}; {remedy}")))
 }
 
 fn about(volume: &Volume, kind: &'static str, text: &str) -> Problem {

@@ -10,7 +10,7 @@ use holdfast_control::retry_while;
 use holdfast_mirror::settings::{self, Precedence};
 use holdfast_proto::control::{ChangeStorageRequest, ClassChange, SetVolumeRequest};
 use holdfast_proto::dedupe::change::Step;
-use holdfast_proto::storage::{Compression, Storage};
+use holdfast_proto::storage::{Class, Compression, Storage};
 use holdfast_proto::volume::{AccountKind, Mode, PathQuota, Policy, Settings, Snapshot};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -112,6 +112,12 @@ impl Configuration<'_> {
             let change = ChangeStorageRequest { compression: Some(wanted.compression), ..request() };
             own = storage_of(&self.admin.change_storage(change).await?);
         }
+        let is_moved =
+            |(_, it): &(u32, &Class)| wanted.store_of(it.layout).is_some() && own.class_named(&it.name).is_none();
+        warnings.extend(wanted.live_classes().filter(is_moved).map(|(_, class)| {
+            let (name, volume) = (shown(class.name.as_bytes()), self.volume);
+            format!("class '{name}' was in an object store, and is now on disks; see 'holdfast class set {volume} {name} --store STORE'")
+        }));
         for change in class_changes(wanted, &own) {
             let name = shown(change.name.as_bytes());
             match self.admin.change_storage(ChangeStorageRequest { set_class: Some(change), ..request() }).await {

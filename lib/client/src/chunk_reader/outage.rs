@@ -32,12 +32,17 @@ impl Outage {
         self.store_failed_at = Some(now);
     }
 
-    /// Whether a read that began at `begun`, and has failed on these disks, is tried again. `None` if all are available.
-    pub(super) fn waits(&mut self, disks: &[DiskId], begun: Moment, now: Moment) -> Option<bool> {
+    /// When a read that begins now stops waiting.
+    pub(crate) fn deadline(&self, now: Moment) -> Moment {
+        let is_retry = self.timed_out_at.is_some_and(|at| now < at + RETRY_WITHIN);
+        if is_retry { now } else { now + self.timeout }
+    }
+
+    /// Whether a read that has failed on these disks is tried again. `None` if all are available.
+    pub(super) fn waits(&mut self, disks: &[DiskId], deadline: Moment, now: Moment) -> Option<bool> {
         let doubts_stores = self.store_failed_at.is_some_and(|at| now < at + STORE_DOUBT);
         disks.iter().find(|disk| self.unavailable.contains(*disk) || (doubts_stores && is_store(disk.0)))?;
-        let is_retry = self.timed_out_at.is_some_and(|at| at <= begun && begun < at + RETRY_WITHIN);
-        let waits = !is_retry && now < begun + self.timeout;
+        let waits = now < deadline;
         self.timed_out_at = if waits { self.timed_out_at } else { Some(now) };
         Some(waits)
     }
@@ -57,11 +62,16 @@ mod tests {
     fn a_read_waits_for_unavailable_disks_until_its_timeout_and_its_retry_does_not() {
         let mut outage = Outage::new(Duration::from_secs(60));
         outage.note(DISKS[1], false);
-        for (begun, now, waits) in [(0, 59, true), (0, 60, false), (30, 61, true), (60, 64, false), (66, 70, true)] {
-            assert_eq!(outage.waits(&DISKS, at(begun), at(now)), Some(waits), "{begun} to {now}");
+        let [first, second, later] = [0, 2, 30].map(|begun| outage.deadline(at(begun)));
+        assert_eq!([59, 60].map(|now| outage.waits(&DISKS, first, at(now))), [Some(true), Some(false)]);
+        // Another read times out before the retry has failed.
+        let retry = outage.deadline(at(60));
+        for (deadline, now, waits) in [(later, 61, true), (second, 62, false), (retry, 64, false)] {
+            assert_eq!(outage.waits(&DISKS, deadline, at(now)), Some(waits), "at {now}");
         }
+        assert_eq!(outage.deadline(at(66)), at(126));
         outage.note(DISKS[1], true);
-        assert_eq!(outage.waits(&DISKS, at(66), at(71)), None);
+        assert_eq!(outage.waits(&DISKS, at(126), at(71)), None);
     }
 
     #[test]
@@ -69,7 +79,8 @@ mod tests {
         let (mut outage, store) = (Outage::new(Duration::MAX), DiskId(holdfast_proto::stores::store_id(1)));
         outage.note_store_failure(at(10));
         outage.note(store, true);
-        let waits = [(store, 11), (DISKS[0], 11), (store, 15)].map(|(disk, now)| outage.waits(&[disk], at(0), at(now)));
+        let waits =
+            [(store, 11), (DISKS[0], 11), (store, 15)].map(|(disk, now)| outage.waits(&[disk], at(99), at(now)));
         assert_eq!(waits, [Some(true), None, None]);
     }
 
@@ -77,6 +88,6 @@ mod tests {
     fn a_read_without_a_timeout_waits_for_ever() {
         let mut outage = Outage::new(Duration::MAX);
         outage.note(DISKS[0], false);
-        assert_eq!(outage.waits(&DISKS, at(1), at(1 << 32)), Some(true));
+        assert_eq!(outage.waits(&DISKS, outage.deadline(at(1)), at(1 << 32)), Some(true));
     }
 }

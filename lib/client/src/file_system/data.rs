@@ -119,7 +119,7 @@ impl FileSystem {
         self.mounted.count_transfer(length_bytes.into());
         let mut first_advice = Advice::default();
         let Mounted { shell, reader, .. } = &*self.mounted;
-        let (begun, mut attempt) = (shell.now(), 1);
+        let (deadline, mut attempt) = (reader.outage.lock().deadline(shell.now()), 1);
         loop {
             let (pieces, advice) = self.plan(handle, FileOffset(offset), u64::from(length_bytes), reading).await?;
             let ranges = chunk_ranges(&pieces);
@@ -138,7 +138,7 @@ impl FileSystem {
             // It holds a page's lock, for which a recall may wait (R20).
             let must_yield = attempt > 1 && shell.with(|core, now| core.is_holding_up_writer(handle, now));
             // A page that the available disks can supply does not wait for the others.
-            let waits = (attempt >= SALVAGE_ATTEMPT).then(|| reader.awaits_disks(&ranges, begun)).flatten();
+            let waits = (attempt >= SALVAGE_ATTEMPT).then(|| reader.awaits_disks(&ranges, deadline)).flatten();
             if must_yield || !waits.unwrap_or(attempt < READ_ATTEMPTS_MAX) {
                 return Err(Error::Unreadable(reason));
             }

@@ -89,7 +89,12 @@ impl View<'_> {
             status.store = Some(Store { key: None, ..store.clone() });
             for (node, report) in self.checks(store.id) {
                 match report.filter(|it| it.revision == definition.revision) {
-                    Some(report) if report.error.is_empty() => status.servers.push(node.0),
+                    Some(report) if report.error.is_empty() => {
+                        status.servers.push(node.0);
+                        if status.refusal.is_empty() {
+                            status.refusal.clone_from(&report.refusal);
+                        }
+                    }
                     Some(report) => {
                         status.failing.push(node.0);
                         status.error.clone_from(&report.error);

@@ -20,6 +20,11 @@ class Handler(BaseHTTPRequestHandler):
             return 503, [], b"<Error><Code>SlowDown</Code></Error>"
         if fault in ("empty", "unlisted") and "list-type" in self.path:
             return 200, [], EMPTY
+        if fault == "full" and self.command == "PUT":
+            return 403, [], b"<Error><Code>QuotaExceeded</Code></Error>"
+        if fault == "unsorted" and "list-type" in self.path:
+            keys = b"".join(b"<Contents><Key>p/%s</Key><Size>1</Size></Contents>" % key for key in (b"z", b"y"))
+            return 200, [], EMPTY.replace(b"<Is", keys + b"<Is") if "probe" in self.path else EMPTY
         if fault == "empty":
             return 404, [], b"<Error><Code>NoSuchKey</Code></Error>"
         with contextlib.closing(http.client.HTTPConnection(self.server.origin)) as origin:

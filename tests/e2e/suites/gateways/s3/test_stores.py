@@ -14,7 +14,7 @@ import pytest
 import sources
 from peer import minio
 from relay import relay
-from support import MIB, Bucket, Cluster, until
+from support import BINARY, MIB, Bucket, Cluster, until
 
 FILES = int(os.environ.get("STORE_FILES", "0"))
 
@@ -67,10 +67,10 @@ class Tier:
         return {it["kind"]: it["text"] for it in json.loads(self.cluster.run("status", "--json").stdout)["problems"]}
 
     @contextlib.contextmanager
-    def uncached(self, volume="demo"):
+    def uncached(self, volume="demo", *options):
         point = self.cluster.root / str(uuid.uuid4())
         point.mkdir()
-        assert self.cluster.run("mount", f"{self.cluster.ready['volmgr']}/{volume}", point).returncode == 0
+        assert self.cluster.run("mount", f"{self.cluster.ready['volmgr']}/{volume}", point, *options).returncode == 0
         try:
             yield point
         finally:
@@ -136,6 +136,7 @@ def test_data_ages_out_is_read_and_deleted_and_drains_back(tier):
     cluster.ask("store", "drain", "cold")
     assert tier.objects() == [] and cluster.ask("store", "remove", "cold") == []
     assert_whole()
+    cluster.ask(*tier.add, "--allow-plaintext")
 
 
 def test_a_failing_store_delays_only_its_reads_and_loses_nothing(tier):
@@ -165,7 +166,32 @@ def test_a_failing_store_delays_only_its_reads_and_loses_nothing(tier):
 
     # The uploads whose answers were lost go too.
     tier.cluster.ask("volume", "delete", "demo", "--yes", "--force")
-    until(lambda: not tier.objects())
+    tier.cluster.ask("store", "drain", "cold")
+    assert not tier.objects()
+
+
+def test_lost_objects_and_refusals_are_named_and_repaired(tier):
+    cluster, files = tier.cluster, {"old": os.urandom(MIB)}
+    tier.write(files)
+    until(lambda: tier.stores_of("old") == {"cold"})
+    key = "p/" + cluster.ask("info", tier.mount / "old")[0]["chunks"][0]["object"]
+    body = tier.bucket.get(key)
+    tier.bucket.delete_object(Key=key)
+    found = cluster.run("fsck", "demo").stdout.decode()
+    assert f"missing: {tier.url}{key[1:]}" in found and "restore their objects" in found
+    tier.bucket.put(key, body)
+
+    tier.bucket.delete_object(Key="p/holdfast-store")
+    assert b"is missing" in cluster.run("store", "set", "cold", "--key-file", tier.key).stderr
+    cluster.ask("store", "set", "cold", "--key-file", tier.key, "--restore-claim")
+    tier.assert_has(files)
+
+    tier.proxy.fault = "full"
+    tier.write({"new": body})
+    until(lambda: "QuotaExceeded" in tier.problems().get("store_errors", ""))
+    tier.proxy.fault = "throttled"
+    with tier.uncached("demo", "-o", "timeout=5s") as point, pytest.raises(OSError, match="Input/output"):
+        (point / "old").read_bytes()
 
 
 def test_an_export_is_imported_only_while_the_store_answers(tier):
@@ -198,6 +224,25 @@ def test_files_are_recalled_and_pinned(tier):
     for top in (tier.mount, ":/demo"):
         assert [cold for cold, _ in tier.usage(f"{top}/pinned", f"{top}/left", f"{top}/recalled/file")] == [0, MIB, MIB]
     tier.assert_has(files)
+
+
+def test_a_refused_or_interrupted_recall_leaves_no_file_on_disks(tier):
+    cluster, file = tier.cluster, tier.mount / "file"
+    tier.write({"file": os.urandom(MIB)})
+    until(lambda: tier.stores_of("file") == {"cold"})
+    cluster.ask("volume", "set", "demo", "--mode", "read-only", "--yes")
+    assert b"read-only" in cluster.run("storage", "recall", file).stderr
+    assert cluster.ask("storage", "show", file)["class"] == "standard"
+    cluster.ask("volume", "set", "demo", "--mode", "read-write", "--yes")
+    tier.proxy.fault = "throttled"
+    command = [BINARY, "storage", "recall", file]
+    with subprocess.Popen(command, env=cluster.environment, stderr=subprocess.PIPE) as recall:
+        assert any(b"SlowDown" in line for line in recall.stderr)
+        recall.terminate()
+    tier.proxy.fault = ""
+    until(lambda: tier.stores_of("file") == {None})
+    assert cluster.ask("storage", "recall", file)["class"] == "standard"
+    until(lambda: tier.stores_of("file") == {"cold"})
 
 
 def test_lifecycle_rules_choose_the_store(server, tmp_path):
@@ -240,7 +285,12 @@ def test_a_store_is_tested_and_claimed_and_gets_no_plaintext(server, tmp_path):
     master = ["--encrypt", "--master-key-command", f"echo {'12' * 32}"]
     with tier_of(server, tmp_path / "a", *master) as tier, Cluster(tmp_path / "b") as other:
         assert b"--allow-plaintext" in other.run(*tier.add).stderr and tier.bucket.names() == []
-        tier.cluster.ask(*tier.add, "--gather", "1s")
+        assert b"invalid store name" in tier.cluster.run("store", "add", "a+b", *tier.add[3:]).stderr
+        tier.proxy.fault = "unsorted"
+        assert b"order of its keys" in tier.cluster.run(*tier.add).stderr and tier.bucket.names() == []
+        tier.proxy.fault = ""
+        assert tier.cluster.run(*tier.add, "--gather", "1s").stderr == b""
+        assert b"store 'cold' uses" in tier.cluster.run("store", "add", "inner", f"{tier.url}/q").stderr
         assert b"belongs to cluster" in other.run(*tier.add, "--allow-plaintext").stderr
         assert b"403" in tier.cluster.run("store", "set", "cold", "--key-file", tmp_path / "wrong").stderr
         [store] = tier.cluster.ask("store", "set", "cold", "--rate", "50M")

@@ -22,3 +22,7 @@ reported missing_objects demo
 mv /srv/objects "/mnt/cold/$(printf %016x "$(query .id volume show demo)")"
 holdfast scrub start
 healthy
+
+find /mnt/cold/0* -type f -exec dd if=/dev/zero of={} bs=100 count=1 conv=notrunc status=none \;
+holdfast fsck demo --verify-data || true
+reported store_errors "is damaged"

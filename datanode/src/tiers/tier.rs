@@ -37,7 +37,8 @@ impl Tier {
 
     fn failed(&self, error: Error) -> Denied {
         self.health.lock().doubt();
-        if !error.is_transient() {
+        // The check finds a missing bucket or claim, and also its return.
+        if !(error.is_transient() || error.has_status(&[404]) || matches!(error, Error::Unusable(_))) {
             self.report(error.to_string());
         }
         self.busy(error)

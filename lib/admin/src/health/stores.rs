@@ -33,7 +33,8 @@ fn of_store(Status { name, store, servers, failing, error, .. }: &Status, volume
 
 fn of_refusal(Status { name, store, refusal, .. }: &Status) -> Option<Problem> {
     let url = &store.as_ref().filter(|_| !refusal.is_empty())?.url;
-    let remedy = "check the bucket's quota and the key's rights, or run 'holdfast fsck --verify-data' for damage";
+    let remedy =
+        "check the bucket's quota and the key's rights, or run 'holdfast fsck VOLUME --verify-data' for damage";
     Some(Degraded.of("store_errors", format!("requests to store '{name}' at {url} fail: {refusal}; {remedy}")))
 }
 

@@ -34,8 +34,8 @@ const CLAIMS: &[Claim] = &claims![
 
 pub(crate) fn claims() -> Vec<Claim> {
     let import = short_or_long(
-        claims![620 => buckets_are_imported, 720 => cold_data_moves_to_a_store_and_back],
-        claims![7200 => buckets_are_imported, 3100 => cold_data_moves_to_a_store_and_back],
+        claims![620 => buckets_are_imported, 420 => cold_data_moves_to_a_store_and_back],
+        claims![7200 => buckets_are_imported, 5100 => cold_data_moves_to_a_store_and_back],
     );
     [CLAIMS, &needing("MinIO", std::path::Path::new(SERVERS).join("minio").exists(), &import)].concat()
 }
@@ -135,7 +135,7 @@ fn cold_data_moves_to_a_store_and_back(_: &mut Room) {
         .env("PATH", format!("{SERVERS}/minio/bin:{}:{SERVERS}/weed/bin", std::env::var("PATH").unwrap()))
         .env("STORE_SERVERS", short_or_long("minio", "minio seaweedfs holdfast"))
         .env("STORE_FILES", short_or_long("0", "1000000"))
-        .limit(seconds(short_or_long(700, 3000)))
+        .limit(seconds(short_or_long(400, 5000)))
         .ok();
     eprintln!("{output}");
 }

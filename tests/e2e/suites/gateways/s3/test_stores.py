@@ -17,6 +17,7 @@ from relay import relay
 from support import BINARY, MIB, Bucket, Cluster, until
 
 FILES = int(os.environ.get("STORE_FILES", "0"))
+long = pytest.mark.skipif(not FILES, reason="only in the long run")
 
 
 @contextlib.contextmanager
@@ -226,6 +227,7 @@ def test_files_are_recalled_and_pinned(tier):
     tier.assert_has(files)
 
 
+@long
 def test_a_refused_or_interrupted_recall_leaves_no_file_on_disks(tier):
     cluster, file = tier.cluster, tier.mount / "file"
     tier.write({"file": os.urandom(MIB)})
@@ -261,6 +263,7 @@ def test_lifecycle_rules_choose_the_store(server, tmp_path):
         assert tier.stores_of("stays") == {None} and demo.get("old") == body
 
 
+@long
 def test_a_sleeping_volume_repacks_its_objects_at_their_age(server, tmp_path):
     with tier_of(server, tmp_path) as tier:
         tier.cluster.ask("volume", "create", "idle")
@@ -326,7 +329,7 @@ def direct(tmp_path_factory):
         yield server
 
 
-@pytest.mark.skipif(not FILES, reason="only in the long run")
+@long
 def test_a_volume_holds_three_times_its_disks(direct, tmp_path):
     size, body = 512 * MIB, os.urandom(64 * MIB)
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "disks", tmp_path], check=True)
@@ -345,7 +348,7 @@ def test_a_volume_holds_three_times_its_disks(direct, tmp_path):
         subprocess.run(["umount", "--lazy", tmp_path], check=True)
 
 
-@pytest.mark.skipif(not FILES, reason="only in the long run")
+@long
 def test_small_files_share_objects(direct, tmp_path):
     with Cluster(tmp_path, "--asyncdirs") as cluster:
         tier, body = Tier(cluster, direct, direct), os.urandom(4088)

@@ -77,6 +77,6 @@ pub fn successor_of<'a>(node: &Node, nodes: &'a [Node]) -> Option<&'a Node> {
 }
 
 /// The nodes that have a [successor](successor_of).
-pub fn superseded(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+pub(crate) fn superseded(cluster: &Cluster) -> impl Iterator<Item = &Node> {
     cluster.nodes.iter().filter(|node| successor_of(node, &cluster.nodes).is_some())
 }

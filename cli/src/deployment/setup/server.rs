@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use holdfast_admin::cluster::{member_volmgrs, nodes_of, superseded};
+use holdfast_admin::cluster::{member_volmgrs, nodes_of};
 use holdfast_admin::hosts::{grow_quorum, wait_for_spares};
 use holdfast_host::config::CONFIG_DEFAULT;
 use holdfast_host::enrollment::{LocalAuthority, TOKEN_VARIABLE, invite};
@@ -146,8 +146,10 @@ async fn complete(layout: &Layout, is_new: bool) -> Result<Outlook> {
         false => None,
     };
     let is_spare = !member_volmgrs(&cluster).any(|node| node.alive && node.address.parse().ok() == layout.volmgr());
-    let reinstalled =
-        superseded(&cluster).find(|node| node.address.parse().ok() == layout.volmgr()).map(|node| node.host.clone());
+    // The former node may still count as online.
+    let mut own =
+        nodes_of(&cluster, Role::Volmgr).filter(|it| !it.removed && it.address.parse().ok() == layout.volmgr());
+    let reinstalled = own.nth(1).map(|node| node.host.clone());
     let disks_count = holdfast_admin::cluster::healthy_disks_count(&cluster);
     Ok(Outlook { awaited, token, reinstalled, is_spare, lacks_volume: cluster.volumes_count == 0, disks_count })
 }

@@ -124,7 +124,7 @@ a_host_without_its_state_founds_no_cluster() {
 # Host 1 is empty.
 a_reinstalled_host_replaces_its_former_nodes() {
     on 2 holdfast security token --roles volmgr,metanode,datanode --json | jq -r .token > invitation
-    "${server[@]}" --token-file invitation | grep 'holdfast host remove 10.0.0.1'
+    "${server[@]}" --token-file invitation | tee /dev/stderr | grep 'holdfast host remove 10.0.0.1'
     until query '[.problems[].text | select(contains("host remove 10.0.0.1"))] | length == 3' status; do sleep 0.5; done
     query '.removed | length == 3' host remove 10.0.0.1
     until holdfast status; do sleep 0.5; done

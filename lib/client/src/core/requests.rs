@@ -403,6 +403,10 @@ impl<A> Requests<A> {
                     // Its rename waits for other mounts, which may be waiting for the rest (R17).
                     if let Body::Mutation(mutation::Op::Batch(batch)) = &mut request.body {
                         batch.rename = None;
+                        // Only a session that defers changes may send a batch without a rename.
+                        if let Some(commit) = batch.commit().filter(|_| batch.changes.is_empty()) {
+                            request.body = Body::Mutation(commit);
+                        }
                     }
                     request.sequence.take()
                 });

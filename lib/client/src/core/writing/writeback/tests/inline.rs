@@ -431,6 +431,20 @@ fn a_rename_that_waits_for_other_mounts_leaves_its_batch_and_gets_its_own_verdic
 }
 
 #[test]
+fn without_deferred_changes_a_rename_that_waits_leaves_a_plain_commit() {
+    let mut bench = Bench::mounted();
+    let (handle, parent) = (held(&mut bench), InodeId::ROOT.0);
+    let inlining = &mut bench.core.writeback.inlining;
+    (inlining.takes_first_syncs, inlining.takes_ordered) = (true, true);
+    bench.written(handle, 0, 100);
+    let rename = Rename { parent, name: "new".into(), new_parent: parent, new_name: "old".into(), ..Rename::default() };
+    bench.begin(Call::Replace(FILE, rename.into()));
+    let send = bench.take("Batch");
+    bench.mutated(&send, mutate_says(Code::Recalling));
+    assert_eq!(commit_of(&bench.take("Commit")).files, batch_of(&send).files);
+}
+
+#[test]
 fn a_rename_whose_batch_is_lost_fails_and_is_not_repeated() {
     let (mut bench, op, send) = replacing();
     bench.mutated(&send, mutate_says(Code::SessionExpired));

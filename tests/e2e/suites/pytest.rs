@@ -7,12 +7,12 @@ use holdfast_tests::paths::repository;
 use holdfast_tests::wait::seconds;
 use std::path::Path;
 
-/// The command for `test_NAME.py` in a suite's folder.
+/// The command for `test_NAME.py` in a suite's folder. It deletes the files of the previous one.
 pub(crate) fn command(folder: &Path, name: &str) -> Run {
     Run::new(repository().join("target/python/bin/python"))
         .env("HOLDFAST_BIN", holdfast_binary())
         .args(["-B", "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp"])
-        .arg(room_directory().join(name))
+        .arg(room_directory().join("pytest"))
         .arg(folder.join(format!("test_{name}.py")))
         .limit(seconds(400))
 }

@@ -250,6 +250,7 @@ async fn sync(desk: &Desk, places: &[Place], owners: &Owners) -> Result<(), Erro
         }
     }
     desk.fs.sync_directory(places[0].0).await?;
+    let may_lack_data = files::may_link_without_data(desk);
     let truth = desk.truth();
     if !truth.is_coherent() {
         return Ok(());
@@ -264,7 +265,10 @@ async fn sync(desk: &Desk, places: &[Place], owners: &Owners) -> Result<(), Erro
         );
         let entry =
             truth.log.table().read_directory(directory, cookie - 1, 1, true).expect("it is there").entries.remove(0);
-        let attr = entry.attr.unwrap_or_default();
+        let mut attr = entry.attr.unwrap_or_default();
+        if may_lack_data && attr.size_bytes == 0 && it.size_bytes > 0 {
+            (attr.size_bytes, attr.mtime_ns) = (it.size_bytes, it.mtime_ns);
+        }
         assert_eq!(
             (
                 [cookie, it.inode.0, it.size_bytes],

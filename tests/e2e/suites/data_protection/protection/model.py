@@ -102,7 +102,6 @@ class Volume:
         top = self.trash.pop(index).top
         for node in top.links():
             if node.is_directory:
-                node.renew()
                 node.mtime_ns = None
         self.link(path, top)
 

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shutil
 import signal
 import sqlite3
 import subprocess
@@ -331,7 +332,7 @@ def direct(tmp_path_factory):
 
 @long
 def test_a_volume_holds_three_times_its_disks(direct, tmp_path):
-    size, body = 512 * MIB, os.urandom(64 * MIB)
+    size, body = 1024 * MIB, os.urandom(64 * MIB)
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "disks", tmp_path], check=True)
     try:
         with Cluster(tmp_path, "--code", "2+1", "--datanodes", "3") as cluster:
@@ -339,7 +340,8 @@ def test_a_volume_holds_three_times_its_disks(direct, tmp_path):
             cluster.ask(*tier.add, "--allow-plaintext")
             names = [str(number) for number in range(3 * size // len(body) + 1)]
             for name in names:
-                until(lambda: os.statvfs(tier.mount).f_bavail * 4096 > len(body) * 1.2)
+                # The metanodes need free space on the same file system.
+                until(lambda: shutil.disk_usage(tmp_path).free > len(body) * 4)
                 tier.write({name: name.encode() + body})
             until(lambda: tier.stores_of(*names[:-1]) == {"cold"})
             with tier.uncached() as point:

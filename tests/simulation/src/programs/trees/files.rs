@@ -43,6 +43,13 @@ async fn empty(desk: &Desk, inode: InodeId) -> Result<(), Error> {
     desk.fs.set_attributes(inode, SetAttributes { size_bytes: Some(0), ..SetAttributes::default() }).await.map(drop)
 }
 
+/// A link neither awaits nor reports data that was refused for lack of space.
+pub(super) fn may_link_without_data(desk: &Desk) -> bool {
+    let causes =
+        [Feature::FullDisks, Feature::OneFullDisk, Feature::SmallDisks, Feature::Quota, Feature::FilledMetanodes];
+    causes.into_iter().any(|it| desk.features().has(it))
+}
+
 fn assert_committed(desk: &Desk, inode: InodeId) {
     let size_bytes = desk.truth().log.table().get_attr(inode).map(|attr| attr.size_bytes);
     assert_eq!(size_bytes, Ok(DATA.len() as u64), "a synced file has another size");
@@ -117,10 +124,7 @@ impl Files {
         links: bool,
     ) -> Result<(), Error> {
         let (inode, uid) = self.draft.take().expect("it was written for this change");
-        // A link does not report data that was lost or refused for lack of space.
-        let may_lack_space =
-            [Feature::FullDisks, Feature::OneFullDisk, Feature::SmallDisks, Feature::Quota, Feature::FilledMetanodes];
-        if !links || !may_lack_space.into_iter().any(|it| desk.features().has(it)) {
+        if !links || !may_link_without_data(desk) {
             desk.truth().trees.live.entry(self.number).and_modify(|tree| _ = tree.published.insert(uid));
         }
         if links {

@@ -304,6 +304,13 @@ impl Collector {
             self.disks = (Some(version), view.table(Table::disks));
             self.visits.retain(|member, _| self.disks.1.contains(member));
         }
+        // What a store owes is bounded by the chunks of all disks that were silent with it.
+        let stores = self.disks.1.iter().filter(|member| is_store(member.1.0));
+        if let Some(owed) =
+            stores.filter_map(|member| view.table(|table| table.owed(member.1))).map(|it| it.chunk).max()
+        {
+            self.note_uploads(ChunkId(owed.0 + 1));
+        }
         for (node, disk) in &self.disks.1 {
             if !view.known(|known| known.is_well(*node, *disk)) {
                 self.compared.remove(disk);

@@ -122,3 +122,23 @@ fn a_long_comparison_ends_although_short_ones_keep_all_other_disks_busy() {
     }
     assert!(matches!(world.rig.standing_of("collection"), (Some(_), false)));
 }
+
+#[test]
+fn a_store_is_compared_for_what_it_owes_although_nothing_was_uploaded_since() {
+    let (mut world, store) = (World::new(Sabotage::None), holdfast_proto::stores::store_id(1));
+    let mut other = group(2);
+    (other.slots[0].disk, other.slots[0].node) = (store, store + 90);
+    world.rig.apply_own(Op::AddGroups(AddGroups { groups: vec![other] }));
+    let route = holdfast_proto::store::Route { store, is_reachable: true, ..Default::default() };
+    world.rig.known.learn(&HeartbeatResponse { routes: vec![route], ..Default::default() }, 0);
+    let object = world.reserve(1);
+    world.run(3 * RIPE_MS);
+    let chunk = world.reserve(1);
+    assert_eq!(world.commit(chunk), 0);
+    world.truncate();
+    world.shards.entry(store).or_default().insert((object, 0, 1));
+    world.rig.apply_own(Op::ForgetChunks(ForgetChunks { chunks: vec![chunk], disks: vec![store], epochs: Vec::new() }));
+    world.run(4 * RIPE_MS);
+    assert_eq!((world.chunks_on(store), world.rig.table.owed(DiskId(store))), (vec![], None));
+    assert!(world.collector.is_idle(&world.rig.view()));
+}

@@ -309,7 +309,7 @@ impl Manager {
         let info = state.volumes().get(&volume).filter(|info| info.incarnation == incarnation)?;
         self.outages.note(report);
         self.settled.note(info, node, report);
-        self.digests.note(info, report);
+        self.digests.note(now.ms(), info, report);
         self.lags.note(now.ms(), info, node, report, |node| self.liveness.is_heard(now.ms(), node));
         if !report.leader {
             self.tables.note_follower((volume, incarnation), node, report);

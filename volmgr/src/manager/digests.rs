@@ -19,8 +19,8 @@ struct Said {
     digests: Arc<[TableDigest]>,
     sits_out: bool,
     broken_at: u64,
-    /// It is damaged or cramped.
-    is_unfit: bool,
+    /// Since when it has been damaged or cramped.
+    unfit_ms: Option<u64>,
 }
 
 /// The last digests of all replicas.
@@ -36,20 +36,21 @@ pub(super) struct Digests {
 
 impl Digests {
     /// Takes a report in, and judges its table anew.
-    pub(super) fn note(&mut self, info: &VolumeInfo, report: &TableReport) {
+    pub(super) fn note(&mut self, now_ms: u64, info: &VolumeInfo, report: &TableReport) {
         let key = (VolumeId(report.volume), info.incarnation);
         let (known, voters) = (self.of.entry(key).or_default(), info.replicas.plan().voters);
         let (replica, digests) = (ReplicaId(report.replica), &report.digests[..report.digests.len().min(DIGESTS_MAX)]);
         let equal = known.iter().find(|its| *its.digests == *digests);
         let digests = equal.map_or_else(|| Arc::from(digests), |its| Arc::clone(&its.digests));
+        let former_ms = known.iter().find(|its| its.replica == replica).and_then(|its| its.unfit_ms);
         known.retain(|its| its.replica != replica && voters.contains(&its.replica));
         if voters.contains(&replica) {
             known.reserve_exact(voters.len() - known.len());
-            let is_unfit = report.is_damaged || report.is_cramped;
-            known.push(Said { replica, digests, sits_out: report.sits_out, broken_at: report.broken_at, is_unfit });
+            let unfit_ms = (report.is_damaged || report.is_cramped).then(|| former_ms.unwrap_or(now_ms));
+            known.push(Said { replica, digests, sits_out: report.sits_out, broken_at: report.broken_at, unfit_ms });
             known.order_by_key(|its| its.replica);
         }
-        match known.iter().any(|its| its.is_unfit) {
+        match known.iter().any(|its| its.unfit_ms.is_some()) {
             true => self.unfit.insert(key),
             false => self.unfit.remove(&key),
         };
@@ -93,13 +94,14 @@ impl Digests {
         self.differing.iter().filter_map(|(key, odd)| Some((*key, (*odd)?)))
     }
 
-    /// Replicas that ask to be replaced, because they are damaged or leave no room for the leader's checkpoint.
-    pub(super) fn unfit(&self) -> impl Iterator<Item = (TableKey, ReplicaId)> {
-        self.unfit.iter().flat_map(|key| self.unfit_of(*key).map(|replica| (*key, replica)))
+    /// Replicas that have asked to be replaced since before this time, because they are damaged or leave no room for the leader's checkpoint.
+    pub(super) fn unfit(&self, before_ms: u64) -> impl Iterator<Item = (TableKey, ReplicaId)> {
+        let all = self.unfit.iter().flat_map(|key| self.of.get(key).into_iter().flatten().map(|its| (*key, its)));
+        all.filter(move |(_, its)| its.unfit_ms.is_some_and(|ms| ms < before_ms)).map(|(key, its)| (key, its.replica))
     }
 
     pub(super) fn unfit_of(&self, key: TableKey) -> impl Iterator<Item = ReplicaId> {
-        self.of.get(&key).into_iter().flatten().filter(|its| its.is_unfit).map(|its| its.replica)
+        self.of.get(&key).into_iter().flatten().filter(|its| its.unfit_ms.is_some()).map(|its| its.replica)
     }
 
     /// The tables that have reported, of the volumes from `first` to `last`.

@@ -12,6 +12,7 @@ use holdfast_proto::control::{
 use super::moving::tables_of;
 use super::reports::TableKey;
 use super::{Denial, Manager, Now, View};
+use crate::liveness::LIVENESS_DEADLINE_MS;
 use crate::placement::{TABLE_REPLICAS, place_table};
 use crate::state::{ClusterState, GroupInfo, Refusal, VolumeInfo};
 
@@ -80,7 +81,10 @@ impl Manager {
                     && self.goes_on_without(now, id, info, replica.node())
             })
         };
-        let ((volume, incarnation), replica) = outvoted.or_else(|| self.digests.unfit().find(is_dispensable))?;
+        // The others must have been heard since it asked: they may have stopped with it.
+        let before_ms = now.ms().saturating_sub(LIVENESS_DEADLINE_MS);
+        let ((volume, incarnation), replica) =
+            outvoted.or_else(|| self.digests.unfit(before_ms).find(is_dispensable))?;
         let reason = match outvoted {
             Some(_) => "a replica diverged from the others and is being replaced; check that host's memory",
             None => "a replica is damaged or has no room to catch up, and is being replaced; check that host's disk",

@@ -127,6 +127,14 @@ fn a_damaged_or_cramped_replica_is_replaced_only_if_its_table_goes_on_without_it
 }
 
 #[test]
+fn a_damaged_replica_is_kept_if_the_others_have_just_stopped() {
+    let mut table = Table::new();
+    table.hear(&[follows(1), leads(1), follows(1)]);
+    table.hear(&[TableReport { is_damaged: true, ..stopped(0) }]);
+    assert_eq!(table.renewals(), [0, 0, 0]);
+}
+
+#[test]
 fn a_metanode_that_waits_for_a_new_log_is_told_from_one_that_is_offline() {
     let mut table = Table::new();
     let waiting_count = |table: &mut Table| {

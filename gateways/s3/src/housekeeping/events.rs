@@ -54,7 +54,7 @@ async fn tend_bucket(gateway: Arc<Gateway>, bucket: Arc<Bucket>) {
 
 /// False after a failure.
 pub(super) async fn deliver_or_report(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> bool {
-    let remedy = "start the receiver, or correct its URL in the gateway's option --webhook";
+    let remedy = "start the receiver, or correct its URL in 'holdfast s3 serve --webhook'";
     let work = Box::pin(deliver(gateway, bucket, pages_max)).map_ok(|()| Outcome::Unchanged);
     gateway.duties.attempt(EVENTS.on_volume(&bucket.name), remedy, work).await
 }

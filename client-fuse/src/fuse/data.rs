@@ -177,7 +177,7 @@ impl Adapter {
         let mode = convert::fallocate_mode(request.mode).ok_or(Errno::EOPNOTSUPP)?;
         let file = handle(request.handle);
         let (_, known) = self.file_system.open_file(file).map_err(errno)?;
-        let kills = self.kills_suid_sgid(call, &known);
+        let kills = self.kills_suid_sgid(call);
         let may_extend = request.mode & libc::FALLOC_FL_KEEP_SIZE == 0;
         let _extending = may_extend.then(|| self.extend(&known, request.offset.saturating_add(request.length_bytes)));
         self.acting(call, false)
@@ -191,7 +191,7 @@ impl Adapter {
         self.note_read(from.0, 0);
         let target = handle(to.0);
         let (_, known) = self.file_system.open_file(target).map_err(errno)?;
-        let kills = self.kills_suid_sgid(call, &known);
+        let kills = self.kills_suid_sgid(call);
         let _extending = self.extend(&known, to.1.saturating_add(length_bytes));
         let file_system = self.acting(call, false);
         let copied = file_system.copy_range((handle(from.0), from.1), (target, to.1), length_bytes, kills);

@@ -42,11 +42,9 @@ impl Adapter {
             && call.ids().map_or_else(|| Caller::of(call).is_some_and(is_root), |(uid, _)| uid == 0)
     }
 
-    /// Whether a change of this file's contents clears suid and sgid.
-    pub(super) fn kills_suid_sgid(&self, call: &Call, file: &Attributes) -> bool {
-        let is_worth_asking = call.ids().is_some() || file.mode & SUID_SGID != 0;
-        let is_root = is_worth_asking && caller::is_root(call);
-        self.file_system.squashes_root() || !is_root || caller::must_clear_suid_sgid(call, file.mode)
+    /// Whether the caller's change of a file's contents clears suid and sgid, which another mount may just have set.
+    pub(super) fn kills_suid_sgid(&self, call: &Call) -> bool {
+        self.file_system.squashes_root() || !caller::is_root(call) || caller::must_clear_suid_sgid(call, SUID_SGID)
     }
 
     /// Whether the caller may change the flags of chattr(1). The kernel checks that from Linux 5.13 on, long before it omitted ids.

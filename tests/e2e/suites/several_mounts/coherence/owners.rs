@@ -1,6 +1,6 @@
 //! A kernel judges who may change a file by the owner that it saw last. The mount and the table have the last word.
 
-use holdfast_tests::posix::{act_as, errno};
+use holdfast_tests::posix::{act_as, errno, fallocate};
 use holdfast_tests::sharing::open;
 use holdfast_tests::{Claim, Room, Run, attribute, claims};
 use std::fs::{self, File, Permissions};
@@ -11,6 +11,7 @@ use std::time::SystemTime;
 pub(crate) const CLAIMS: &[Claim] = &claims![
     60 => a_former_owner_changes_nothing_after_a_chown_on_another_mount,
     60 => sgid_is_only_for_members_of_the_group_that_another_mount_has_set,
+    60 => only_root_keeps_the_suid_that_another_mount_has_set,
     60 => capabilities_stand_in_for_the_owner,
 ];
 
@@ -53,6 +54,18 @@ fn sgid_is_only_for_members_of_the_group_that_another_mount_has_set(room: &mut R
         fchown(&file, Some(FORMER), Some(FORMER)).and_then(|()| chown(one.join("file"), None, Some(group))).unwrap();
         as_former(|| file.set_permissions(Permissions::from_mode(0o2755))).unwrap();
         assert_eq!(fs::metadata(one.join("file")).unwrap().mode() & 0o7777, mode);
+    }
+}
+
+fn only_root_keeps_the_suid_that_another_mount_has_set(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    let file = open(&two.join("file"));
+    for (user, mode) in [(FORMER, 0o777), (0, 0o4777)] {
+        fs::set_permissions(one.join("file"), Permissions::from_mode(0o4777)).unwrap();
+        act_as(user);
+        let allocated = fallocate(&file, 0, 0, 5000);
+        act_as(0);
+        assert_eq!(allocated.and_then(|()| fs::metadata(one.join("file"))).unwrap().mode() & 0o7777, mode);
     }
 }
 

@@ -133,12 +133,6 @@ def test_the_audit_trail_survives_its_sender_and_its_receiver_and_reports_gaps(c
     receiver.status = 200
     send()
     until(lambda: has("/stopped"))
-    for value in ["off", "on"]:
-        cluster.ask("volume", "set", it.name, "--change-feed", value)
-        it.shell(f"touch {value}")
-    until(lambda: has("/on"))
-    summary = [line.get("path") or line["reason"] for line in receiver.lines if line["event"] in ["create", "gap"]]
-    assert list(dict.fromkeys(summary)) == ["/before", "/refused", "/stopped", "unrecorded", "/on"]
 
     file = tmp_path / "trail.jsonl"
     cluster.start("audit-trail", it.name, "--to", file)
@@ -146,6 +140,15 @@ def test_the_audit_trail_survives_its_sender_and_its_receiver_and_reports_gaps(c
     it.shell("rm before", 1001)
     [deletion] = until(lambda: [line for line in lines_of(file) if line["event"] == "delete"])
     assert (deletion["volume"], deletion["path"], deletion["actor"]["uid"]) == (it.name, "/before", 1001)
+    until(lambda: any(line["event"] == "delete" for line in receiver.lines))
+
+    # Last, because a mount learns of a changed setting only within a second.
+    for value in ["off", "on"]:
+        cluster.ask("volume", "set", it.name, "--change-feed", value)
+        it.shell(f"touch {value}")
+    until(lambda: has("/on"))
+    summary = [line.get("path") or line["reason"] for line in receiver.lines if line["event"] in ["create", "gap"]]
+    assert list(dict.fromkeys(summary)) == ["/before", "/refused", "/stopped", "unrecorded", "/on"]
 
 
 def test_a_sender_refuses_mistyped_arguments(cluster, tmp_path):

@@ -46,7 +46,7 @@ pub fn usage_of(volumes: &[Volume], store: u64) -> (u64, u64) {
     volumes.iter().flat_map(of_volume).fold((0, 0), |sum, it| (sum.0 + it.chunks_count, sum.1 + it.stored_bytes))
 }
 
-/// What keeps a volume's data from leaving its stores; it follows "waiting for".
+/// The reason why a volume's data cannot leave its stores, worded to complete "waiting for ...".
 pub fn obstacle(cluster: &Cluster, volume: &Volume) -> Option<String> {
     let is_used = |it: &&Status| it.store.as_ref().is_some_and(|store| layouts_in(volume, store.id).next().is_some());
     let of_store = cluster.stores.iter().filter(is_used).find_map(|it| {

@@ -304,7 +304,7 @@ impl Collector {
             self.disks = (Some(version), view.table(Table::disks));
             self.visits.retain(|member, _| self.disks.1.contains(member));
         }
-        // What a store owes is bounded by the chunks of all disks that were silent with it.
+        // A store's debt may name a chunk of another silent disk, above the last upload. The comparison must reach that chunk.
         let stores = self.disks.1.iter().filter(|member| is_store(member.1.0));
         if let Some(owed) =
             stores.filter_map(|member| view.table(|table| table.owed(member.1))).map(|it| it.chunk).max()

@@ -1,6 +1,7 @@
 //! Files of the operating system. Direct writes use a second descriptor with O_DIRECT (R31), opened when it is needed, where
 //! the file system accepts it.
 
+mod btrfs;
 mod cached;
 
 use std::fs::{File, OpenOptions};
@@ -16,6 +17,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{AccessFlags, Whence, access, lseek};
 
+use self::btrfs::Btrfs;
 use crate::BLOCK_BYTES;
 use crate::descriptors::{Descriptors, Slots};
 use crate::seam::concatenated;
@@ -28,6 +30,8 @@ pub struct RealDirectory {
     descriptors: Arc<Descriptors>,
     /// Open from the start where it can be, so that syncing names needs no descriptor when there is none left.
     handle: OnceLock<File>,
+    /// Known from the first question about space on.
+    btrfs: OnceLock<Option<Btrfs>>,
     monitor: Arc<IoMonitor>,
 }
 
@@ -43,7 +47,7 @@ impl RealDirectory {
     #[must_use]
     pub fn with_descriptors(path: &Path, descriptors: Arc<Descriptors>) -> Self {
         let handle = File::open(path).map(OnceLock::from).unwrap_or_default();
-        Self { path: path.to_owned(), descriptors, handle, monitor: Arc::default() }
+        Self { path: path.to_owned(), descriptors, handle, btrfs: OnceLock::new(), monitor: Arc::default() }
     }
 
     /// The operations in flight on this directory and its open files. Reading or replacing a whole file is not among them,
@@ -70,6 +74,15 @@ impl RealDirectory {
         let Some(opened) = self.handle.get().map(File::metadata).transpose()? else { return Ok(()) };
         let is_in_place = (opened.dev(), opened.ino()) == self.identity()?;
         if is_in_place { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESTALE)) }
+    }
+
+    fn statvfs(&self) -> io::Result<FileSystemSpace> {
+        let stat = nix::sys::statvfs::statvfs(&self.path)?;
+        Ok(FileSystemSpace {
+            total_bytes: stat.blocks().saturating_mul(stat.fragment_size()),
+            available_bytes: stat.blocks_available().saturating_mul(stat.fragment_size()),
+            file_system: std::fs::metadata(&self.path)?.dev(),
+        })
     }
 
     fn file(&self, name: &str, options: &OpenOptions) -> io::Result<Arc<dyn DiskFile>> {
@@ -150,12 +163,11 @@ impl Directory for RealDirectory {
 
     fn space(&self) -> io::Result<FileSystemSpace> {
         let _pending = self.monitor.begin();
-        let stat = nix::sys::statvfs::statvfs(&self.path)?;
-        Ok(FileSystemSpace {
-            total_bytes: stat.blocks().saturating_mul(stat.fragment_size()),
-            available_bytes: stat.blocks_available().saturating_mul(stat.fragment_size()),
-            file_system: std::fs::metadata(&self.path)?.dev(),
-        })
+        let Some(handle) = self.handle.get() else { return self.statvfs() };
+        match self.btrfs.get_or_init(|| Btrfs::of(handle)) {
+            Some(btrfs) => btrfs.space(handle, || self.statvfs()),
+            None => self.statvfs(),
+        }
     }
 
     fn identity(&self) -> io::Result<(u64, u64)> {

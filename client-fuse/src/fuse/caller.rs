@@ -40,8 +40,15 @@ pub(super) fn is_root(call: &Call) -> bool {
 ///
 /// The kernel's flag is not enough: an overlay makes the change with the capabilities of whoever mounted it.
 pub(super) fn must_clear_suid_sgid(call: &Call, mode: u32) -> bool {
-    mode & SUID_SGID != 0
-        && Caller::of_thread(call).is_some_and(|it| it.is_contained() || !it.is_capable(Capability::Fsetid))
+    mode & SUID_SGID != 0 && Caller::of_thread(call).is_some_and(|it| !it.may_keep_suid_sgid())
+}
+
+/// Whether the caller is root, and its thread may keep suid and sgid or cannot be seen.
+pub(super) fn is_root_that_keeps_suid_sgid(call: &Call) -> bool {
+    match call.ids() {
+        Some((uid, _)) => uid == 0 && !must_clear_suid_sgid(call, SUID_SGID),
+        None => Caller::of_thread(call).is_some_and(|it| it.uid == 0 && it.may_keep_suid_sgid()),
+    }
 }
 
 /// Whether the request may have come through an ID-mapped mount, so that the thread's ids may not be those on the volume.
@@ -94,6 +101,10 @@ impl Caller {
     /// Whether it has a capability in its own user namespace.
     pub(super) fn is_capable(&self, capability: Capability) -> bool {
         self.capabilities >> capability as u32 & 1 == 1
+    }
+
+    fn may_keep_suid_sgid(&self) -> bool {
+        !self.is_contained() && self.is_capable(Capability::Fsetid)
     }
 
     /// A capability counts only for owners that its namespace knows: anybody can make a namespace and have all there.

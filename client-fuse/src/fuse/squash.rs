@@ -6,7 +6,6 @@ use super::Adapter;
 use super::caller::{self, Caller};
 use super::convert::{OPEN_TO_EXECUTE, errno};
 use holdfast_client::{Attributes, SetAttributes, SetTime};
-use holdfast_common::mode::SUID_SGID;
 use holdfast_common::{AclKind, InodeId, Owner};
 use holdfast_fuse::{Call, Errno, Result};
 
@@ -44,7 +43,7 @@ impl Adapter {
 
     /// Whether the caller's change of a file's contents clears suid and sgid, which another mount may just have set.
     pub(super) fn kills_suid_sgid(&self, call: &Call) -> bool {
-        self.file_system.squashes_root() || !caller::is_root(call) || caller::must_clear_suid_sgid(call, SUID_SGID)
+        self.file_system.squashes_root() || !caller::is_root_that_keeps_suid_sgid(call)
     }
 
     /// Whether the caller may change the flags of chattr(1). The kernel checks that from Linux 5.13 on, long before it omitted ids.

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
-use holdfast_proto::volume::{Query, Removal, RemovedName, TreePosition};
+use holdfast_proto::volume::{Query, Removal, RemovedName};
 use holdfast_volume::trees::{Entry, Listing, Pending, Tree};
 
 use super::{Channel, TICKET_XATTR, set_xattr};
@@ -77,13 +77,8 @@ impl Tree for Batched {
         Box::pin(std::future::ready(Ok(0)))
     }
 
-    fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>> {
-        let request = Request::Query(Query {
-            subject: Some(subject),
-            positions,
-            first_new_inode: self.first_new_inode,
-            ..Query::default()
-        });
+    fn list(&self, query: Query) -> Pending<'_, Vec<Listing>> {
+        let request = Request::Query(Query { first_new_inode: self.first_new_inode, ..query });
         // The mount of a snapshot shows inode numbers without their tag.
         let hidden_bits = self.channel.inode.0 ^ self.plain.top().identity.1;
         Box::pin(self.channel.blocking(move |it| {

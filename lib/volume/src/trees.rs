@@ -15,8 +15,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{RemovedName, Report, TreeEntry, TreeListing, TreePosition, Usage};
+use holdfast_proto::volume::{Query, RemovedName, Report, TreeEntry, TreeListing, TreePosition, Usage};
 use nix::errno::Errno;
 
 use crate::as_path;
@@ -35,8 +34,8 @@ pub trait Tree {
     fn top(&self) -> Entry;
     /// The bytes of the top itself that are in object stores. It fails if the listings would lack such figures.
     fn top_store_bytes(&self) -> Pending<'_, u64>;
-    /// Lists the first positions, and at least one if there is any.
-    fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>>;
+    /// Lists the query's first positions, and at least one if there is any.
+    fn list(&self, query: Query) -> Pending<'_, Vec<Listing>>;
     /// Handles the first names, and at least one. Returns an errno for each of those, or 0.
     fn remove(&self, names: Vec<RemovedName>) -> Pending<'_, Vec<i32>>;
     /// Removes the top, unless its name leads elsewhere by now.
@@ -128,8 +127,8 @@ impl<T: Default> Nodes<T> {
 }
 
 /// Makes one request. Returns the listings with their directories, and leaves the rest in `unread`.
-async fn list(tree: &dyn Tree, subject: Subject, unread: &mut Vec<Unread>) -> io::Result<Vec<(usize, Listing)>> {
-    let listings = tree.list(subject, unread.iter().map(|it| it.1.clone()).collect()).await?;
+async fn list(tree: &dyn Tree, query: Query, unread: &mut Vec<Unread>) -> io::Result<Vec<(usize, Listing)>> {
+    let listings = tree.list(Query { positions: unread.iter().map(|it| it.1.clone()).collect(), ..query }).await?;
     if listings.is_empty() {
         return Err(Errno::EPROTO.into());
     }

@@ -182,6 +182,7 @@ pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
                 requester: requester.clone(),
                 positions: positions.clone(),
                 first_new_inode: 0,
+                counts_stores: true,
             })
             .ok()?
             .next

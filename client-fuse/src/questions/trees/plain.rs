@@ -93,7 +93,8 @@ impl Plain {
         let channel = Self::open(&self.path.with_file_name("."), self.purpose).map_err(io::Error::other)?.channel()?;
         let (directory, name) = (channel.inode.0, Bytes::copy_from_slice(name.as_encoded_bytes()));
         let positions = vec![TreePosition { directory, name: name.clone(), ..TreePosition::default() }];
-        let query = Query { subject: Some(Subject::TreeNames(true)), positions, ..Query::default() };
+        let query =
+            Query { subject: Some(Subject::TreeNames(true)), positions, counts_stores: true, ..Query::default() };
         let mut entries = channel.ask(Request::Query(query))?.listings.into_iter().flat_map(|it| it.entries);
         Ok(entries.find(|it| it.name == name).and_then(|it| it.usage).map_or(0, |it| it.store_bytes))
     }
@@ -161,8 +162,8 @@ impl Tree for Plain {
         Box::pin(ready(self.store_bytes()))
     }
 
-    fn list(&self, _: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>> {
-        let first = positions.first().map(|position| {
+    fn list(&self, query: Query) -> Pending<'_, Vec<Listing>> {
+        let first = query.positions.first().map(|position| {
             let mut entries = Vec::new();
             let error = self.read(position.directory, &mut entries).err().filter(|it| !is_gone(it));
             Listing { entries, error, ..Listing::default() }

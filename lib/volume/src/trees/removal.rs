@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{Removal, RemovedName, TreeEntry};
+use holdfast_proto::volume::{Query, Removal, RemovedName, TreeEntry};
 use nix::libc::{ENOENT, EPROTO, ESTALE};
 use tokio::sync::Semaphore;
 
@@ -104,7 +104,8 @@ impl Remover<'_> {
         let _permit = self.requests.acquire().await;
         match task {
             Task::Empty(mut unread) => {
-                let listings = list(self.tree, Subject::TreeNames(true), &mut unread).await?;
+                let query = Query { subject: Some(Subject::TreeNames(true)), ..Query::default() };
+                let listings = list(self.tree, query, &mut unread).await?;
                 let (directories, files) = self.nodes.borrow_mut().sort_out(listings);
                 self.remove_all(&files).await?;
                 let children = self.nodes.borrow().unread(directories.clone()).into_iter().map(Task::Empty).collect();

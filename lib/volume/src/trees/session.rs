@@ -6,8 +6,7 @@ use bytes::Bytes;
 use holdfast_client::{Attributes, Error, FileSystem, NodeKind};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, Resolve};
-use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{Query, Removal, RemovedName, Remover, Requester, TreeEntry, TreePosition, Usage};
+use holdfast_proto::volume::{Query, Removal, RemovedName, Remover, Requester, TreeEntry, Usage};
 use nix::errno::Errno;
 
 use super::{Entry, Listing, Pending, Tree};
@@ -63,14 +62,8 @@ impl Tree for SessionTree {
         })
     }
 
-    fn list(&self, subject: Subject, positions: Vec<TreePosition>) -> Pending<'_, Vec<Listing>> {
-        let query = Query {
-            subject: Some(subject),
-            first_new_inode: self.first_new_inode,
-            positions,
-            requester: root_below(self.top.inode),
-            ..Query::default()
-        };
+    fn list(&self, query: Query) -> Pending<'_, Vec<Listing>> {
+        let query = Query { first_new_inode: self.first_new_inode, requester: root_below(self.top.inode), ..query };
         Box::pin(async move { Ok(Listing::all_of(self.fs.report(query).await.map_err(failure)?, self.device)) })
     }
 

@@ -6,8 +6,8 @@ use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
-use holdfast_proto::volume::Usage;
 use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{Query, Usage};
 use tokio::sync::Semaphore;
 
 use super::{Nodes, Observer, Pending, REQUESTS_MAX, Tree, Unread, list};
@@ -61,7 +61,8 @@ impl Counter {
                 top.listed.usage.get_or_insert_default().store_bytes = tree.top_store_bytes().await?;
             }
             let (nodes, requests) = (RefCell::new(Nodes::new(top)), Semaphore::new(REQUESTS_MAX));
-            let reader = Reader { tree, path, observer, lists_files, nodes, requests };
+            let counts_stores = self.detail.counts_stores;
+            let reader = Reader { tree, path, observer, lists_files, counts_stores, nodes, requests };
             let first = reader.nodes.borrow().unread(0..1);
             walk(first, |unread| reader.read(unread)).await?;
             Ok(self.sum(reader.nodes.into_inner(), path, line))
@@ -106,6 +107,7 @@ struct Reader<'a> {
     path: &'a Path,
     observer: &'a dyn Observer,
     lists_files: bool,
+    counts_stores: bool,
     nodes: RefCell<Nodes<Contents>>,
     requests: Semaphore,
 }
@@ -114,7 +116,8 @@ impl Reader<'_> {
     async fn read(&self, mut unread: Vec<Unread>) -> io::Result<Rest<Vec<Unread>>> {
         let _permit = self.requests.acquire().await;
         let subject = if self.lists_files { Subject::TreeNames(true) } else { Subject::TreeUsage(true) };
-        let listings = list(self.tree, subject, &mut unread).await?;
+        let query = Query { subject: Some(subject), counts_stores: self.counts_stores, ..Query::default() };
+        let listings = list(self.tree, query, &mut unread).await?;
         let mut nodes = self.nodes.borrow_mut();
         let first_new = nodes.0.len();
         for (directory, listing) in listings {

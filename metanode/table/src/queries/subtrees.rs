@@ -66,6 +66,7 @@ struct Page<'a> {
     view: View<'a>,
     scope: Scope<'a>,
     sums_files: bool,
+    counts_stores: bool,
     bytes: usize,
 }
 
@@ -142,7 +143,7 @@ impl Page<'_> {
         self.scope.read.push(InodeId(attr.inode));
         let is_directory = attr.kind() == Kind::Directory;
         let has_other_names = !is_directory && attr.nlink > 1;
-        let store_bytes = self.table.in_store(attr).map_or(0, |it| it.bytes);
+        let store_bytes = self.counts_stores.then(|| self.table.in_store(attr)).flatten().map_or(0, |it| it.bytes);
         let usage = Usage { store_bytes, ..Usage::of(is_directory, attr.mapped_bytes, attr.size_bytes) };
         if self.sums_files && !is_directory && !has_other_names {
             return listing.unlisted.get_or_insert_default().include(usage);
@@ -169,7 +170,8 @@ impl Table {
             return Err(Code::Stale);
         }
         let sums_files = matches!(query.subject, Some(Subject::TreeUsage(_)));
-        let mut page = Page { table: self, view: self.view(), scope: Scope::new(by, top), sums_files, bytes: 0 };
+        let (scope, counts_stores) = (Scope::new(by, top), query.counts_stores);
+        let mut page = Page { table: self, view: self.view(), scope, sums_files, counts_stores, bytes: 0 };
         let mut report = Report { next_inode: self.next_inode().0, ..Report::default() };
         for position in &query.positions {
             let directory = self.shown(session, InodeId(position.directory));

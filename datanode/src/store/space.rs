@@ -31,7 +31,7 @@ const AMPLE_BYTES: u64 = 1 << 30;
 /// Thresholds of free space, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Thresholds {
-    /// Below: no client writes.
+    /// Below: no client writes, except reserved ones.
     pub(crate) soft_bytes: u64,
     /// Below: no repacking of chunks. What is left is for repair.
     pub(crate) repacking_bytes: u64,
@@ -60,9 +60,14 @@ struct Room {
 
 impl Room {
     /// Bytes for a session that holds `own_bytes` of what is reserved.
+    ///
+    /// New segments and the file system's own metadata take space that may be reserved. The client has accepted writes for it, so a
+    /// reservation may use half of the space for repacking.
     fn for_session(&self, own_bytes: u64) -> u64 {
-        let others = self.reserved_bytes.saturating_sub(own_bytes);
-        self.free_bytes.saturating_sub(Thresholds::of(self.total_bytes).soft_bytes).saturating_sub(others)
+        let Thresholds { soft_bytes, repacking_bytes, .. } = Thresholds::of(self.total_bytes);
+        let free_bytes = self.free_bytes.saturating_sub(self.reserved_bytes.saturating_sub(own_bytes));
+        let honored_bytes = free_bytes.saturating_sub(soft_bytes.midpoint(repacking_bytes)).min(own_bytes);
+        free_bytes.saturating_sub(soft_bytes).max(honored_bytes)
     }
 
     /// Bytes above a threshold that nobody has reserved.
@@ -303,6 +308,20 @@ mod tests {
         assert_eq!(seen.for_session(0), 0);
         book.draw(session(1), 30 << 20);
         assert_eq!(book.fill(&mut seen, session(1), now), 10 << 20);
+    }
+
+    #[test]
+    fn r29_a_reservation_outlasts_a_small_loss_of_free_space_but_does_not_grow() {
+        let book = Shelves::default().join(1);
+        let with_free = |mebibytes: u64| {
+            Budget::new(&FileSystemSpace { total_bytes: 100 << 30, available_bytes: mebibytes << 20, ..SPACE }, 0, None)
+        };
+        let renew = |number, free| book.reserve(with_free(free), session(number), 1 << 30, LEASE, NOW) >> 20;
+        assert_eq!(renew(1, 4196), 100);
+        assert_eq!([renew(1, 4000), renew(2, 4000)], [100, 0]);
+        assert_eq!(with_free(4000).for_session(100 << 20), 100 << 20);
+        assert_eq!([renew(1, 3600), renew(1, 4000), renew(1, 3584)], [16, 16, 0]);
+        assert_eq!(with_free(3584).for_repacking(), 512 << 20);
     }
 
     /// Between the soft and the hard threshold, and never of what was promised to clients.

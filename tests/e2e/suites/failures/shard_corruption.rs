@@ -222,6 +222,8 @@ fn damage_in_more_shards_than_the_parity_costs_only_the_pages_that_are_bad_in_al
         cluster.admin(&["fsck", "demo", "--verify-data"]).status.is_some_and(|status| status.success())
     });
 
+    // The scrub may still be running, and must not have one shard rebuilt before the others are damaged.
+    cluster.admin_ok(&["pause-healing"]);
     assert_eq!(flip(|index| [20, 276, 532].contains(&index)), 3);
     let cold = cluster.mount_again("demo");
     let file = File::open(cold.point().join("pages")).unwrap();

@@ -4,6 +4,10 @@ use crate::{Run, variables};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+/// The two copies of the metadata of a small Btrfs, which come on top of its size. With one copy, mkfs leaves so little space for
+/// metadata that the kernel reports no free space once all of the device is allocated.
+const BTRFS_METADATA_BYTES: u64 = 80 << 20;
+
 /// Mounted until it is dropped.
 #[derive(Debug)]
 pub struct LoopDisk {
@@ -55,11 +59,10 @@ impl LoopDisk {
         fs::create_dir_all(point).expect("the mount point can be made");
         // Not on the file system under test.
         let image = tempfile::NamedTempFile::new_in(crate::cluster::base_directory()).expect("an image can be made");
-        File::set_len(image.as_file(), bytes).expect("an image can be extended");
+        let extra_bytes = if name == "btrfs" && bytes < 1 << 30 { BTRFS_METADATA_BYTES } else { 0 };
+        File::set_len(image.as_file(), bytes + extra_bytes).expect("an image can be extended");
         let options: &[&str] = match name {
             "ext4" => &["-m", "0", "-E", "lazy_itable_init=1,nodiscard"],
-            // Two copies of the metadata would take a quarter of a small disk.
-            "btrfs" if bytes < 1 << 30 => &["--metadata", "single"],
             _ => &[],
         };
         Run::new(format!("mkfs.{name}")).arg("-q").args(options).arg(image.path()).ok();

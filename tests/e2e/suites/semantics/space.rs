@@ -178,6 +178,10 @@ fn check_all(d: &Path, files: &[(u64, u64)]) {
     }
 }
 
+fn is_on_btrfs() -> bool {
+    loop_disk::chosen_type().is_some_and(|name| name == "btrfs")
+}
+
 fn fill_and_recover(cluster: &mut Cluster) {
     let d = cluster.mount();
     let files = fill_disks(&d);
@@ -193,7 +197,7 @@ fn fill_and_recover(cluster: &mut Cluster) {
     // The first write waits for the removed shards. On a shared disk the metanodes may need that space for the name.
     wait_for_room("a file can be created", || File::create(d.join("first")).map(drop));
     // Btrfs reports punched blocks as free only after its next transaction.
-    if loop_disk::chosen_type().is_some_and(|name| name == "btrfs") {
+    if is_on_btrfs() {
         wait::for_state("the space is reported", seconds(90), || space(&d).unwrap().0 >= 64 * MEBIBYTE);
     }
     assert_eq!(fill(&d.join("first"), 9998, 8), (8, None));
@@ -363,7 +367,9 @@ fn full_disks_of_small_files_have_most_of_the_space_back_a_minute_after_every_se
     (0..count).step_by(2).for_each(|file| fs::remove_file(d.join(file.to_string())).unwrap());
     let removed_bytes = count / 2 * BLOCKS * 4096;
     assert!(removed_bytes > 300 * MEBIBYTE, "only {count} files were written");
-    wait::for_state("two thirds of the space are back", seconds(60), || {
+    // Btrfs frees an extent only when all of it is punched, and after a commit, so repacking takes more steps.
+    let limit = seconds(if is_on_btrfs() { 120 } else { 60 });
+    wait::for_state("two thirds of the space are back", limit, || {
         space(&d).unwrap().0 >= before + removed_bytes / 3 * 2
     });
     for file in (1..count).step_by(2) {

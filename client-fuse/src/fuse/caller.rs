@@ -43,7 +43,7 @@ pub(super) fn must_clear_suid_sgid(call: &Call, mode: u32) -> bool {
     mode & SUID_SGID != 0 && Caller::of_thread(call).is_some_and(|it| !it.may_keep_suid_sgid())
 }
 
-/// Whether the caller is root, and its thread may keep suid and sgid or cannot be seen.
+/// Whether the caller is root and may keep suid and sgid. If its thread cannot be seen, only a request with the uid 0 may.
 pub(super) fn is_root_that_keeps_suid_sgid(call: &Call) -> bool {
     match call.ids() {
         Some((uid, _)) => uid == 0 && !must_clear_suid_sgid(call, SUID_SGID),

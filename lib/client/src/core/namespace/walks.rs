@@ -54,6 +54,8 @@ struct Visit {
 pub(super) struct Walks {
     /// The most recent last.
     visits: VecDeque<Visit>,
+    /// The top of the latest walk.
+    last_top: InodeId,
     /// Prefetched directories, each with the count of its unused names, itself included.
     prefetched: OrderedMap<InodeId, usize>,
     /// Their order, oldest first.
@@ -71,6 +73,7 @@ impl Walks {
         // Listing the top again is no step of its walk.
         let top = path.iter().rposition(is_top).filter(|top| *top > 0 || step == Step::Removal);
         let top = top.or_else(|| self.begin(step, path, now))?;
+        self.last_top = path[top];
         self.visit(path[top], now).is_top = true;
         Some(top)
     }
@@ -130,6 +133,10 @@ impl Cache {
         *unused_count -= used_count;
         walks.credit = PREFETCHED_NAMES_MAX.min(walks.credit + CREDIT_FACTOR * used_count);
         walks.visits.iter_mut().filter(|it| it.is_top && now < it.ends).for_each(|top| top.ends = now + GAP_MAX);
+        // A listing resumes a walk after a pause. It could not begin anew, because cached listings are no steps.
+        if count > 1 {
+            walks.visit(walks.last_top, now).is_top = true;
+        }
     }
 
     /// A directory and its cached ancestors.
@@ -276,6 +283,20 @@ mod tests {
         let core = &mut bench.core;
         assert_eq!([2, 23, 22, 220].map(|it| core.cache.rights(InodeId(it)).is_empty()), [false, false, true, true]);
         assert_eq!([2, 21].map(|directory| list(core, directory)), [None, None]);
+    }
+
+    #[test]
+    fn listing_a_prefetched_directory_resumes_a_walk_after_a_pause_and_a_lookup_does_not() {
+        let (mut bench, _) = attached(Sabotage::None);
+        let core = &mut bench.core;
+        lease(&mut core.cache, 2, 4, false);
+        assert_eq!([2, 21].map(|directory| list(core, directory).is_some()), [false, true]);
+        lease(&mut core.cache, 22, 3, true);
+        core.now = core.now + GAP_MAX;
+        for (count, resumes) in [(1, false), (usize::MAX, true)] {
+            core.cache.note_names_used(InodeId(22), count, core.now);
+            assert_eq!(core.prefetch_for(InodeId(22), Step::Removal).is_some(), resumes);
+        }
     }
 
     /// The top that each step finds. Directory 123 is in 12, which is in 1.

@@ -290,7 +290,8 @@ fn the_type_fuse_mounts_like_the_others(room: &mut Room) {
 fn a_background_mount_logs_to_syslog_or_else_to_a_file(room: &mut Room) {
     let mut hosts = machine(room);
     let host = hosts.host(1);
-    host.ok("mount -t tmpfs tmpfs /var/log; mkdir /run/dev; cp -a /dev/{null,fuse,urandom} /run/dev; mount --bind /run/dev /dev");
+    // A static binary cannot look up getrandom(2) with dlsym(3), so it polls /dev/random before it reads /dev/urandom.
+    host.ok("mount -t tmpfs tmpfs /var/log; mkdir /run/dev; cp -a /dev/{null,fuse,random,urandom} /run/dev; mount --bind /run/dev /dev");
     host.ok(UP);
     // The process reports the abort as its last act.
     let abort = || {

@@ -151,7 +151,7 @@ impl Store {
             own = u64::MAX;
         }
         let room = |budget: &Budget, own| match put.purpose {
-            Purpose::Write => budget.for_session(own),
+            Purpose::Write => budget.for_put(own),
             Purpose::Repack => budget.for_repacking(),
             Purpose::Rebuild => budget.for_repair(),
         };

@@ -60,14 +60,17 @@ struct Room {
 
 impl Room {
     /// Bytes for a session that holds `own_bytes` of what is reserved.
-    ///
-    /// New segments and the file system's own metadata take space that may be reserved. The client has accepted writes for it, so a
-    /// reservation may use half of the space for repacking.
     fn for_session(&self, own_bytes: u64) -> u64 {
-        let Thresholds { soft_bytes, repacking_bytes, .. } = Thresholds::of(self.total_bytes);
-        let free_bytes = self.free_bytes.saturating_sub(self.reserved_bytes.saturating_sub(own_bytes));
-        let honored_bytes = free_bytes.saturating_sub(soft_bytes.midpoint(repacking_bytes)).min(own_bytes);
-        free_bytes.saturating_sub(soft_bytes).max(honored_bytes)
+        let others_bytes = self.reserved_bytes.saturating_sub(own_bytes);
+        let open_bytes = Self { reserved_bytes: others_bytes, ..*self }.above(|it| it.soft_bytes);
+        open_bytes.max(self.for_holder(own_bytes).min(own_bytes))
+    }
+
+    /// New segments and the file system's own metadata take space that may be reserved. The client has accepted writes for it, so the
+    /// holder of a reservation may use half of the space for repacking.
+    fn for_holder(&self, own_bytes: u64) -> u64 {
+        let others_bytes = self.reserved_bytes.saturating_sub(own_bytes);
+        Self { reserved_bytes: others_bytes, ..*self }.above(|it| it.soft_bytes.midpoint(it.repacking_bytes))
     }
 
     /// Bytes above a threshold that nobody has reserved.
@@ -101,11 +104,19 @@ impl Budget {
         self.limit.map_or(u64::MAX, |limit| limit.total_bytes).min(self.file_system.total_bytes)
     }
 
-    /// Bytes a session may write that has `own_bytes` reserved here.
+    /// Bytes a session may reserve that has `own_bytes` reserved here.
     #[must_use]
     pub(crate) fn for_session(&self, own_bytes: u64) -> u64 {
         let limited = self.limit.map_or(u64::MAX, |limit| limit.for_session(own_bytes));
         self.file_system.for_session(own_bytes).min(limited)
+    }
+
+    /// The longest shard that such a session may write. It may exceed what is left of a reservation: clients reserve for the widest
+    /// stripe, but write a narrower one, with longer shards, if the chunk is small or they avoid a disk.
+    #[must_use]
+    pub(crate) fn for_put(&self, own_bytes: u64) -> u64 {
+        let bytes = |room: Room| if own_bytes == 0 { room.for_session(0) } else { room.for_holder(own_bytes) };
+        bytes(self.file_system).min(self.limit.map_or(u64::MAX, bytes))
     }
 
     /// Bytes that repair may write.

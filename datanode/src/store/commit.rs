@@ -248,7 +248,9 @@ impl Store {
         let fits = self.cursor(kind).is_some_and(|c| {
             c.append + used as u64 + bytes <= c.segment.header.size_bytes && used + to_usize(bytes) <= LANE_BYTES
         });
-        if !fits {
+        // A deleted shard must give its space back while its neighbors live.
+        let is_alone = kind == SegmentKind::Bulk && self.shared.directory.frees_whole_writes();
+        if !fits || is_alone {
             self.flush(batch, kind)?;
             let room = self.cursor(kind).is_some_and(|c| c.append + bytes <= c.segment.header.size_bytes);
             if !room {

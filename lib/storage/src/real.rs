@@ -30,7 +30,7 @@ pub struct RealDirectory {
     descriptors: Arc<Descriptors>,
     /// Open from the start where it can be, so that syncing names needs no descriptor when there is none left.
     handle: OnceLock<File>,
-    /// Known from the first question about space on.
+    /// Looked up at its first use.
     btrfs: OnceLock<Option<Btrfs>>,
     monitor: Arc<IoMonitor>,
 }
@@ -74,6 +74,11 @@ impl RealDirectory {
         let Some(opened) = self.handle.get().map(File::metadata).transpose()? else { return Ok(()) };
         let is_in_place = (opened.dev(), opened.ino()) == self.identity()?;
         if is_in_place { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESTALE)) }
+    }
+
+    fn btrfs(&self) -> Option<(&Btrfs, &File)> {
+        let handle = self.handle.get()?;
+        Some((self.btrfs.get_or_init(|| Btrfs::of(handle)).as_ref()?, handle))
     }
 
     fn statvfs(&self) -> io::Result<FileSystemSpace> {
@@ -163,11 +168,14 @@ impl Directory for RealDirectory {
 
     fn space(&self) -> io::Result<FileSystemSpace> {
         let _pending = self.monitor.begin();
-        let Some(handle) = self.handle.get() else { return self.statvfs() };
-        match self.btrfs.get_or_init(|| Btrfs::of(handle)) {
-            Some(btrfs) => btrfs.space(handle, || self.statvfs()),
+        match self.btrfs() {
+            Some((btrfs, handle)) => btrfs.space(handle, || self.statvfs()),
             None => self.statvfs(),
         }
+    }
+
+    fn frees_whole_writes(&self) -> bool {
+        self.btrfs().is_some()
     }
 
     fn identity(&self) -> io::Result<(u64, u64)> {

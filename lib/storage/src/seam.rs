@@ -81,6 +81,11 @@ pub trait Directory: Send + Sync + 'static {
     /// Path of a name, for code that carries the file elsewhere.
     fn path(&self, name: &str) -> PathBuf;
 
+    /// Whether a punch frees no space until all bytes of the same write are punched, as on Btrfs.
+    fn frees_whole_writes(&self) -> bool {
+        false
+    }
+
     /// Makes a file, or empties the one that is there.
     ///
     /// # Errors

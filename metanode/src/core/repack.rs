@@ -345,6 +345,8 @@ impl Repacker {
                 matches!(purpose, Purpose::Spill | Purpose::Protect) || pass.as_ref().is_some_and(|pass| pass.urgent);
             if let Some(pass) = pass.filter(|_| !batch.is_worth(&placement.geometry(batch.expected_bytes()))) {
                 pass.stuck_bytes += batch.stored_bytes.saturating_sub(batch.needed_bytes);
+                // The stripe is narrow because it avoids the fullest disks.
+                pass.is_out_of_space |= is_full(&batch);
                 continue;
             }
             let Some((record, question)) = request(chunk, &batch, &placement, urgent, view, secret) else { break };

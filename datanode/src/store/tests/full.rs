@@ -48,6 +48,22 @@ fn a_batch_whose_sync_or_punch_finds_no_room_is_refused_and_erased() {
 }
 
 #[test]
+fn bulk_shards_share_no_write_where_only_whole_writes_are_freed() {
+    let [plain, copy_on_write] = [false, true].map(|is_copy_on_write| {
+        let (disk, mut store) = fresh();
+        put_one(&mut store, 1, BULK);
+        if is_copy_on_write {
+            disk.make_copy_on_write();
+        }
+        let before = disk.operations();
+        let puts = [2, 3, 4].map(|chunk| Request::Put(put(chunk, 1, BULK)));
+        assert_eq!(store.commit(&puts), [Ok(Done::default()); 3]);
+        disk.operations() - before
+    });
+    assert_eq!(copy_on_write, plain + 2);
+}
+
+#[test]
 fn a_copy_on_write_disk_that_others_fill_again_and_again_never_fails_and_loses_nothing() {
     let (mut refused_count, mut stored_count) = (0, 0);
     for seed in 0..short_or_long(4, 12) {

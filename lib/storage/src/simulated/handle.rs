@@ -158,6 +158,10 @@ impl Directory for SimulatedDisk {
         Ok(FileSystemSpace { total_bytes: machine.capacity_bytes, available_bytes, file_system: FILE_SYSTEM })
     }
 
+    fn frees_whole_writes(&self) -> bool {
+        self.machine.lock().is_copy_on_write
+    }
+
     fn identity(&self) -> io::Result<(u64, u64)> {
         let mut machine = lock_alive(&self.machine, self.life)?;
         let names = self.path.iter().map(|name| name.to_string_lossy());

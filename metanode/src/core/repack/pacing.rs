@@ -76,7 +76,8 @@ impl Pacing {
         let ends = has_more_waste || has_space;
         self.lowest = (!ends).then_some((lowest_waste.min(waste_bytes), lowest_left.min(left_bytes)));
         if ends {
-            self.next_survey_ms = now_ms;
+            // Attempts during a long removal must not lengthen the pause that follows it.
+            (self.next_survey_ms, self.no_space_pauses) = (now_ms, None);
         }
         ends
     }

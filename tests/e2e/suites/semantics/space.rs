@@ -367,7 +367,7 @@ fn full_disks_of_small_files_have_most_of_the_space_back_a_minute_after_every_se
     (0..count).step_by(2).for_each(|file| fs::remove_file(d.join(file.to_string())).unwrap());
     let removed_bytes = count / 2 * BLOCKS * 4096;
     assert!(removed_bytes > 300 * MEBIBYTE, "only {count} files were written");
-    // Btrfs frees an extent only when all of it is punched, and after a commit, so repacking takes more steps.
+    // Btrfs frees space only at a commit, which can take 30 s once the disks are no longer nearly full.
     let limit = seconds(if is_on_btrfs() { 120 } else { 60 });
     wait::for_state("two thirds of the space are back", limit, || {
         space(&d).unwrap().0 >= before + removed_bytes / 3 * 2

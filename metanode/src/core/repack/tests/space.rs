@@ -117,6 +117,35 @@ fn a_chunk_that_found_no_space_is_freed_and_another_attempt_follows_within_a_min
 }
 
 #[test]
+fn attempts_during_a_removal_do_not_lengthen_the_pause_after_it() {
+    let mut world = World::half_empty(20);
+    world.carries = no_space;
+    for stripe in 0..5 {
+        world.run(2_000);
+        (0..4).for_each(|index| world.punch((stripe * 4 + index) << 22, 3 << 20));
+    }
+    world.run(2_000);
+    assert!(world.orders.len() >= 4, "{} attempts", world.orders.len());
+    world.carries = done;
+    world.run(15_000);
+    assert!(!world.repacked.is_empty());
+}
+
+#[test]
+fn a_pass_that_full_disks_make_too_narrow_is_repeated_soon() {
+    let mut world = World::half_empty(20);
+    let mut heard = World::heard();
+    heard.nodes[..3].iter_mut().for_each(|node| node.full_disks = vec![11, 12, 13]);
+    heard.tables.push(TableAssignment { available_bytes: 0, ..assignment() });
+    world.rig.known.learn(&heard, 0);
+    world.run(5_000);
+    assert!(world.orders.is_empty());
+    world.set_left(0);
+    world.run(15_000);
+    assert!(!world.repacked.is_empty());
+}
+
+#[test]
 fn a_long_pause_after_failures_ends_when_much_more_is_deleted() {
     let mut world = World::half_empty(20);
     world.carries = |_| None;

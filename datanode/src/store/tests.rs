@@ -341,24 +341,6 @@ fn a_reservation_keeps_space_for_its_session() {
 }
 
 #[test]
-fn r29_the_last_shard_of_a_reservation_may_exceed_it() {
-    const LIMIT_BYTES: u64 = 100 << 20;
-    let disk = SimulatedDisk::default();
-    create(&*disk.root()).unwrap();
-    let limited = StoreOptions { limit_bytes: Some(LIMIT_BYTES), ..options() };
-    let (mut store, _) = Store::open(disk.root(), DISK, limited, alone()).unwrap();
-    let [other, session] = [1, 2].map(|number| SessionKey { session: SessionId(number), ..SessionKey::NOBODY });
-    let reader = store.reader();
-    let reserve = |session, bytes| reader.reserve(session, bytes, Duration::from_secs(30)).unwrap().granted_bytes;
-    let others_bytes = reserve(other, (96 << 20) - 4096);
-    assert_eq!(reserve(session, LIMIT_BYTES), 4096);
-    let mut write = |chunk, session| commit_one(&mut store, Request::Put(Put { session, ..put(chunk, 1, BULK) }));
-    assert_eq!(write(1, SessionKey::NOBODY), Err(ShardError::NoSpace));
-    assert_eq!([write(2, session), write(3, session)], [Ok(Done::default()), Err(ShardError::NoSpace)]);
-    assert_eq!([reserve(session, LIMIT_BYTES), reserve(other, LIMIT_BYTES)], [0, others_bytes]);
-}
-
-#[test]
 fn a_flipped_bit_of_the_payload_or_the_header_is_never_served() {
     for bytes in [SMALL, BULK] {
         for (what, at) in [("header", 30), ("checksums", 130), ("payload", 4096 + 700)] {

@@ -1,4 +1,4 @@
-//! Lack of space in any call, as on a copy-on-write file system.
+//! Full disks, and lack of space in any call, as on a copy-on-write file system.
 
 use holdfast_common::test_size::short_or_long;
 use holdfast_storage::simulated::Faults;
@@ -45,6 +45,24 @@ fn a_batch_whose_sync_or_punch_finds_no_room_is_refused_and_erased() {
             assert_survives(&disk, &[(1, bytes), (2, bytes), (3, bytes)], &[], 1);
         }
     }
+}
+
+#[test]
+fn r29_the_last_shard_of_a_reservation_may_exceed_it() {
+    const LIMIT_BYTES: u64 = 100 << 20;
+    let disk = SimulatedDisk::default();
+    create(&*disk.root()).unwrap();
+    let limited = StoreOptions { limit_bytes: Some(LIMIT_BYTES), ..options() };
+    let (mut store, _) = Store::open(disk.root(), DISK, limited, alone()).unwrap();
+    let [other, session] = [1, 2].map(|number| SessionKey { session: SessionId(number), ..SessionKey::NOBODY });
+    let reader = store.reader();
+    let reserve = |session, bytes| reader.reserve(session, bytes, Duration::from_secs(30)).unwrap().granted_bytes;
+    let others_bytes = reserve(other, (96 << 20) - 4096);
+    assert_eq!(reserve(session, LIMIT_BYTES), 4096);
+    let mut write = |chunk, session| commit_one(&mut store, Request::Put(Put { session, ..put(chunk, 1, BULK) }));
+    assert_eq!(write(1, SessionKey::NOBODY), Err(ShardError::NoSpace));
+    assert_eq!([write(2, session), write(3, session)], [Ok(Done::default()), Err(ShardError::NoSpace)]);
+    assert_eq!([reserve(session, LIMIT_BYTES), reserve(other, LIMIT_BYTES)], [0, others_bytes]);
 }
 
 #[test]

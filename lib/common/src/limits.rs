@@ -43,9 +43,9 @@ pub const LINKS_MAX: u32 = 1 << 20;
 /// Largest file: the largest offset that fits Linux's signed 64-bit loff_t, rounded down to a page.
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
 /// The highest feature level of tables that this build knows; `metanode/table/src/level.rs` says what each brings.
-pub const FEATURE_LEVEL: u32 = 24;
+pub const FEATURE_LEVEL: u32 = 25;
 /// Protocol level of this build, in every role; `docs/internals/protocol.md` lists the levels. A build that reports none has level 0.
-pub const PROTOCOL_LEVEL: u32 = 7;
+pub const PROTOCOL_LEVEL: u32 = 8;
 /// Requests of one session in flight (R8).
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
 /// Time for which a renewal guarantees a session its files and locks (R20).

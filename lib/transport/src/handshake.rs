@@ -183,7 +183,7 @@ mod tests {
         let without_features = Hello { optional_features: 0, level: 0, ..hello(OURS) };
         assert_eq!(without_features.encode_to_vec(), golden);
         assert_eq!(judge(OURS, &without_features), Ok(0));
-        let golden = [&[0x08, 1, 0x18, 7], &golden[2..], &[0x28, 7]].concat();
+        let golden = [&[0x08, 1, 0x18, 7], &golden[2..], &[0x28, 8]].concat();
         assert_eq!(hello(OURS).encode_to_vec(), golden);
     }
 }

@@ -5,11 +5,13 @@ holdfast mount -v --foreground 10.0.0.1/demo /mnt/share -o client_key=server &> 
 await grep -q 'is mounted at' /var/log/mount.log
 # shellcheck disable=SC2046 # the keeper and its worker
 python3 - $! $(pgrep -P $! -f '^holdfast mount --worker') <<'END'
-import os, signal, sys
+import contextlib, os, signal, sys
 file = os.open("/mnt/share/file", os.O_CREAT | os.O_WRONLY | os.O_DIRECT)
 os.pwritev(file, [b"stable"], 0, os.RWF_DSYNC)
 for process in sys.argv[1:]:
-    os.kill(int(process), signal.SIGKILL)
+    # The worker dies with its keeper.
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(int(process), signal.SIGKILL)
 END
 mkdir /mnt/next
 holdfast mount 10.0.0.1/demo /mnt/next -o client_key=server

@@ -52,17 +52,13 @@ const SHARE_PROGRAMS: &[(&str, &str)] = &[
     ("smbd", "samba"),
     ("/usr/share/doc/samba-vfs-modules/copyright", "samba-vfs-modules"),
     ("smbclient", "smbclient"),
-    ("rpcbind", "rpcbind"),
     ("pgrep", "procps"),
-    ("ganesha.nfsd", "nfs-ganesha-vfs"),
-    ("nfs-cp", "libnfs-utils"),
 ];
 
 /// Packages that start file servers, with their units. Tests start their own, in namespaces.
 const SERVICES: &[(&str, &[&str])] = &[
     ("samba", &["smbd", "nmbd"]),
     ("samba-testsuite", &["winbind"]),
-    ("nfs-ganesha-vfs", &["nfs-ganesha"]),
     ("nfs-kernel-server", &["nfs-server"]),
     ("radosgw", &["ceph.target"]),
     ("rpcbind", &["rpcbind.socket", "rpcbind"]),
@@ -86,6 +82,7 @@ const FUZZ_PROGRAMS: &[(&str, &str)] = &[("c++", "build-essential")];
 const LONG_PROGRAMS: &[(&str, &str)] = &[
     ("mariadbd", "mariadb-server"),
     ("smbtorture", "samba-testsuite"),
+    ("rpcbind", "rpcbind"),
     ("rpc.nfsd", "nfs-kernel-server"),
     ("depmod", "kmod"),
     ("mkfs.xfs", "xfsprogs"),

@@ -22,7 +22,6 @@ pub(crate) fn sources() -> Result<Tally> {
         "tests/e2e/suites/data_protection/protection",
         "tests/e2e/suites/load/counts",
         "tests/e2e/suites/gateways/s3",
-        "tests/e2e/suites/gateways/shares",
     ];
     let ruff = format!("{}/bin/ruff", crate::install::PYTHON_DIRECTORY);
     tally += command::check("ruff check", Command::new(&ruff).args(["check", "--no-cache"]).args(python))?;

@@ -1,4 +1,4 @@
-//! Samba, NFS-Ganesha and the kernel's NFS server with the files of `deploy/shares/`. Each test is a script of `shares/`.
+//! Samba and the kernel's NFS server with the files of `deploy/shares/`. Each test is a script of `shares/`.
 
 use holdfast_tests::guest::{Guest, fetch_kernel};
 use holdfast_tests::hosts::Hosts;
@@ -8,7 +8,6 @@ use holdfast_tests::{Claim, Room, claims, needing, paths, suite_folder};
 
 const CLAIMS: &[Claim] = &claims![
     300 => samba_serves_streams_acls_and_previous_versions,
-    300 => ganesha_is_coherent_and_its_handles_survive_a_move,
     300 => a_stable_write_that_bypasses_the_page_cache_survives_its_mount,
 ];
 const LONG_CLAIMS: &[Claim] = &claims![600 => smbtorture_passes_what_it_passes_on_a_local_disk];
@@ -44,10 +43,6 @@ fn run(script: &str) {
 
 fn samba_serves_streams_acls_and_previous_versions(_: &mut Room) {
     run("samba");
-}
-
-fn ganesha_is_coherent_and_its_handles_survive_a_move(_: &mut Room) {
-    run("ganesha");
 }
 
 fn a_stable_write_that_bypasses_the_page_cache_survives_its_mount(_: &mut Room) {

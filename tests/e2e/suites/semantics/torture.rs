@@ -21,7 +21,6 @@ pub(crate) fn claims() -> Vec<Claim> {
         mariadb_recovers => "mariadb.sh",
         git_keeps_ten_thousand_refs => "refs.sh",
         apt_installs_into_an_overlay => "overlay.sh",
-        ganesha_exports_the_volume => "ganesha.sh",
         stress_ng_and_dbench_find_no_fault => "stress.sh",
     ];
     [&always[..], if is_whole() { &seldom } else { &[] }].concat()

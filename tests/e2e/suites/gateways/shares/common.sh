@@ -79,15 +79,6 @@ start_rpcbind() {
     await listens 111
 }
 
-# $! is its process.
-start_ganesha() {
-    install -D -m 644 deploy/shares/ganesha.conf /etc/ganesha/ganesha.conf
-    mkdir -p /var/lib/nfs/ganesha /run/ganesha
-    : > /var/log/ganesha.log
-    ganesha.nfsd -F -L /var/log/ganesha.log -p /run/ganesha/pid &> /dev/null &
-    await grep -q 'NFS SERVER INITIALIZED' /var/log/ganesha.log
-}
-
 start_nfsd() {
     install -D -m 644 -t /etc/exports.d deploy/shares/holdfast.exports
     install -D -m 644 -t /etc/sysctl.d deploy/shares/60-holdfast-nfsd.conf

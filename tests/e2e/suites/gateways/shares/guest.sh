@@ -1,14 +1,13 @@
 # shellcheck shell=bash
-# The kernel's clients use all three servers, and each NFS server fails over. It changes kernel settings, so it runs only in a guest.
+# The kernel's clients use both servers, and the NFS server fails over. It changes kernel settings, so it runs only in a guest.
 # shellcheck source=/dev/null
 . scripts/common.sh
 
 has_booted_or_ended() { [ -s /srv/device ] || ! kill -0 "$server"; }
 
-# boot nfsd|ganesha
 boot() {
     rm -f /srv/device
-    unshare --net --mount bash scripts/server.sh "$1" &> /var/log/server.log 3>&- 4>&- 5<&- 6>&- &
+    unshare --net --mount bash scripts/server.sh &> /var/log/server.log 3>&- 4>&- 5<&- 6>&- &
     server=$!
     await ip link set port up
     ip route add 10.0.0.1 dev port src 10.0.0.2
@@ -43,20 +42,17 @@ exchange() {
 
 is_locked() { holdfast lock list demo | grep 'fcntl exclusive'; }
 
-# fail_over SERVER NFS3_EXPORT NFS4_EXPORT
 fail_over() {
-    local three=/mnt/3/$1-3 four=/mnt/4/$1-4 device writer
-    boot "$1"
-    mount.nfs "10.0.0.1:$2" /mnt/3 -o vers=3,nolock
-    mount.nfs "10.0.0.1:$3" /mnt/4 -o vers=4.2
-    exchange "$three" "/mnt/other/$1-3"
-    exchange "$four" "/mnt/other/$1-4"
-    if [ "$1" = nfsd ]; then
-        create_acl_files /mnt/other
-        enforces_acls /mnt/3
-        enforces_acls /mnt/4
-    fi
-    holdfast snapshot create "demo/$1-4" past
+    local three=/mnt/3/nfs3 four=/mnt/4/nfs4 device writer
+    boot
+    mount.nfs 10.0.0.1:/mnt/share /mnt/3 -o vers=3,nolock
+    mount.nfs 10.0.0.1:/ /mnt/4 -o vers=4.2
+    exchange "$three" /mnt/other/nfs3
+    exchange "$four" /mnt/other/nfs4
+    create_acl_files /mnt/other
+    enforces_acls /mnt/3
+    enforces_acls /mnt/4
+    holdfast snapshot create demo/nfs4 past
 
     exec 3> "$three/open" 4> "$four/locked" 5< "$four/.snapshots/past/a"
     flock 4
@@ -64,8 +60,8 @@ fail_over() {
     # Closing any descriptor of a file syncs it, so only tee has these.
     exec 6> >(exec tee "$three/unsynced" "$four/unsynced" /srv/written > /dev/null)
     writer=$!
-    echo "$1" >&6
-    await has /srv/written "$1"
+    echo unsynced >&6
+    await has /srv/written unsynced
     echo before >&3
     echo before >&4
     dd if=/srv/random of="$four/synced" bs=64k oflag=sync
@@ -73,7 +69,7 @@ fail_over() {
     power_off
     # It takes the lowest free device number, which shifts those of the next host.
     mount -t tmpfs tmpfs "$(mktemp -d)"
-    boot "$1"
+    boot
     [ "$(< /srv/device)" != "$device" ]
 
     echo after >&3
@@ -82,11 +78,11 @@ fail_over() {
     is_locked
     exec 3>&- 4>&- 5<&- 6>&-
     wait "$writer"
-    has "/mnt/other/$1-3/unsynced" "$1"
-    has "/mnt/other/$1-4/unsynced" "$1"
-    has "/mnt/other/$1-3/open" $'before\nafter'
-    has "/mnt/other/$1-4/locked" $'before\nafter'
-    cmp /srv/random "/mnt/other/$1-4/synced"
+    has /mnt/other/nfs3/unsynced unsynced
+    has /mnt/other/nfs4/unsynced unsynced
+    has /mnt/other/nfs3/open $'before\nafter'
+    has /mnt/other/nfs4/locked $'before\nafter'
+    cmp /srv/random /mnt/other/nfs4/synced
     umount /mnt/3 /mnt/4
     power_off
 }
@@ -108,8 +104,7 @@ head -c 1048576 /dev/urandom > /srv/random
 start_cluster 10.0.0.2
 holdfast volume create state
 
-fail_over nfsd /mnt/share /
-fail_over ganesha /share /share
+fail_over
 
 ip address add 10.0.0.1/32 dev lo
 mount_share

@@ -6,10 +6,10 @@ add() { xargs -r cp --parents --dereference --no-clobber -t .; }
 mkdir -p bin srv/home/deploy srv/home/scripts
 cp -r "$SUITE/." srv/home/scripts
 cp -r "$REPOSITORY/deploy/shares" srv/home/deploy
-for program in exportfs flock ganesha.nfsd install ip mount.nfs mountpoint nfsdcld nsenter rpc.mountd rpc.nfsd rpcbind smbd smbpasswd; do
+for program in exportfs flock install ip mount.nfs mountpoint nfsdcld nsenter rpc.mountd rpc.nfsd rpcbind smbd smbpasswd; do
     cp "$(command -v $program)" bin
 done
-plugins=(/usr/lib/*/ganesha/libfsalvfs.so /usr/lib/*/libnfsidmap/nsswitch.so /usr/lib/*/samba/vfs/{catia,fruit,streams_xattr,acl_xattr,shadow_copy2}.so)
+plugins=(/usr/lib/*/libnfsidmap/nsswitch.so /usr/lib/*/samba/vfs/{catia,fruit,streams_xattr,acl_xattr,shadow_copy2}.so)
 printf '%s\n' "${plugins[@]}" /etc/{netconfig,protocols,services} | add
 ldd bin/* "${plugins[@]}" | awk '$2 == "=>" { print $3 }' | sort -u | add
 

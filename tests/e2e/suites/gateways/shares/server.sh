@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# server.sh nfsd|ganesha: an NFS server's host within the guest, in network and mount namespaces of its own.
+# The NFS server's host within the guest, in network and mount namespaces of its own.
 # shellcheck source=/dev/null
 . scripts/common.sh
 trap 'kill -KILL $(jobs -p)' EXIT
@@ -19,8 +19,8 @@ attach() {
     await mountpoint -q "$2"
 }
 attach demo /mnt/share
-attach state "/var/lib/nfs/${1/nfsd/nfsdcld}"
+attach state /var/lib/nfs/nfsdcld
 start_rpcbind
-"start_$1"
+start_nfsd
 stat -c %d /mnt/share > /srv/device
 wait

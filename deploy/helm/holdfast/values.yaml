@@ -97,7 +97,7 @@ metrics:
 csi:
   enabled: true
   storageClass:
-    parameters: {code: "2+1", failureDomain: host, enforceReadWriteOnce: "true"}
+    parameters: {code: "2+1", failureDomain: host}
   node:
     fsGroup: FromPod
   # These connect the driver to this release's servers.

@@ -8,6 +8,8 @@ const READER_MODES: [i32; 2] = [2, 3];
 /// One node, one of many nodes, and many nodes. Kubernetes enforces ReadWriteOncePod itself, and sends the first.
 const WRITER_MODES: [i32; 3] = [ONE_NODE_WRITER, 4, 5];
 const ONE_NODE_WRITER: i32 = 1;
+/// A parameter, an attribute and a mount option. Of these, only a PersistentVolume's mount options can be changed.
+pub(crate) const ENFORCE: &str = "enforceReadWriteOnce";
 const RESERVED_OPTIONS: [&str; 5] = ["credential", "client_key", "holder", "remount", "tenure"];
 
 pub(crate) struct Capability {
@@ -26,6 +28,7 @@ impl Capability {
         }
         let mode = wanted.access_mode.unwrap_or_default().mode;
         let mut options = options_of(&mount.mount_flags)?;
+        options.retain(|it| it != ENFORCE);
         if READER_MODES.contains(&mode) {
             options.push("ro".to_owned());
         } else if !WRITER_MODES.contains(&mode) {
@@ -47,6 +50,11 @@ impl Capability {
 
 pub(crate) fn is_read_write_once(wanted: &VolumeCapability) -> bool {
     wanted.access_mode.is_some_and(|it| it.mode == ONE_NODE_WRITER)
+}
+
+/// Whether its mount options ask to enforce ReadWriteOnce.
+pub(crate) fn asks_enforcement(wanted: &VolumeCapability) -> bool {
+    wanted.mount.iter().flat_map(|it| options_of(&it.mount_flags)).flatten().any(|it| it == ENFORCE)
 }
 
 /// `holdfast mount` checks the rest.

@@ -8,6 +8,7 @@ mod program;
 mod publishing;
 mod records;
 mod republishing;
+mod sharing;
 mod staging;
 mod stats;
 mod targets;

@@ -11,13 +11,12 @@ use holdfast_proto::snapshots::check_name;
 use holdfast_proto::storage::Compression;
 use holdfast_proto::volume::{Policy, Schedule};
 
-use crate::capability::is_read_write_once;
+use crate::capability::{ENFORCE, asks_enforcement, is_read_write_once};
 use crate::error::{Error, Result};
 use crate::wire::{CapacityRange, VolumeCapability};
 
 const NAMES: &str = "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs, trash, trashSize, trashWhenFull, snapshotSchedules, hard, rootMode or enforceReadWriteOnce";
-/// Parameters that become attributes of the PersistentVolumes to which they apply.
-const ENFORCE: &str = "enforceReadWriteOnce";
+/// Like [`ENFORCE`], it becomes an attribute of the PersistentVolumes to which it applies.
 const HARD: &str = "hard";
 
 /// Without those that the sidecars add, such as the claim's name.
@@ -25,9 +24,14 @@ pub(crate) fn own(parameters: &BTreeMap<String, String>) -> impl Iterator<Item =
     parameters.iter().filter(|(name, _)| !name.starts_with("csi.storage.k8s.io/"))
 }
 
-/// Whether parameters or attributes limit a volume with these access modes to one node.
-pub(crate) fn is_exclusive(settings: &BTreeMap<String, String>, modes: &[VolumeCapability]) -> Result<bool> {
-    Ok(is_on(settings, ENFORCE)? && modes.iter().all(is_read_write_once))
+/// Whether its attributes or mount options limit a volume with these access modes to one node.
+pub(crate) fn is_exclusive(attributes: &BTreeMap<String, String>, modes: &[VolumeCapability]) -> Result<bool> {
+    Ok((is_on(attributes, ENFORCE)? || modes.iter().any(asks_enforcement)) && modes.iter().all(is_read_write_once))
+}
+
+/// Whether a ReadWriteOnce volume does not say if its mode is enforced: an administrator or release 0.3.0 has created it.
+pub(crate) fn is_undecided(attributes: &BTreeMap<String, String>, modes: &[VolumeCapability]) -> bool {
+    !attributes.contains_key(ENFORCE) && modes.iter().all(is_read_write_once)
 }
 
 /// The mount option that attributes ask for.
@@ -45,8 +49,10 @@ pub(crate) fn attributes(
     parameters: &BTreeMap<String, String>,
     modes: &[VolumeCapability],
 ) -> Result<BTreeMap<String, String>> {
-    let switches = [(ENFORCE, is_exclusive(parameters, modes)?), (HARD, is_on(parameters, HARD)?)];
-    Ok(switches.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (name.to_owned(), "true".to_owned())).collect())
+    let is_wanted = !parameters.contains_key(ENFORCE) || is_on(parameters, ENFORCE)?;
+    let enforce = modes.iter().any(is_read_write_once).then(|| is_wanted && modes.iter().all(is_read_write_once));
+    let switches = [(ENFORCE, enforce), (HARD, is_on(parameters, HARD)?.then_some(true))];
+    Ok(switches.into_iter().filter_map(|(name, is_on)| Some((name.to_owned(), is_on?.to_string()))).collect())
 }
 
 pub(crate) struct Parameters {

@@ -26,6 +26,7 @@ pub(super) enum Reason {
     MountReplaced,
     RecoveryFailed,
     FlushFailed,
+    VolumeShared,
 }
 
 pub(super) struct Events {

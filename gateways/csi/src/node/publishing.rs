@@ -19,6 +19,7 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
     let staging = mounts::resolve("staging path", &request.staging_target_path)?;
     let wants_read_only = request.readonly || capability.is_read_only;
     if let Some(mount) = mounts::at(&target)? {
+        stager.watch_sharing(&request, &staging);
         return republish(&stager, &request, &staging, &mount, wants_read_only).await;
     }
     let not_staged = || Error::NotStaged(staging.clone());
@@ -43,6 +44,7 @@ pub(super) async fn publish(stager: Arc<Stager>, request: PublishRequest) -> Res
     };
     fs::create_dir_all(&target).map_err(Error::at(&target))?;
     mounts::bind(&source, &target, is_read_only)?;
+    stager.watch_sharing(&request, &staging);
     targets::record(&stager, &staging).map(drop)
 }
 

@@ -10,6 +10,7 @@ use holdfast_security::Credential;
 use super::events::{Events, Reason};
 use super::program::Program;
 use super::records::Records;
+use super::sharing::{CLIENT_KEY_PREFIX, Checks};
 use super::{Config, mounts};
 use crate::capability::Capability;
 use crate::cluster::{Access, Cluster, Secrets};
@@ -27,6 +28,7 @@ pub(super) struct Stager {
     pub(super) records: Records,
     pub(super) holder: Holder,
     pub(super) events: Events,
+    pub(super) sharing_checks: Checks,
     access: Access,
     program: Program,
 }
@@ -36,7 +38,8 @@ impl Stager {
         let program = Program::install(&config.mounter_dir).map_err(Error::at(&config.mounter_dir))?;
         let socket = config.mounter_dir.join(HOLDER_SOCKET);
         let (holder, events) = (Holder::bind(&socket).map_err(Error::at(&socket))?, Events::new(&config.node_id));
-        Ok(Self { records: Records::open(&config.run_dir)?, config, holder, events, access, program })
+        let records = Records::open(&config.run_dir)?;
+        Ok(Self { records, config, holder, events, sharing_checks: Checks::default(), access, program })
     }
 
     pub(super) async fn stage(self: Arc<Self>, request: StageRequest) -> Result<()> {
@@ -86,7 +89,7 @@ impl Stager {
         options.push(format!("credential={}", file.unwrap_or_else(|| "none".into()).display()));
         // With the default key it would fence an earlier mount of this path, which may still be flushing or recovering.
         let key: [u8; 16] = holdfast_common::random_bytes().map_err(Error::at("getrandom"))?;
-        options.push(format!("client_key=csi-{}", digest(&key)));
+        options.push(format!("client_key={CLIENT_KEY_PREFIX}{}", digest(&key)));
         options.push(format!("holder={}", self.config.mounter_dir.join(HOLDER_SOCKET).display()));
         let source = format!("{}/{}", self.access.volmgr, handle.path(&name));
         let request = MountRequest { source, target: target.clone(), options };

@@ -1,6 +1,7 @@
 //! Enforces ReadWriteOnce (decision 33). Only a starting pod begins a tenure; mounts and their recoveries can only continue it.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 
 use holdfast_client::Error::Refused;
 use holdfast_proto::control::Volume;
@@ -8,11 +9,13 @@ use holdfast_proto::meta::{Code, Tenure};
 
 use super::events::Reason;
 use super::mounts;
+use super::sharing::hosts_of_mounts;
 use super::staging::Stager;
 use crate::cluster::{Cluster, Secrets};
 use crate::error::{Error, Result};
 use crate::names::VolumeHandle;
-use crate::wire::Staged;
+use crate::parameters::is_undecided;
+use crate::wire::{PublishRequest, Staged};
 
 impl Stager {
     /// Like [`Self::ensure_mounted`], but it takes over an exclusive volume that no other node uses.
@@ -34,10 +37,14 @@ impl Stager {
         outcome
     }
 
+    /// Of the plugin's own sessions.
+    fn description(&self) -> String {
+        format!("the CSI plugin of node {}", self.config.node_id)
+    }
+
     /// Opens a session. Returns `false` if the tenure has ended.
     async fn join(&self, cluster: &Cluster, volume: &Volume, tenure: Tenure) -> Result<bool> {
-        let description = format!("the CSI plugin of node {}", self.config.node_id);
-        match cluster.open_as(volume, description, Some(tenure)).await {
+        match cluster.open_as(volume, self.description(), Some(tenure)).await {
             Err(Error::Volume(holdfast_mirror::Error::Volume(cause))) => match cause {
                 Refused { code: Code::Stale, .. } => Ok(false),
                 Refused { code: Code::Exists, detail } => Err(Error::Held(detail)),
@@ -79,6 +86,40 @@ impl Stager {
         let lasts = self.join(&cluster, &volume, Tenure { token, begins: false }).await?;
         cluster.close_sessions().await;
         Ok(!lasts)
+    }
+
+    /// Reports a volume that several nodes use although it is ReadWriteOnce. It runs in the background, so that an outage delays no pod.
+    pub(super) fn watch_sharing(self: &Arc<Self>, request: &PublishRequest, staging: &str) {
+        let is_undecided = is_undecided(&request.volume_context, request.volume_capability.as_slice());
+        if !is_undecided || !self.sharing_checks.take_turn(&request.target_path) {
+            return;
+        }
+        let (stager, staging) = (Arc::clone(self), staging.to_owned());
+        tokio::spawn(async move {
+            // A restricted credential may not list clients, and a directory of a volume cannot be enforced.
+            if let Err(error) = stager.check_sharing(&staging).await {
+                tracing::debug!(staging, %error, "cannot check which nodes use a volume");
+            }
+        });
+    }
+
+    async fn check_sharing(&self, staging: &str) -> Result<()> {
+        let Some(staged) = self.records.get(staging)?.filter(|it| it.tenure.is_none()) else { return Ok(()) };
+        let cluster = self.cluster_of(staging)?;
+        let volume = cluster.find(&staged.volume_id.parse::<VolumeHandle>()?.whole()?).await?;
+        let sessions = cluster.open_as(&volume, self.description(), None).await?.sessions().await;
+        cluster.close_sessions().await;
+        let sessions = sessions?;
+        let hosts = Vec::from_iter(hosts_of_mounts(&sessions));
+        if hosts.len() > 1 {
+            let text = format!(
+                "it is ReadWriteOnce, but mounted on {}; to limit it to one node, add enforceReadWriteOnce to the mountOptions \
+                 of its PersistentVolume, and restart its pods",
+                hosts.join(" and ")
+            );
+            self.events.report(Reason::VolumeShared, &staged.volume_id, &text);
+        }
+        Ok(())
     }
 
     /// Hangs with the mount, but not beyond the loss of its process.

@@ -20,7 +20,7 @@ MIB = 1 << 20
 SIZE = 64 * MIB
 READ_ONLY_MANY, READ_WRITE_MANY = 3, 5
 # When the first process of a PID namespace dies, the kernel kills all others in it.
-CONTAINER = ["unshare", "--mount", "--propagation=unchanged", "--pid", "--mount-proc", "--kill-child"]
+CONTAINER = ["unshare", "--mount", "--propagation=unchanged", "--uts", "--pid", "--mount-proc", "--kill-child"]
 
 sys.path.append(str(REPOSITORY / "gateways/csi/schema"))
 WIRE = grpc.protos("csi.proto")

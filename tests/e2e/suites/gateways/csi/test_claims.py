@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from driver import Node, capability, fails, frozen, wait_for
+from driver import Node, capability, fails, frozen, run, wait_for
 
 ONCE, ENFORCED = capability(1), {"enforceReadWriteOnce": "true"}
 
@@ -94,10 +94,29 @@ def test_only_claims_for_one_node_are_enforced(controller):
         created = controller.call("CreateVolume", name="pvc-modes", parameters=parameters, volume_capabilities=modes)
         return dict(created.volume.volume_context)
 
-    assert attributes(ENFORCED, ONCE) == ENFORCED
-    assert attributes(ENFORCED, ONCE, capability()) == attributes({}, ONCE) == {}
+    declined = {"enforceReadWriteOnce": "false"}
+    assert attributes({}, ONCE) == attributes(ENFORCED, ONCE) == ENFORCED
+    assert attributes(ENFORCED, ONCE, capability()) == attributes(declined, ONCE) == declined
+    assert attributes({}, capability()) == {}
     with fails("INVALID_ARGUMENT", "true or false"):
         attributes({"enforceReadWriteOnce": "maybe"}, ONCE)
+
+
+def test_an_earlier_volume_on_two_nodes_is_reported_and_can_be_converted(cluster, controller, node, other):
+    volume, converted = controller.create(), capability(1, mount_flags=["enforceReadWriteOnce"])
+    for it, name in ((node, "east"), (other, "west")):
+        run("nsenter", "--uts", f"--target={it.mounter.pid}", "hostname", name)
+    first, second = (it.mount(volume, volume_capability=ONCE) for it in (node, other))
+    wait_for(lambda: "ReadWriteOnce, but mounted on east and west" in cluster.log.read_text())
+    # A restarted kubelet stages again, with the new options. That fences no running pod.
+    for it, target in ((node, first), (other, second)):
+        it.stage(volume, volume_capability=converted)
+        append(target, b"shared ")
+    node.unmount(volume, first)
+    other.unmount(volume, second)
+    assert (node.mount(volume, volume_capability=converted) / "file").read_text() == "shared shared "
+    with fails("FAILED_PRECONDITION", "in use"):
+        other.stage(volume, volume_capability=converted)
 
 
 def test_a_healthy_node_keeps_its_volume_until_it_leaves_or_is_evicted(cluster, controller, node, other):

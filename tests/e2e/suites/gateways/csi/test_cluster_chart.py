@@ -62,7 +62,7 @@ def test_the_driver_gets_the_image_the_servers_and_only_its_own_secret():
     assert "--secret=test-csi=service:team-*" in containers["server"]["args"]
     parameters = named(objects, "StorageClass")["holdfast"]["parameters"]
     assert parameters["csi.storage.k8s.io/provisioner-secret-name"] == "test-csi"
-    assert parameters["enforceReadWriteOnce"] == "true"
+    assert "enforceReadWriteOnce" not in parameters
     assert named(objects, "Role")["csi.holdfast-controller"]["rules"][0]["resourceNames"] == ["test-csi"]
 
 

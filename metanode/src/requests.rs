@@ -160,8 +160,8 @@ pub async fn read<P: Platform>(
         return denial.into();
     }
     let limits = peer.limits();
-    if matches!(request.op, Some(Op::KeepAlive(_))) {
-        hosted.levels.lock().note(SessionId(request.session), level);
+    if let Some(Op::KeepAlive(op)) = &request.op {
+        hosted.levels.lock().note(SessionId(request.session), level, op.needs_remount);
     }
     let mut seat = Seat::new(context, &hosted, term);
     if !reading::reads_all(&request) {

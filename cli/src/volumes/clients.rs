@@ -118,12 +118,12 @@ fn suspension(ms: u64) -> String {
 async fn list(admin: &Admin, volume: &Volume) -> Result<List> {
     let mut table = Table::of(admin, volume)?;
     let clients = table.sessions().await?;
-    let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level, "credential": client.credential, "suspended_ms": client.suspended_ms, "rate_limits": rates::json_of(client.rates.unwrap_or_default()) });
+    let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level, "credential": client.credential, "suspended_ms": client.suspended_ms, "needs_remount": client.needs_remount, "rate_limits": rates::json_of(client.rates.unwrap_or_default()) });
     let rows = clients.iter().map(|client| {
         vec![
             client.session.to_string(),
             client.description.clone() + &client.suspended_ms.map(suspension).unwrap_or_default(),
-            cell(client.protocol_level),
+            cell(client.protocol_level) + if client.needs_remount { " (needs a remount)" } else { "" },
             cell(client.credential.as_ref()),
             cell(client.rates.map(rates::text)),
         ]

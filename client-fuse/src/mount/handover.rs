@@ -25,6 +25,9 @@ pub struct Connection {
     root: u64,
     capabilities: u64,
     transfer_bytes_max: u32,
+    /// Release 0.3.0 and earlier mounted with `suid` and `dev`, and without sync(2). Only a new mount changes that.
+    #[serde(default)]
+    pub has_safe_defaults: bool,
     /// Fields of later releases, which a keeper passes on.
     #[serde(flatten)]
     unknown: serde_json::Map<String, serde_json::Value>,
@@ -148,6 +151,7 @@ impl Handover {
             point: mount.point().into(),
             source: mount.place.source.clone(),
             unknown: serde_json::Map::new(),
+            has_safe_defaults: true,
             root: self.adapter.root.0,
             capabilities: self.settings.capabilities.bits(),
             transfer_bytes_max: self.settings.transfer_bytes_max,

@@ -1,5 +1,6 @@
 //! Cluster health: a snapshot of the cluster, and the problems found in it.
 
+mod clients;
 mod clocks;
 mod dedupe;
 mod devices;
@@ -64,6 +65,7 @@ impl Status {
         let of_setup = setup::of_cluster(&cluster)
             .chain(security::of_cluster(&cluster))
             .chain(clocks::of_cluster(&cluster))
+            .chain(cluster.levels.iter().flat_map(clients::of_levels))
             .chain(hosts::of_cluster(&cluster))
             .chain(network::of_cluster(&cluster))
             .chain(volumes.iter().filter_map(network::of_volume))

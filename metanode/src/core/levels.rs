@@ -18,19 +18,20 @@ pub(crate) fn short_description(info: &SessionInfo) -> String {
     info.description.chars().take(DESCRIPTION_CHARS_MAX).collect()
 }
 
-/// Levels of the sessions that this replica has heard.
+/// The level of each session that this replica has heard, and whether it needs a remount.
 #[derive(Debug, Default)]
-pub(crate) struct SessionLevels(OrderedMap<SessionId, u32>);
+pub(crate) struct SessionLevels(OrderedMap<SessionId, (u32, bool)>);
 
 impl SessionLevels {
-    pub(crate) fn note(&mut self, session: SessionId, level: u32) {
-        self.0.insert(session, level);
+    pub(crate) fn note(&mut self, session: SessionId, level: u32, needs_remount: bool) {
+        self.0.insert(session, (level, needs_remount));
     }
 
     /// Adds the levels that are known.
     pub(crate) fn describe(&self, sessions: &mut [SessionInfo]) {
         for info in sessions {
-            info.protocol_level = self.0.get(&SessionId(info.session)).copied();
+            let heard = self.0.get(&SessionId(info.session));
+            (info.protocol_level, info.needs_remount) = (heard.map(|it| it.0), heard.is_some_and(|it| it.1));
         }
     }
 
@@ -51,6 +52,7 @@ impl SessionLevels {
             lowest: sessions.iter().find_map(|info| info.protocol_level),
             incomplete: sessions.iter().any(|info| info.protocol_level.is_none()),
             older: sessions.iter().filter(is_older).map(named).take(NAMED_MAX).collect(),
+            older_mounts: sessions.iter().filter(|info| info.needs_remount).map(named).take(NAMED_MAX).collect(),
             unbound,
         }
     }
@@ -73,13 +75,14 @@ mod tests {
     #[test]
     fn a_report_has_the_lowest_level_names_a_few_older_clients_and_says_when_one_was_not_heard() {
         let mut levels = SessionLevels::default();
-        levels.note(SessionId(1), PROTOCOL_LEVEL);
-        (2..=9).for_each(|session| levels.note(SessionId(session), 0));
+        levels.note(SessionId(1), PROTOCOL_LEVEL, false);
+        (2..=9).for_each(|session| levels.note(SessionId(session), 0, session == 3));
         let report = levels.report(sessions(1..=10));
         assert_eq!((report.lowest, report.incomplete), (Some(0), true));
         assert_eq!(report.older.iter().map(|client| client.session).collect::<Vec<_>>(), [2, 3, 4, 5]);
         assert_eq!(report.older[0].description, "ä".repeat(DESCRIPTION_CHARS_MAX));
         assert_eq!(report.unbound.iter().map(|client| client.session).collect::<Vec<_>>(), [7]);
+        assert_eq!(report.older_mounts.iter().map(|client| client.session).collect::<Vec<_>>(), [3]);
         let current = ClientLevels { lowest: Some(PROTOCOL_LEVEL), ..ClientLevels::default() };
         assert_eq!(levels.report(sessions(1..=1)), current);
         assert_eq!((levels.report(Vec::new()), levels.0.len()), (ClientLevels::default(), 0));

@@ -5,7 +5,9 @@ use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::classes::STORAGE_PROTOCOL_LEVEL;
 use holdfast_proto::cluster::MinimumLevels;
-use holdfast_proto::control::{Build, ClientLevels, HeartbeatRequest, Levels, RequireLevelRequest, Role, VolumeState};
+use holdfast_proto::control::{
+    Build, ClientLevels, HeartbeatRequest, Levels, OlderClient, RequireLevelRequest, Role, VolumeState,
+};
 
 use super::{Denial, Manager, Now};
 use crate::state::{ClusterState, NodeState, VolumeInfo};
@@ -72,6 +74,8 @@ impl Manager {
             older: abridged(
                 [self.nodes_below(state, PROTOCOL_LEVEL), clients_below(&clients, PROTOCOL_LEVEL)].concat(),
             ),
+            older_clients: listed_clients(&clients, |it| &it.older),
+            older_mounts: listed_clients(&clients, |it| &it.older_mounts),
         }
     }
 
@@ -209,9 +213,7 @@ fn clients_below(volumes: &[(&str, Option<ClientLevels>)], wanted: u32) -> Vec<S
     for (volume, levels) in volumes {
         let older = levels.iter().flat_map(|levels| &levels.older).filter(|client| client.level < wanted);
         let before = names.len();
-        names.extend(older.map(|client| {
-            format!("client {} of volume '{volume}' ({}, level {})", client.session, client.description, client.level)
-        }));
+        names.extend(older.map(|client| client_name(volume, client)));
         // A leader names only those below its own level.
         let is_proven =
             levels.as_ref().is_some_and(|levels| !levels.incomplete && levels.lowest.is_none_or(|at| at >= wanted));
@@ -220,6 +222,19 @@ fn clients_below(volumes: &[(&str, Option<ClientLevels>)], wanted: u32) -> Vec<S
         }
     }
     names
+}
+
+/// Names the clients in one list of each volume's report.
+fn listed_clients(volumes: &[(&str, Option<ClientLevels>)], list: fn(&ClientLevels) -> &[OlderClient]) -> Vec<String> {
+    let mut names = Vec::new();
+    for (volume, levels) in volumes {
+        names.extend(levels.iter().flat_map(list).map(|client| client_name(volume, client)));
+    }
+    abridged(names)
+}
+
+fn client_name(volume: &str, client: &OlderClient) -> String {
+    format!("client {} of volume '{volume}' ({}, level {})", client.session, client.description, client.level)
 }
 
 pub(super) fn abridged(mut names: Vec<String>) -> Vec<String> {

@@ -52,6 +52,8 @@ pub(crate) struct Session {
     /// A lock was lost, and the mount has strict locks.
     pub(super) refuses_changes: bool,
     has_expired_cleanly: bool,
+    /// Only reported, for `status`.
+    pub(crate) needs_remount: bool,
     pub(super) inodes: OpenInodes,
 }
 

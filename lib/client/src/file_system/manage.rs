@@ -39,6 +39,11 @@ impl FileSystem {
         self.mounted.shell.with(|core, _| core.rules.note_host_shutdown(has_writers));
     }
 
+    /// An older release made the mount that this client serves. `holdfast status` then asks for a remount.
+    pub fn note_older_mount(&self) {
+        self.mounted.shell.with(|core, _| core.session.needs_remount = true);
+    }
+
     /// Raises a barrier and passes it.
     pub async fn flush_all_mounts(&self) -> Result<(), Error> {
         self.pass_barrier(self.manage(Change::RaiseBarrier(true)).await?).await

@@ -212,6 +212,7 @@ impl Table {
             kind: session.kind,
             opened_ns: session.opened_ns,
             protocol_level: None,
+            needs_remount: false,
             suspended_ms: None,
             rates: self.assigned_rates(*id),
             credential: session.owner.as_ref().map(|owner| owner.name.clone()),

@@ -49,6 +49,19 @@ fn wait_for_levels([volmgrs, metanodes, datanodes, clients]: [Option<u32>; 4]) {
     assert!(shown.is_some(), "{wanted} is expected: {}", status().describe());
 }
 
+/// Waits until a note of this kind names one client, which is this mount.
+fn wait_until_status_names(kind: &str, mount: &Path) {
+    let clients = admin(&holdfast_binary(), "client list demo --json").end().json();
+    let is_mount = |client: &&Value| client["mount"].as_str().unwrap().contains(mount.to_str().unwrap());
+    let name = format!("client {} of volume", clients.as_array().unwrap().iter().find(is_mount).unwrap()["id"]);
+    wait::for_state(kind, seconds(60), || {
+        let status = admin(&holdfast_binary(), "status --json").end().json();
+        let texts = status["problems"].as_array().unwrap().iter().filter(|it| it["kind"] == kind);
+        let mut texts = texts.filter_map(|it| it["text"].as_str());
+        texts.any(|it| it.contains(&name) && it.matches("of volume").count() == 1)
+    });
+}
+
 #[track_caller]
 fn assert_refused(ended: &Ended, words: &str) {
     let has_failed = ended.status.is_some_and(|status| !status.success());
@@ -88,7 +101,9 @@ fn the_previous_release_is_upgraded_host_by_host_under_mounts_of_both_releases(r
     second.verify(&new_mount);
     admin(&old, "volume create later --code 4+2").ok();
     admin(&old, "fsck demo --verify-data").ok();
+    wait_until_status_names("older_clients", &old_mount);
     Run::new(&new).arg("upgrade-mount").arg(&old_mount).arg("--binary").arg(&new).ok();
+    wait_until_status_names("older_mounts", &old_mount);
     wait_for_levels([Some(PROTOCOL_LEVEL); 4]);
     second.verify(&old_mount);
 }

@@ -77,8 +77,12 @@ fn a_minimum_for_clients_waits_until_every_session_has_reported_that_level() {
         assert!(refused.ends_with(": clients of volume 'demo' (level not reported)"), "{refused}");
     }
     let older = vec![OlderClient { session: 7, level: 0, description: "host:/mnt".into() }];
-    report_clients(&mut rig, &nodes, Some(ClientLevels { lowest: Some(0), older, ..ClientLevels::default() }));
-    assert_eq!(levels(&mut rig).clients, Some(0));
+    let older_mounts = vec![OlderClient { session: 8, level: 1, description: "host:/srv".into() }];
+    report_clients(&mut rig, &nodes, Some(ClientLevels { lowest: Some(0), older, older_mounts, ..Default::default() }));
+    let shown = levels(&mut rig);
+    assert_eq!(shown.clients, Some(0));
+    assert_eq!(shown.older_clients, ["client 7 of volume 'demo' (host:/mnt, level 0)"]);
+    assert_eq!(shown.older_mounts, ["client 8 of volume 'demo' (host:/srv, level 1)"]);
     let refused = require(&mut rig, 1, false).unwrap_err();
     assert!(refused.ends_with(": client 7 of volume 'demo' (host:/mnt, level 0)"), "{refused}");
     assert_eq!(require(&mut rig, 1, true), Ok((1, 0)));

@@ -75,6 +75,9 @@ impl Starting<'_> {
             (Some(mount), Some(client)) => (standby.resume(&client, self.ledger.clone()).await?, Some(mount)),
             (mount, _) => (recover(standby, self.ledger.clone()).await?, mount.map(MountState::only_requests)),
         };
+        if !connection.has_safe_defaults {
+            file_system.note_older_mount();
+        }
         let devices = kept.take_all(Descriptors::FUSE);
         let takeover = Takeover::prepare(file_system.clone(), (connection, devices), options, state, generation)?;
         if let Ok(listener) = kept.take(Descriptors::METRICS) {

@@ -33,6 +33,7 @@ impl Core {
             attach_term: attach.map(|term| term.0),
             unreached_disks: self.cluster.members.unreached(self.now),
             can_resume: true,
+            needs_remount: self.session.needs_remount,
             broken_paths: self.cluster.members.broken_paths(),
         };
         // A table with one replica may get more. Once that one has failed, the volume manager may be gone too.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const PREVIOUS: &str = "08d267453e1d7308a773776ede00e7a0ddcf2a29";
+const PREVIOUS: &str = "f66da71119b9ca7f57ad7fe2d564264d3660d323";
 const BEFORE_PAGES: &str = "0a5a01f3d2c2bd0811dff5c2425395c2e1f32a69";
 const BEFORE_LEVELS: &str = "0c5b4da78a15cf00cc902555251db75247b6181b";
 

@@ -42,6 +42,72 @@ has_level_19() {
     [ -d golden/backups ]
 }
 
+# Whether it is of f66da71 or later.
+has_level_24() {
+    [ -d golden/identities ]
+}
+
+base64url() {
+    basenc --base64url -w 0 | tr -d =
+}
+
+# The issuer is never contacted: the cluster has its public key, and the archive a token that lasts until 2100.
+create_issuer() {
+    local signed
+    openssl genrsa -out issuer.key 2048
+    jq -n --arg n "$(openssl rsa -in issuer.key -noout -modulus | cut -d = -f 2 | basenc --base16 -d | base64url)" \
+        '{keys: [{kty: "RSA", alg: "RS256", kid: "golden", e: "AQAB", n: $n}]}' > jwks.json
+    signed=$(printf '{"alg": "RS256", "kid": "golden"}' | base64url).$(printf '{"iss": "https://issuer.invalid", "aud": "holdfast",
+        "sub": "1", "email": "ann@example.com", "roles": ["staff"], "iat": 1700000000, "exp": 4102444800}' | base64url)
+    echo "$signed.$(printf %s "$signed" | openssl dgst -sha256 -sign issuer.key | base64url)" > golden/identities/token
+    holdfast iam set issuer sso https://issuer.invalid --jwks-file jwks.json --subject-claim email --groups-claim roles
+}
+
+create_identities() {
+    mkdir golden/identities
+    create_issuer
+    echo '{"Version": "2012-10-17", "Statement": [
+        {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::bucket/homes/*"},
+        {"Effect": "Deny", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::bucket/homes/denied"}]}' > homes.json
+    holdfast iam set policy homes homes.json
+    holdfast iam set group staff --policy homes
+    holdfast iam set key ann --group staff
+    holdfast s3 key create ann --json | jq -r '.access_key_id + ":" + .secret_access_key' > golden/identities/key
+    holdfast iam set role uploader --policy homes --key ann --group staff
+    holdfast iam set role staff --volume demo --read-only --policy homes --issuer sso --audience holdfast --token-group staff --max-duration 12h
+    holdfast iam set role ops --admin --issuer sso --audience holdfast --subject 'root@*'
+}
+
+# The store is a bucket of the same cluster, so its objects are in the archive.
+create_store() {
+    s3 PUT archive
+    (umask 077 && tr : '\n' < golden/s3-key > store.key)
+    holdfast store add remote http://127.0.0.1:9000/archive/golden --key-file store.key --gather 1s --rate 1G --volume demo --after 10y
+    holdfast class set plain remote --store remote --allow-plaintext --recall-on-read on
+}
+
+is_stored() {
+    holdfast info "$1" --json | jq -e '.[0].chunks | length > 0 and all(.store == "remote")'
+}
+
+# An encrypted and a plain object, and a batch with the operations of level 22.
+fill_level_24() {
+    local volume top=/mnt/plain/$1-batch
+    for volume in demo plain; do
+        mkdir "/mnt/$volume/$1-stored"
+        holdfast storage set "$volume/$1-stored" --class remote
+        seq -f "$1 stored %g" 9000 | dd of="/mnt/$volume/$1-stored/file" conv=fsync bs=1M iflag=fullblock status=none
+    done
+    for volume in demo plain; do until is_stored "/mnt/$volume/$1-stored/file"; do sleep 0.5; done; done
+    mkdir "$top"
+    echo "$1 batch" > "$top/new"
+    ln "$top"/{new,link}
+    setfattr -n user.batch -v "$1" "$top/new"
+    truncate -s 8 "$top/new"
+    mv "$top"/{new,renamed}
+    holdfast sync /mnt/plain
+}
+
 create() {
     mkdir golden/backups
     holdfast cluster set --host-grace 2h
@@ -69,6 +135,10 @@ create() {
     s3 PUT 'bucket?ownershipControls=' -d '<OwnershipControls><Rule><ObjectOwnership>BucketOwnerPreferred</ObjectOwnership></Rule></OwnershipControls>'
     s3 PUT 'bucket?encryption=' -d '<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>
         <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>'
+    holdfast volume set plain --session-timeout 20s --session-limit 1h
+    holdfast volume set bucket --s3-events on
+    create_identities
+    create_store
 }
 
 fill_files() {
@@ -196,6 +266,17 @@ describe_level_19() {
     for top in /mnt/standby/.snapshots/{checkpointed,logged}; do tree "$top"; done
 }
 
+describe_level_24() {
+    facts '{session_timeout_s, session_limit_s}' volume show plain
+    facts '{s3_events}' volume show bucket
+    facts 'map({name, url, region, bytes_per_s, gather_s})' store list
+    for volume in demo plain; do facts 'map({name, store, move_to, after_s})' class list $volume; done
+    for definition in 'issuer sso' 'policy homes' 'group staff' 'key ann' 'role '{uploader,staff,ops}; do
+        facts . iam show "${definition% *}" "${definition#* }"
+    done
+    for file in /mnt/{demo,plain}/{checkpointed,logged}-stored/file; do echo "$file is stored: $(is_stored "$file")"; done
+}
+
 describe() {
     for top in /mnt/{demo,plain,standby} /mnt/demo/.snapshots/{checkpointed,logged} /mnt/demo/{checkpointed,logged}/.snapshots/directory; do tree "$top"; done
     for volume in demo plain standby sealed bucket; do
@@ -217,6 +298,7 @@ describe() {
     done
     describe_objects
     if has_level_19; then describe_level_19; fi
+    if has_level_24; then describe_level_24; fi
 }
 
 fill() {
@@ -227,9 +309,11 @@ fill() {
         create
         mount_all
         holdfast quota set demo --user 1000 --size 10M
+        fill_level_24 checkpointed
         fill_files checkpointed
         fill_objects checkpointed
         write_checkpoints
+        fill_level_24 logged
         fill_files logged
         fill_objects logged
         write_backups
@@ -290,6 +374,30 @@ use_level_19() {
     holdfast volume show restored-bucket --json | jq -e '.object_locks == 6'
 }
 
+use_level_24() {
+    local fingerprint session
+    fingerprint=$(holdfast iam show role staff --json | jq -r .fingerprint)
+    login() { env -u HOLDFAST_CREDENTIAL holdfast login "$1" --fingerprint "$fingerprint" --token-file golden/identities/token --out login.pem; }
+    refused ann@example.com login ops
+    login staff
+    mkdir /mnt/login
+    holdfast mount 127.0.0.1/demo /mnt/login --credential login.pem
+    seq -f 'logged stored %g' 9000 | cmp - /mnt/login/logged-stored/file
+    refused 'read-only' touch /mnt/login/new
+    umount /mnt/login
+
+    s3 PUT bucket/homes/key -d text --user "$(cat golden/identities/key)"
+    refused AccessDenied s3 PUT bucket/homes/denied -d text --user "$(cat golden/identities/key)"
+    session=$(curl --fail-with-body -sS --noproxy '*' http://127.0.0.1:9000/ -d Action=AssumeRoleWithWebIdentity -d Version=2011-06-15 \
+        -d RoleArn=arn:aws:iam:::role/staff -d RoleSessionName=golden -d "WebIdentityToken=$(cat golden/identities/token)")
+    s3 PUT bucket/homes/session -d text -H "x-amz-security-token: $(element SessionToken <<< "$session")" \
+        --user "$(element AccessKeyId <<< "$session"):$(element SecretAccessKey <<< "$session")"
+
+    # The prefix is still the cluster's own.
+    seq 90000 | dd of=/mnt/demo/logged-stored/new conv=fsync bs=1M iflag=fullblock status=none
+    until is_stored /mnt/demo/logged-stored/new; do sleep 0.5; done
+}
+
 # The backup replaces the first volume manager, with its admin credential, and fences the other two.
 restore_volume_managers() {
     refused 'Object Lock' holdfast destroy --dir golden/data --yes
@@ -316,6 +424,7 @@ check() {
     holdfast replication run 127.0.0.1/plain --once --json | jq -e '.sent_bytes == 4'
     diff -r /mnt/plain /mnt/standby
     for volume in demo plain standby bucket; do holdfast fsck $volume --verify-data; done
+    if has_level_24; then use_level_24; fi
     if has_level_19; then use_level_19; fi
     stop
     if has_level_19; then restore_volume_managers; fi

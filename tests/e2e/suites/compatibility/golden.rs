@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 const CLAIMS: &[Claim] = &claims![
-    300 => every_feature_of_a_released_cluster_is_unchanged_and_usable,
-    360 => what_former_builds_wrote_reads_back_equal,
+    450 => every_feature_of_a_released_cluster_is_unchanged_and_usable,
+    430 => what_former_builds_wrote_reads_back_equal,
     120 => volumes_that_a_long_name_has_stopped_start_with_nothing_lost,
     60 => a_directory_of_a_newer_format_is_refused_with_a_sentence,
 ];

@@ -1,7 +1,9 @@
 //! The log of a process: to standard error, or to a file a day. Times are RFC 3339 in UTC.
 
+mod daily;
+
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,16 +11,15 @@ use anyhow::{Context as _, Result};
 use holdfast_control::EVENT_TARGET;
 use serde::Deserialize;
 use tracing::{Level, Metadata};
-use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
+pub use self::daily::DailyFiles;
+
 /// Beginning of the names of log files; the date follows.
 pub const FILE_PREFIX: &str = "holdfast.log";
-/// Files that are kept; older ones are deleted.
-const FILES_MAX: usize = 14;
 /// Names of levels in syslog and Python.
 const LEVEL_ALIASES: [(&str, &str); 7] = [
     ("warning", "warn"),
@@ -43,15 +44,8 @@ pub fn hide_routine_events(hide: bool) {
     HIDES_ROUTINE_EVENTS.store(hide, Ordering::Relaxed);
 }
 
-/// One log file a day in a directory, which is created if missing.
-pub fn daily_files(dir: &Path, prefix: &str) -> Result<RollingFileAppender> {
-    std::fs::create_dir_all(dir)?;
-    let files = RollingFileAppender::builder().rotation(Rotation::DAILY).max_log_files(FILES_MAX);
-    Ok(files.filename_prefix(prefix).build(std::path::absolute(dir)?)?)
-}
-
 /// Reports failed writes on standard error.
-struct LogFiles(RollingFileAppender);
+struct LogFiles(DailyFiles);
 
 impl Write for LogFiles {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
@@ -148,7 +142,7 @@ impl Logging {
         match &self.dir {
             None => log.with_writer(io::stderr.with_filter(is_shown)).finish().with(filter).init(),
             Some(dir) => {
-                let files = daily_files(dir, FILE_PREFIX);
+                let files = DailyFiles::open(dir, FILE_PREFIX);
                 let files = files.with_context(|| format!("cannot write log files in {}", dir.display()))?;
                 log.with_writer(Mutex::new(LogFiles(files))).finish().with(filter).init();
             }

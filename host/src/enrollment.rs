@@ -69,15 +69,33 @@ pub async fn join(dirs: &[PathBuf], volmgrs: &str, token: Option<Token>) -> Resu
         names.push(credential.claims().name.clone());
     }
     let pending: Vec<_> = dirs.iter().filter(|dir| !security::is_enrolled(dir)).collect();
-    let nodes = pending.iter().map(|dir| node_in(dir)).collect::<Result<Vec<_>>>()?;
     let token = match (token, local) {
         _ if pending.is_empty() => return Ok(names),
         (Some(token), _) => token,
         (None, Some(local)) => invite(&local.admin(volmgrs).await?, 1).await?,
         (None, None) => bail!(missing_token()),
     };
-    let (credentials, policy) = enroll(volmgrs, &token, &nodes).await?;
-    for (dir, credential) in pending.into_iter().zip(credentials) {
+    names.extend(enroll_all(&pending, volmgrs, &token).await?);
+    Ok(names)
+}
+
+/// Replaces the revoked certificates in `dirs`: for `up` and pods, which have an admin credential and were told to run these nodes.
+pub(crate) async fn readmit(dirs: &[PathBuf], volmgrs: &str, admin: &Admin) -> Result<()> {
+    let records = admin.credentials().await?;
+    let is_revoked = |id| records.iter().any(|it| it.revoked && it.claims.as_ref().is_some_and(|it| it.id == id));
+    let credential = |dir: &Path| Credential::read(&dir.join(CREDENTIAL_FILE));
+    let revoked = Vec::from_iter(dirs.iter().filter(|dir| credential(dir).is_ok_and(|it| is_revoked(it.claims().id))));
+    if !revoked.is_empty() {
+        let names = enroll_all(&revoked, volmgrs, &invite(admin, 1).await?).await?;
+        tracing::warn!("replaced the revoked credentials {}", names.join(", "));
+    }
+    Ok(())
+}
+
+async fn enroll_all(dirs: &[&PathBuf], volmgrs: &str, token: &Token) -> Result<Vec<String>> {
+    let nodes = dirs.iter().map(|dir| node_in(dir)).collect::<Result<Vec<_>>>()?;
+    let ((credentials, policy), mut names) = (enroll(volmgrs, token, &nodes).await?, Vec::new());
+    for (dir, credential) in dirs.iter().zip(credentials) {
         security::enroll(dir, &credential, &policy)?;
         names.push(credential.claims().name.clone());
     }

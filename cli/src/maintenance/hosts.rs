@@ -9,6 +9,7 @@ use clap::Subcommand;
 use holdfast_admin::hosts;
 use holdfast_admin::text::counted;
 use holdfast_proto::control::Node;
+use holdfast_proto::security::Mode;
 use serde_json::{Value, json};
 
 use super::inventory::node_json;
@@ -86,9 +87,14 @@ pub(crate) async fn run(args: Administer<HostCommand>) -> Result<()> {
                     format!("removed host {host}; it stays listed until its data is rebuilt (see 'holdfast status')")
                 }
             };
-            let text = format!(
-                "{text}\nthese nodes rejoin if they are started again; to prevent that, erase their directories or revoke their credentials"
-            );
+            let text = match admin.security().await.map(|it| it.mode()) {
+                Ok(Mode::Required) => format!(
+                    "{text}\nthe credentials of these nodes are revoked. If the host ever had a volume manager, erase its directory, or run 'holdfast security rotate-ca'"
+                ),
+                _ => format!(
+                    "{text}\nin an open cluster, these nodes rejoin if they are started again; erase their directories"
+                ),
+            };
             print(json, json!({ "host": host, "removed": nodes.iter().map(|node| node.node).collect::<Value>() }), text)
         }
     }

@@ -74,7 +74,7 @@ Examples:
 const REMOVE_HELP: &str = "\
 Without this command, the data of an offline datanode is rebuilt after the grace period, and not at
 all while more than a third of the datanodes are offline. A running node cannot be
-removed. A removed datanode rejoins the cluster the next time it is started.
+removed. Its credential is revoked; in an open cluster, it rejoins if it is started again.
 
 A metanode can be removed once it holds no replicas; see 'holdfast metanode replace'.";
 

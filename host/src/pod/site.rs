@@ -41,7 +41,7 @@ pub(super) struct Site {
     pub(super) quorum_count: usize,
     pub(super) is_in_quorum: bool,
     pub(super) phase: Mutex<Phase>,
-    volmgrs: String,
+    pub(super) volmgrs: String,
 }
 
 impl Site {

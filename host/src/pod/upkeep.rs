@@ -13,6 +13,7 @@ use super::record::{Record, Step};
 use super::secrets::Secrets;
 use super::site::{Phase, Site, Waiting};
 use super::{members, probes};
+use crate::enrollment;
 
 const UNREADY_PAUSE: Duration = Duration::from_secs(1);
 const READY_PAUSE: Duration = Duration::from_secs(30);
@@ -55,6 +56,13 @@ async fn round(site: &Site) -> Result<(Admin, Cluster, Record)> {
     let cluster = admin.cluster().await?;
     // None of these waits for another to succeed.
     let labeled = Box::pin(members::label(site, &admin, &cluster, &disks.nodes)).await;
+    if labeled.is_err() {
+        // The pod may have been removed, and then started again on its claims.
+        let dirs = Vec::from_iter(site.roles.iter().map(|role| role.dir.clone()));
+        if let Err(error) = Box::pin(enrollment::readmit(&dirs, &site.volmgrs, &admin)).await {
+            tracing::warn!("cannot replace revoked credentials: {error:#}");
+        }
+    }
     let retired = Box::pin(retire_lost(site, &admin, &cluster, &record.lost)).await;
     let provided = if site.is_in_quorum { Box::pin(provide(site, &admin, &cluster)).await } else { Ok(()) };
     labeled.and(retired).and(provided)?;

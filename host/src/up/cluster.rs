@@ -90,7 +90,12 @@ impl Cluster {
         progress.say("starting nodes".to_owned());
         let counts = [(RoleKind::Metanode, plan.record.metanodes), (RoleKind::Datanode, plan.record.datanodes)];
         let all = counts.into_iter().flat_map(|(kind, count)| (0..count).map(move |index| (kind, index)));
-        let (nodes, absent) = self.start(enrolled(plan, &volmgr, all).await?, progress).await?;
+        let nodes = enrolled(plan, &volmgr, all).await?;
+        if plan.is_secure {
+            let dirs = Vec::from_iter(nodes.iter().map(|(_, it)| it.dir.clone()));
+            Box::pin(enrollment::readmit(&dirs, &volmgr, &admin)).await?;
+        }
+        let (nodes, absent) = self.start(nodes, progress).await?;
         wait_for_nodes(&admin, &nodes, progress).await?;
         if let Some(authority) = &authority {
             // The mount and the gateways need it, and 'security reset-admin' needs a running cluster.

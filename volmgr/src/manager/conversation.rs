@@ -2,6 +2,7 @@
 //! table, is its caller's to bring.
 
 mod opening;
+mod removal;
 mod settings;
 
 use std::collections::VecDeque;
@@ -82,6 +83,7 @@ enum Stage {
     SettingHealing,
     PreparingShutdown,
     ChangingNode,
+    Revoking { node: u64 },
     PlanningMoves(Replacement),
     MovingTables { of: Replacement, left: VecDeque<(String, MoveTable)>, moved: Vec<String> },
     ChangingVolmgrs { until_ms: u64 },
@@ -170,6 +172,7 @@ impl Conversation {
             (Stage::ChangingNode, Event::Proposed(reply)) => {
                 done(VolmgrResponse::Node(world.manager.node(now, state, reply.node)))
             }
+            (Stage::Revoking { node }, Event::Proposed(_)) => Ok(self.revoke_removed(world, node)),
             (Stage::PlanningMoves(of), Event::Changed) => self.plan_moves(world, of),
             (Stage::MovingTables { of, left, moved }, Event::Proposed(_)) => Ok(self.move_next(of, left, moved)),
             (Stage::MovingTables { of, moved, .. }, Event::Denied(denial))
@@ -279,7 +282,10 @@ impl Conversation {
             },
             VolmgrRequest::RemoveNode(RemoveNodeRequest { node, disk }) => {
                 let command = world.manager.plan_removal(now, state, NodeId(node), DiskId(disk))?;
-                self.propose(Op::RemoveNode(command), Stage::ChangingNode)
+                self.propose(
+                    Op::RemoveNode(command),
+                    if node == 0 { Stage::ChangingNode } else { Stage::Revoking { node } },
+                )
             }
             VolmgrRequest::LabelNode(LabelNodeRequest { node, zone, rack, host, leaving }) => {
                 let command = LabelNode { node, zone, rack, host, leaving, ..LabelNode::default() };

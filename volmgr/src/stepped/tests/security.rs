@@ -149,6 +149,38 @@ fn a_revocation_survives_a_crash_and_the_reuse_of_the_name() {
 }
 
 #[test]
+fn removing_a_node_revokes_its_credential_and_no_other() {
+    let mut rig = Rig::secure();
+    rig.invite(2);
+    let ask = |rig: &mut Rig, claims: &Claims, request| {
+        rig.volmgr.handle_as(rig.now, 0, request, Peer::Holder(claims.clone().into()));
+        rig.settle();
+        rig.answers.remove(&0).unwrap().map_err(|denial| denial.detail)
+    };
+    let register = |port: u64| {
+        let (role, address) = (Role::Datanode.into(), format!("host:{port}"));
+        let request =
+            RegisterRequest { role, address, generation: 1, protocol_level: PROTOCOL_LEVEL, ..Default::default() };
+        VolmgrRequest::Register(request)
+    };
+    let [gone, kept] = [1, 2].map(|number| {
+        let claims = rig.enroll(Role::Datanode, 0, number).unwrap();
+        ask(&mut rig, &claims, register(number.into())).unwrap();
+        claims
+    });
+    rig.pass(60_000);
+    let request = holdfast_proto::control::RemoveNodeRequest { node: gone.node().unwrap().node, disk: 0 };
+    for _ in 0..2 {
+        ask(&mut rig, &admin(), VolmgrRequest::RemoveNode(request)).unwrap();
+        rig.crash();
+        assert_eq!(rig.volmgr.cluster_state().security().policy.revoked, [gone.id]);
+        rig.pass(60_000);
+    }
+    refused(ask(&mut rig, &gone, register(1)), "was revoked");
+    ask(&mut rig, &kept, register(2)).unwrap();
+}
+
+#[test]
 fn denials_are_recorded_once_and_do_not_displace_changes() {
     let mut rig = Rig::secure();
     rig.invite(1);

@@ -12,7 +12,7 @@ import images
 import release
 from kube import add_disks, get, kubectl, run, secret, wait_for
 from release import disks, healthy, holdfast, is_ready, selector, servers
-from workloads import BATCH, PGBENCH, START_POSTGRESQL, Pod, claim, delete_pods
+from workloads import BATCH, PGBENCH, S3, START_POSTGRESQL, Pod, claim, delete_pods
 
 KERNEL = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
 
@@ -81,20 +81,20 @@ def test_a_pod_reaches_its_bucket_with_only_its_service_account(data):
         kubectl("exec", "--stdin", "holdfast-server-0", "--", "holdfast", "iam", "set", *line.split(), input=given)
     pod = Pod(audience="s3")
     form = "-d Action=AssumeRoleWithWebIdentity -d RoleArn=arn:aws:iam:::role/pods"
-    session = dict(
-        re.findall(r"<(\w+)>([^<]+)", pod.curl(f"{form} --data-urlencode WebIdentityToken@/token/jwt holdfast-s3:9000"))
-    )
+    session = dict(re.findall(r"<(\w+)>([^<]+)", pod.curl(f"{form} --data-urlencode WebIdentityToken@/token/jwt {S3}")))
     signed = f"--aws-sigv4 aws:amz:us-east-1:s3 -u {session['AccessKeyId']}:{session['SecretAccessKey']}"
     signed += f" -H x-amz-security-token:{session['SessionToken']} -H x-amz-content-sha256:UNSIGNED-PAYLOAD"
-    put = f"curl -s -o /dev/null -w %{{http_code}} {signed} -T /etc/passwd holdfast-s3:9000/{data.bucket}"
+    put = f"curl -s -o /dev/null -w %{{http_code}} {signed} -T /etc/passwd {S3}/{data.bucket}"
     assert [pod.run(f"{put}/{folder}/a") for folder in (pod.name, "other")] == ["200", "403"]
 
 
 def test_the_console_accepts_the_token_of_the_chart(data):
     pod, login = Pod(), json.dumps({"user": "admin", "token": secret("holdfast-console-login")["token"]})
-    assert "Holdfast" in pod.curl("holdfast-console:7480")
-    session = json.loads(pod.curl(f"--json '{login}' holdfast-console:7480/api/login"))["session"]
-    volumes = f"--oauth2-bearer {session} holdfast-console:7480/api/volumes"
+    pod.run("cat > /tmp/ca", secret("holdfast-console-tls")["ca.crt"])
+    console = "--cacert /tmp/ca https://holdfast-console:7480"
+    assert "Holdfast" in pod.curl(console)
+    session = json.loads(pod.curl(f"--json '{login}' {console}/api/login"))["session"]
+    volumes = f"--oauth2-bearer {session} {console}/api/volumes"
     wait_for("the bucket in the console", lambda: data.bucket in pod.curl(volumes))
 
 

@@ -35,6 +35,8 @@ while pgbench --no-vacuum --client=2 --transactions={BATCH // 2} --rate=20 &> /t
 cat /tmp/out /tmp/log
 """
 
+S3 = "https://holdfast-s3:9000"
+
 
 def claim(name, mode="ReadWriteMany", **fields):
     spec = {"storageClassName": "holdfast", "accessModes": [mode], "resources": {"requests": {"storage": "1Gi"}}}
@@ -53,11 +55,16 @@ class Pod:
             "image": "local/application:1",
             "command": [*SHELL, script],
             "envFrom": [{"secretRef": {"name": "holdfast-s3-key"}}],
-            "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+            "env": [{"name": "CURL_CA_BUNDLE", "value": "/ca/ca.crt"}],
+            "volumeMounts": [{"name": "data", "mountPath": "/data"}, {"name": "ca", "mountPath": "/ca"}],
         }
+        authority = {"secretName": "holdfast-s3-tls", "items": [{"key": "ca.crt", "path": "ca.crt"}]}
         spec = {
             "containers": [container],
-            "volumes": [{"name": "data", "persistentVolumeClaim": claim and {"claimName": claim}}],
+            "volumes": [
+                {"name": "data", "persistentVolumeClaim": claim and {"claimName": claim}},
+                {"name": "ca", "secret": authority},
+            ],
             "securityContext": {"runAsUser": NOBODY, "runAsGroup": NOBODY, "fsGroup": NOBODY} | security,
             "hostUsers": host_users,
             "restartPolicy": "Never",
@@ -83,7 +90,7 @@ class Pod:
 
     def s3(self, path, options=""):
         signed = "--aws-sigv4 aws:amz:us-east-1:s3 -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY"
-        return self.curl(f"{signed} -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' {options} holdfast-s3:9000/{path}")
+        return self.curl(f"{signed} -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' {options} {S3}/{path}")
 
     def reports(self):
         lines = kubectl("logs", self.name).splitlines()

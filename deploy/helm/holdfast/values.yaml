@@ -54,8 +54,10 @@ s3:
   code: "2+1"
   # The gateway's memory budget.
   memory: 512M
-  # A Secret of the type kubernetes.io/tls. Without one, the gateway serves plain HTTP.
+  # A Secret of the type kubernetes.io/tls. Without one, the servers create a certificate.
   tlsSecret: ""
+  # Serves plain HTTP unless tlsSecret is set, for example behind a service mesh.
+  insecure: false
   service: {type: ClusterIP, port: 9000, annotations: {}}
   resources:
     requests: {cpu: 50m, memory: 512Mi}
@@ -72,8 +74,10 @@ console:
   enabled: true
   # A Secret with further users: the files that "holdfast console user add" writes.
   usersSecret: ""
-  # A Secret of the type kubernetes.io/tls. Without one, the console serves plain HTTP.
+  # A Secret of the type kubernetes.io/tls. Without one, the servers create a certificate.
   tlsSecret: ""
+  # Serves plain HTTP unless tlsSecret is set, for example behind a service mesh.
+  insecure: false
   service: {type: ClusterIP, port: 7480, annotations: {}}
   resources:
     requests: {cpu: 10m, memory: 64Mi}

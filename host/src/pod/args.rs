@@ -57,6 +57,9 @@ pub struct PodArgs {
     /// Keep the console's user 'admin' and its token in this Secret
     #[arg(long, value_name = "SECRET")]
     pub(super) console_login: Option<String>,
+    /// Keep an HTTPS certificate for these DNS names, its key and its CA in this Secret; may be repeated
+    #[arg(long = "tls", value_name = "SECRET=NAME,...", value_parser = parse_pair)]
+    pub(super) tls: Vec<(String, String)>,
     /// Serve the metrics over plain HTTP, without a credential
     #[arg(long)]
     open_metrics: bool,

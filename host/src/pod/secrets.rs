@@ -10,6 +10,7 @@ use holdfast_control::EVENT_TARGET;
 use holdfast_kube::Secret;
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{AccessKey, AdminGrant, Claims, Overview};
+use holdfast_security::authority::ServerFiles;
 
 use super::site::{CREDENTIAL_KEY, Site, credential_in};
 use crate::enrollment::{ADMIN, CERTIFICATE_LIFETIME};
@@ -70,6 +71,9 @@ impl<'a> Secrets<'a> {
         if let Some(name) = &args.console_login {
             results.push((name, Box::pin(self.console_login(name)).await));
         }
+        for (name, hosts) in &args.tls {
+            results.push((name, Box::pin(self.certificate(name, hosts)).await));
+        }
         results.into_iter().try_for_each(|(name, it)| it.with_context(|| format!("cannot fill the Secret {name}")))
     }
 
@@ -118,6 +122,19 @@ impl<'a> Secrets<'a> {
         let (user, token) = User::generate(ADMIN, Role::Admin)?;
         secret.set(TOKEN_KEY, token.as_bytes());
         secret.set(USER_KEY, &serde_json::to_vec(&user)?);
+        self.write(name, &secret).await
+    }
+
+    /// Clients have copies of the CA, so a certificate is replaced only if the administrator removes it.
+    async fn certificate(&self, name: &str, hosts: &str) -> Result<()> {
+        let mut secret = self.site.api.secret(name).await?;
+        if secret.get("tls.crt").is_some() && secret.get("tls.key").is_some() {
+            return Ok(());
+        }
+        let files = ServerFiles::generate(&Vec::from_iter(hosts.split(',').map(str::to_owned)))?;
+        for (key, text) in [("ca.crt", files.authority), ("tls.crt", files.certificate), ("tls.key", files.key)] {
+            secret.set(key, text.as_bytes());
+        }
         self.write(name, &secret).await
     }
 

@@ -89,6 +89,34 @@ fn authority_parameters(key: &KeyPair, expires_s: i64) -> CertificateParams {
     parameters
 }
 
+/// The files of an HTTPS server, in PEM.
+pub struct ServerFiles {
+    /// The certificate that clients trust.
+    pub authority: String,
+    /// The server's certificate.
+    pub certificate: String,
+    /// Its private key.
+    pub key: String,
+}
+
+impl ServerFiles {
+    /// For these DNS names, under a CA of their own whose key is discarded: a client that trusts it trusts nothing else.
+    pub fn generate(names: &[String]) -> Result<Self, CredentialError> {
+        let (signer, key) = (Signer::generate(0, None)?, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?);
+        let mut parameters = parameters("Holdfast", now_s(), now_s() + CERTIFICATE_LIFETIME_S);
+        parameters.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
+        parameters.is_ca = IsCa::ExplicitNoCa;
+        parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        let text = |tag: &str, der: &[u8]| pem::encode(&pem::Pem::new(tag, der));
+        Ok(Self {
+            authority: text("CERTIFICATE", &signer.authority.certificate),
+            certificate: text("CERTIFICATE", parameters.signed_by(&key, &signer.issuer)?.der()),
+            key: text("PRIVATE KEY", key.serialized_der()),
+        })
+    }
+}
+
 impl Signer {
     /// Creates a CA. Its predecessor signs it too, so that peers who trust only that one accept the new certificates at once.
     pub fn generate(number: u32, predecessor: Option<&Self>) -> Result<Self, CredentialError> {

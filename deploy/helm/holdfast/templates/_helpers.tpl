@@ -104,6 +104,17 @@ volumeMounts:
   - {name: secrets, mountPath: /secrets}
 {{- end }}
 
+{{/* The Secret that the servers fill with a certificate for the gateway or the console, if it needs one. */}}
+{{- define "holdfast.ownTlsSecret" -}}
+{{- $values := get (first .).Values (last .) }}
+{{- if and $values.enabled (not $values.tlsSecret) (not $values.insecure) }}{{ (first .).Release.Name }}-{{ last . }}-tls{{ end }}
+{{- end }}
+
+{{/* The Secret with its certificate. Empty for plain HTTP. */}}
+{{- define "holdfast.tlsSecret" -}}
+{{ (get (first .).Values (last .)).tlsSecret | default (include "holdfast.ownTlsSecret" .) }}
+{{- end }}
+
 {{/* The container of the gateway or the console. Ends inside its arguments. */}}
 {{- define "holdfast.client" -}}
 {{- $values := get (first .).Values (last .) -}}
@@ -113,7 +124,7 @@ args:
   {{- range ternary (list "s3" "serve") (list "console") (eq (last .) "s3") }}
   - {{ . }}
   {{- end }}
-  {{- if $values.tlsSecret }}
+  {{- if include "holdfast.tlsSecret" . }}
   - --tls-cert=/secrets/tls.crt
   - --tls-key=/secrets/tls.key
   {{- else }}
@@ -131,8 +142,8 @@ projected:
   defaultMode: 288 # 0440
   sources:
     - secret: {name: {{ (first .).Release.Name }}-{{ last . }}, items: [{key: credential, path: credential}]}
-    {{- with (get (first .).Values (last .)).tlsSecret }}
-    - secret: {name: {{ quote . }}}
+    {{- with include "holdfast.tlsSecret" . }}
+    - secret: {name: {{ quote . }}, items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]}
     {{- end }}
 {{- end }}
 

@@ -1,7 +1,7 @@
 {{- if .Values.console.enabled }}
 {{- $it := list . "console" }}
 {{- $name := print .Release.Name "-console" }}
-{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.console.tlsSecret) -}}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty (include "holdfast.tlsSecret" $it)) -}}
 apiVersion: apps/v1
 kind: Deployment
 {{ include "holdfast.metadata" $it }}

@@ -1,6 +1,6 @@
 {{- if .Values.s3.enabled }}
 {{- $it := list . "s3" }}
-{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.s3.tlsSecret) -}}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty (include "holdfast.tlsSecret" $it)) -}}
 apiVersion: apps/v1
 kind: Deployment
 {{ include "holdfast.metadata" $it }}

@@ -4,6 +4,9 @@
 {{- if .Values.csi.enabled }}{{ $secrets = append $secrets "csi" }}{{ end }}
 {{- if .Values.s3.enabled }}{{ $secrets = concat $secrets (list "s3" "s3-key") }}{{ end }}
 {{- if .Values.console.enabled }}{{ $secrets = concat $secrets (list "console" "console-login") }}{{ end }}
+{{- range list "s3" "console" }}
+{{- if include "holdfast.ownTlsSecret" (list $ .) }}{{ $secrets = append $secrets (print . "-tls") }}{{ end }}
+{{- end }}
 {{- range $secrets }}
 apiVersion: v1
 kind: Secret

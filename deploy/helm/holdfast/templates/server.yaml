@@ -56,6 +56,13 @@ spec:
             - --secret={{ $name }}-console=admin
             - --console-login={{ $name }}-console-login
             {{- end }}
+            {{- range $component := list "s3" "console" }}
+            {{- $service := print $name "-" $component }}
+            {{- $qualified := print $service "." $.Release.Namespace }}
+            {{- with include "holdfast.ownTlsSecret" (list $ $component) }}
+            - --tls={{ . }}={{ $service }},{{ $qualified }},{{ $qualified }}.svc,{{ $qualified }}.svc.cluster.local,localhost
+            {{- end }}
+            {{- end }}
             {{- if .Values.metrics.open }}
             - --open-metrics
             {{- end }}

@@ -14,7 +14,7 @@ import threading
 
 from driver import BINARY, CONTAINER, children, run, wait_for
 
-SECRETS = ["record", "csi", "key", "login"]
+SECRETS = ["record", "csi", "key", "login", "tls"]
 VOLMGRS = "hf-0,hf-1,hf-2"
 CERTIFICATES = """new="openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     $new -subj /CN=ca -keyout ca.key -out ca.crt
@@ -103,7 +103,7 @@ class StatefulSet(contextlib.ExitStack):
                 (self.directory / f"{claim}{pod}").mkdir(exist_ok=True)
             arguments = f"""pod serve --pod hf-{pod} --address {self.addresses[pod]} --host node{pod} --revision 1
                 --volmgr {VOLMGRS} --dir {self.directory}/meta{pod} --disk {self.directory}/disk{pod} --record record
-                --secret csi=service:pvc-* --s3-key key=s3-* --console-login login"""
+                --secret csi=service:pvc-* --s3-key key=s3-* --console-login login --tls tls=s3,s3.svc"""
             self.pods[pod] = self.container(pod, arguments)
 
     def kill(self, *pods):

@@ -29,13 +29,24 @@ def test_the_binary_knows_every_option(objects):
 def test_secrets_are_empty_kept_and_filled_by_the_servers(objects):
     secrets, roles = named(objects, "Secret"), named(objects, "Role")
     options = [it.split("=") for it in pods(objects)["server"]["containers"][0]["args"]]
-    filled = {it[1] for it in options if it[0] in ("--record", "--secret", "--s3-key", "--console-login")}
+    filled = {it[1] for it in options if it[0] in ("--record", "--secret", "--s3-key", "--console-login", "--tls")}
     assert set(secrets) == filled == set(roles["test-server"]["rules"][0]["resourceNames"])
     for secret in secrets.values():
         assert set(secret) == {"apiVersion", "kind", "metadata"}
         assert secret["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
     volumes = [it for pod in pods(objects).values() for it in pod["volumes"] if "projected" in it]
     assert {it["projected"]["sources"][0]["secret"]["name"] for it in volumes} <= filled
+
+
+@pytest.mark.parametrize("is_insecure", [False, True])
+def test_s3_and_the_console_use_plain_http_only_on_request(is_insecure):
+    values = {part: {"insecure": True} for part in ("s3", "console") if is_insecure}
+    specs = pods(render(CLUSTER_MINIMAL | values, CLUSTER))
+    for part in ("s3", "console"):
+        container, sources = specs[part]["containers"][0], specs[part]["volumes"][0]["projected"]["sources"]
+        assert ("--insecure" in container["args"]) == is_insecure
+        assert container["readinessProbe"]["httpGet"]["scheme"] == ("HTTP" if is_insecure else "HTTPS")
+        assert (f"test-{part}-tls" in [it["secret"]["name"] for it in sources]) != is_insecure
 
 
 def test_services_budgets_and_monitors_each_select_one_thing(objects):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from driver import MIB, wait_for
+from driver import MIB, run, wait_for
 from statefulset import VOLMGRS, StatefulSet, end, main_process
 
 DATA = os.urandom(3 * MIB)
@@ -57,6 +57,10 @@ def hosts(pods):
 def test_a_cluster_founds_itself_and_a_mount_follows_it_to_new_addresses(pods):
     assert hosts(pods) == {"node0": 3, "node1": 3, "node2": 3}
     assert pods.secret("key", "AWS_SECRET_ACCESS_KEY") and pods.secret("login", "token")
+    for name in ("ca.crt", "tls.crt"):
+        (pods.directory / f"s3-{name}").write_bytes(pods.secret("tls", name))
+    verify = "openssl verify -x509_strict -purpose sslserver -verify_hostname s3.svc -CAfile s3-ca.crt s3-tls.crt"
+    run(*verify.split(), cwd=pods.directory)
     volume, record = mount(pods, "first"), pods.record()
     write(volume / "before")
     pods.kill(0, 1, 2)

@@ -23,12 +23,12 @@ use holdfast_host::enrollment::{self, LocalAuthority, TOKEN_VARIABLE, node_in};
 use holdfast_host::up::layout::Layout;
 use holdfast_proto::control::Role;
 use holdfast_proto::security::Mode;
-use holdfast_security::Keyring;
+use holdfast_security::{Keyring, Token};
 use serde_json::json;
 
 use self::args::{LocalNodes, SecurityCommand};
 use self::report::{json_of, text_of};
-use crate::common::admin::{AdminArgs, Administer, print, print_only_copy, volmgr_address};
+use crate::common::admin::{AdminArgs, Administer, connect, print, print_only_copy, volmgr_address};
 use crate::common::output::shell_quoted;
 
 /// Time for mounts and gateways to take up credential files that were replaced just before a rotation is finished.
@@ -56,7 +56,11 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Security
         }
         SecurityCommand::Join { nodes, token } => {
             let (dirs, volmgrs) = nodes.find(&args)?;
-            let names = Box::pin(enrollment::join(&dirs, &volmgrs, token.read()?)).await?;
+            let token = match token.read()? {
+                None if LocalAuthority::among(&dirs).is_none() => Box::pin(own_token(&dirs, &volmgrs)).await,
+                given => given,
+            };
+            let names = Box::pin(enrollment::join(&dirs, &volmgrs, token)).await?;
             let text = if names.is_empty() {
                 "these nodes are already enrolled".to_owned()
             } else {
@@ -101,6 +105,14 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Security
         }
     };
     print(args.json, json_of(&overview), text_of(&overview))
+}
+
+/// A token for these nodes, if one of them needs it and the command has an admin credential.
+async fn own_token(dirs: &[PathBuf], volmgrs: &str) -> Option<Token> {
+    if dirs.iter().all(|dir| holdfast_node::security::is_enrolled(dir)) {
+        return None;
+    }
+    enrollment::invite(&connect(volmgrs).await.ok()?, 1).await.ok()
 }
 
 impl LocalNodes {

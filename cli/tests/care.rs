@@ -16,6 +16,7 @@ fn holdfast(volmgr: &str, words: &str) -> (String, i32) {
 async fn exit_codes_say_how_the_cluster_is_and_settings_say_what_they_are_now() {
     let home = tempfile::tempdir().unwrap();
     holdfast_volmgr::format(home.path()).unwrap();
+    holdfast_node::security::declare_open(home.path()).unwrap();
     let config = VolmgrConfig {
         directory: home.path().to_owned(),
         listen: "127.0.0.1:0".parse().unwrap(),

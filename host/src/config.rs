@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use holdfast_control::Volmgrs;
 use holdfast_datanode::{QUEUE_DEPTH_MAX, ReadOptions};
 use holdfast_process::listen::Listen;
@@ -42,9 +42,11 @@ pub struct Config {
     volmgrs: Option<String>,
     /// Where Prometheus reads `/metrics`.
     metrics: Option<Listen>,
-    /// A new cluster is secure, and a node without a certificate does not start.
+    /// A node without a certificate does not start.
+    secure: Option<bool>,
+    /// A new cluster needs no credentials, and `status` accepts one that does not.
     #[serde(default)]
-    pub(crate) secure: bool,
+    open: bool,
     /// The metrics need no credential, even in a secure cluster.
     #[serde(default)]
     pub(crate) open_metrics: bool,
@@ -167,7 +169,18 @@ impl Config {
             None => error.into(),
         })?;
         config.log.filter()?;
+        ensure!(!(config.open && config.is_secure()), "set either 'secure' or 'open', not both");
         Ok(config)
+    }
+
+    /// Whether every node must have a certificate.
+    pub(crate) fn is_secure(&self) -> bool {
+        self.secure == Some(true)
+    }
+
+    /// Whether the cluster is open on purpose.
+    pub(crate) fn is_open(&self) -> bool {
+        self.open || self.secure == Some(false)
     }
 
     /// Where Prometheus reads `/metrics`.
@@ -198,6 +211,7 @@ impl Config {
         let has_roles = self.volmgr.is_some() || self.metanode.is_some() || !self.datanode.is_empty();
         let volmgr = has_roles.then(|| self.required_volmgrs(volmgrs.clone())).transpose()?;
         let needs_role = only.is_some() || !self.has_gateways();
+        let is_open = self.is_open();
         let volmgrs = volmgrs.or(self.volmgrs);
         let mut roles = Vec::new();
         if let Some(section) = self.volmgr {
@@ -214,7 +228,7 @@ impl Config {
                 (file, command) => file.map(KeySource::File).or(command.map(KeySource::Command)).unwrap_or_default(),
             };
             let role = RoleConfig::new(RoleKind::Volmgr, section.dir, section.listen.resolve()?, volmgrs);
-            roles.push(RoleConfig { joins, master_key, backups, ..role });
+            roles.push(RoleConfig { joins, is_open, master_key, backups, ..role });
         }
         if let Some(Metanode { dir, listen, memory, leases }) = self.metanode {
             let role = RoleConfig::new(RoleKind::Metanode, dir, listen.resolve()?, volmgr.clone());
@@ -326,6 +340,7 @@ mod tests {
             ("# one\nvolmgrs =\u{a0}\"a\"", "this line contains a no-break space"),
             ("volmgrs = \u{201c}a\u{201d}", "a typographic quotation mark"),
             (&ALL.replace("[volmgr]", "[volmgr]\nmaster_key_file = 'a'\nmaster_key_command = 'b'"), "not both"),
+            ("secure = true\nopen = true", "not both"),
             ("volmgrs = 7400", "a string or a list of strings"),
             (&metanode.replace(":7401", ""), "line 3"),
             (metanode, "no volume manager is configured"),

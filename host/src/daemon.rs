@@ -7,8 +7,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use holdfast_process::identity::ADMIN_FILE;
 use holdfast_process::signals::Signals;
 use holdfast_process::{readiness, systemd, wakefulness};
+use holdfast_security::Announcement;
 
 pub(crate) use self::departure::wait_for_clients;
 pub use self::departure::{POLL_INTERVAL, REPORT_DELAY};
@@ -19,7 +21,7 @@ use crate::directories::{Directories, State};
 use crate::gateways::{self, Supervised};
 use crate::roles::{DATANODE_STOP_DEADLINE, Refused, RoleConfig, RoleKind, STOP_DEADLINE, warn_if_open};
 use crate::service::{Group, Service as _, serve_metrics};
-use crate::{check, metrics, ownership, securing};
+use crate::{check, enrollment, metrics, ownership, securing};
 
 /// The roles and gateways of a host. The command of a single role runs no gateways.
 fn services(
@@ -44,7 +46,7 @@ pub fn check_config(
 ) -> Result<(Vec<String>, bool)> {
     let config = Config::read(path)?;
     let (metrics, mistake) = (if only.is_none() { config.metrics()? } else { None }, config.log.mistake());
-    let needs_certificates = config.secure && matches!(purpose, Purpose::Serve);
+    let needs_certificates = config.is_secure() && matches!(purpose, Purpose::Serve);
     let files = if only.is_none() { gateways::files(&config) } else { Default::default() };
     let (roles, gateways) =
         services(config, only, volmgrs, metrics, true).with_context(|| path.display().to_string())?;
@@ -75,7 +77,7 @@ pub(crate) async fn serve_config(
     signals: Option<Signals>,
 ) -> Result<()> {
     let measured_at = if only.is_none() { config.metrics()? } else { None };
-    let (is_secure, open_metrics) = (config.secure, config.open_metrics);
+    let (is_secure, open_metrics) = (config.is_secure(), config.open_metrics);
     let (roles, mut gateways) =
         services(config, only, volmgrs, measured_at, false).with_context(|| path.display().to_string())?;
     let directories = Directories::examine(&roles).await;
@@ -96,6 +98,7 @@ pub(crate) async fn serve_config(
             }
         }
     }
+    let _announcement = local_volmgr(&roles).and_then(|role| enrollment::announce(role.listen, &role.dir));
     gateways.iter_mut().for_each(|it| it.node = readable.first().map(|role| role.dir.clone()));
     serve_all(roles, gateways, is_secure, json, true, signals).await
 }
@@ -105,8 +108,16 @@ pub async fn serve_role(role: RoleConfig, json: bool) -> Result<()> {
     role.check_listen()?;
     let roles = vec![role];
     check_before_serving(&roles, &Directories::examine(&roles).await)?;
+    // It fails in a child of `up`, which has the name itself.
+    let _announcement = local_volmgr(&roles).map(|role| Announcement::start(role.listen, &role.dir.join(ADMIN_FILE)));
     // The children of `up` are no services. It stops them after its mount, unless the whole host shuts down.
     serve_all(roles, Vec::new(), false, json, systemd::is_service(), None).await
+}
+
+/// The volume manager whose admin credential is announced. Beyond loopback, whether a client finds it would depend on which
+/// volume manager answers first.
+fn local_volmgr(roles: &[RoleConfig]) -> Option<&RoleConfig> {
+    roles.iter().find(|role| role.kind == RoleKind::Volmgr && role.listen.ip().is_loopback() && role.listen.port() != 0)
 }
 
 /// Names wrong owners and open ports, and fails if no role may use its own directory. A bare mount point rightly belongs to root.

@@ -3,6 +3,7 @@
 //! Whoever can read that key can sign anything. So a command on such a host signs itself a short-lived admin certificate, and then uses the
 //! same requests as everyone else. Each step may be repeated after a failure.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,13 +13,13 @@ use holdfast_admin::{Admin, Error};
 use holdfast_control::{Volmgrs, retry_while};
 use holdfast_node::security::{self, CREDENTIAL_FILE};
 use holdfast_node::superblock::SuperblockError;
-use holdfast_process::identity::ADMIN_FILE;
+use holdfast_process::identity::{self, ADMIN_FILE};
 use holdfast_proto::control::Role;
 use holdfast_proto::control::volmgrs_client::VolmgrsClient;
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{AdminGrant, EnableRequest, FetchKeysRequest, Mode, NodeGrant, Policy};
 use holdfast_security::authority::{CERTIFICATE_LIFETIME_S, Signer};
-use holdfast_security::{Credential, Keyring, Token};
+use holdfast_security::{Announcement, Credential, Keyring, Token};
 use holdfast_volmgr::KeyStore;
 
 /// A token is never an argument, because every user can read those.
@@ -92,6 +93,13 @@ pub(crate) async fn readmit(dirs: &[PathBuf], volmgrs: &str, admin: &Admin) -> R
     Ok(())
 }
 
+pub(crate) async fn revoke_if_issued(admin: &Admin, name: &str) -> Result<()> {
+    match admin.revoke_credential(name).await {
+        Ok(_) | Err(Error::Volmgr(tonic::Code::NotFound, _)) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 async fn enroll_all(dirs: &[&PathBuf], volmgrs: &str, token: &Token) -> Result<Vec<String>> {
     let nodes = dirs.iter().map(|dir| node_in(dir)).collect::<Result<Vec<_>>>()?;
     let ((credentials, policy), mut names) = (enroll(volmgrs, token, &nodes).await?, Vec::new());
@@ -100,6 +108,14 @@ async fn enroll_all(dirs: &[&PathBuf], volmgrs: &str, token: &Token) -> Result<V
         names.push(credential.claims().name.clone());
     }
     Ok(names)
+}
+
+/// Lets root and this user find the admin credential in `dir` when they connect to the volume manager at `address`.
+pub(crate) fn announce(address: SocketAddr, dir: &Path) -> Option<Announcement> {
+    let warn = |error: &std::io::Error| {
+        tracing::warn!(%error, "cannot announce the admin credential; name it with ${}", identity::VARIABLE);
+    };
+    (address.port() != 0).then(|| Announcement::start(address, &dir.join(ADMIN_FILE)))?.inspect_err(warn).ok()
 }
 
 pub(crate) fn missing_token() -> String {
@@ -236,10 +252,7 @@ impl LocalAuthority {
     }
 
     async fn replace_admin(&self, admin: &Admin, name: &str) -> Result<PathBuf> {
-        match admin.revoke_credential(name).await {
-            Ok(_) | Err(Error::Volmgr(tonic::Code::NotFound, _)) => {}
-            Err(error) => return Err(error.into()),
-        }
+        revoke_if_issued(admin, name).await?;
         let credential = admin.create_credential(name, Grant::Admin(AdminGrant {}), CERTIFICATE_LIFETIME).await?;
         security::store_credential(&self.dir, ADMIN_FILE, &credential)?;
         Ok(self.admin_file())

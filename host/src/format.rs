@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::survey::survey;
 use holdfast_node::security::is_enrolled;
 use holdfast_node::superblock;
@@ -19,16 +19,28 @@ use crate::{check, ownership, securing};
 /// Longest wait for the other volume managers of a configuration, to see which cluster they belong to.
 pub(crate) const SURVEY_LIMIT: Duration = Duration::from_secs(2);
 
+/// What the command line says about security.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Access {
+    /// A new cluster is secure, unless the configuration says otherwise. A node that joins without a token gets no certificate.
+    #[default]
+    Default,
+    /// Every node gets a certificate.
+    Secure,
+    /// A new cluster needs no credentials.
+    Open,
+}
+
 /// Formats what is not formatted yet. `done` gets each role, and whether it is new.
 pub async fn host(
     path: &Path,
     only: Option<RoleKind>,
     join: bool,
-    secure: bool,
+    access: Access,
     token: Option<Token>,
     done: impl FnMut(&RoleConfig, bool),
 ) -> Result<Enrolled> {
-    Box::pin(configured(Config::read(path)?, path, only, join, secure, token, done)).await
+    Box::pin(configured(Config::read(path)?, path, only, join, access, token, done)).await
 }
 
 /// As [`host`]; `path` names the configuration in messages.
@@ -37,17 +49,25 @@ pub(crate) async fn configured(
     path: &Path,
     only: Option<RoleKind>,
     join: bool,
-    secure: bool,
+    access: Access,
     token: Option<Token>,
     mut done: impl FnMut(&RoleConfig, bool),
 ) -> Result<Enrolled> {
-    let is_secure = secure || config.secure || token.is_some();
+    let is_open = access == Access::Open || (config.is_open() && access != Access::Secure);
+    let needs_certificates = access == Access::Secure || config.is_secure() || token.is_some();
+    ensure!(
+        access != Access::Open || !needs_certificates,
+        "--open conflicts with 'secure = true' and with a join token"
+    );
     let keeper = config.volmgr_dir().filter(|dir| is_enrolled(dir));
-    let roles = config.roles(only, None, join || token.is_some())?;
+    let mut roles = config.roles(only, None, join || token.is_some())?;
     if roles.is_empty() {
         return Ok(Enrolled::default());
     }
-    let is_secure = is_secure || roles.iter().any(|role| is_enrolled(&role.dir));
+    roles.iter_mut().for_each(|role| role.is_open = is_open && role.kind == RoleKind::Volmgr);
+    let is_secure = needs_certificates
+        || keeper.is_some()
+        || roles.iter().any(|role| is_enrolled(&role.dir) || founds_secure_cluster(role));
     check::refuse(path, &check::conflicts(&roles, None))?;
     require_access(&roles)?;
     if is_secure {
@@ -75,12 +95,24 @@ pub(crate) async fn configured(
 }
 
 /// Formats one role that has no configuration file.
-pub async fn role(config: &RoleConfig) -> Result<()> {
+pub async fn role(config: &RoleConfig) -> Result<Enrolled> {
     let roles = std::slice::from_ref(config);
     require_access(roles)?;
-    config.format().await?;
+    if founds_secure_cluster(config) {
+        LocalAuthority::prepare_new(&config.dir)?;
+    }
+    let is_unfinished = LocalAuthority::among(std::slice::from_ref(&config.dir)).is_some_and(|it| it.is_new());
+    if !(is_unfinished && superblock::exists(&config.dir)) {
+        config.format().await?;
+    }
+    let enrolled =
+        if is_unfinished { Box::pin(securing::enroll(roles, None, None)).await? } else { Enrolled::default() };
     warn_if_owned_by_root(roles);
-    Ok(())
+    Ok(enrolled)
+}
+
+fn founds_secure_cluster(role: &RoleConfig) -> bool {
+    role.is_founder() && !role.is_open && !superblock::exists(&role.dir)
 }
 
 /// Fails if this user may not use the directories of a role.

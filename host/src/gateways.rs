@@ -134,7 +134,7 @@ fn identity_or(configured: Option<PathBuf>, default: PathBuf) -> MountIdentity {
 
 fn file_of(identity: MountIdentity) -> Option<PathBuf> {
     match identity {
-        MountIdentity::Plaintext => None,
+        MountIdentity::Plaintext | MountIdentity::Local => None,
         MountIdentity::File(file) | MountIdentity::Expected(file) => Some(file),
     }
 }

@@ -8,7 +8,8 @@ use anyhow::{Context as _, Result, bail};
 use holdfast_common::ClusterId;
 use holdfast_datanode::{Datanode, DatanodeConfig, Process, ReadOptions};
 use holdfast_metanode::{Metanode, MetanodeConfig, StartError};
-use holdfast_node::security::NodeSecurity;
+use holdfast_node::security::{NodeSecurity, declare_open};
+use holdfast_node::superblock;
 use holdfast_proto::security::Mode;
 use holdfast_security::Keyring;
 use holdfast_volmgr::{BackupSchedule, KeySource, Volmgr, VolmgrConfig, VolmgrError};
@@ -65,6 +66,8 @@ pub struct RoleConfig {
     pub disks: Vec<PathBuf>,
     /// Formatting a volume manager makes no cluster of its own.
     pub joins: bool,
+    /// The cluster of a volume manager is open on purpose. Its directory keeps this setting.
+    pub is_open: bool,
     /// The master key of a volume manager.
     pub master_key: KeySource,
     /// The backups of a volume manager.
@@ -121,6 +124,7 @@ impl RoleConfig {
             volmgrs,
             disks,
             joins: false,
+            is_open: false,
             master_key,
             backups: None,
             memory_limit_bytes: None,
@@ -182,6 +186,7 @@ impl RoleConfig {
                     false => holdfast_volmgr::format(&dir).map(|_| ()),
                 };
                 tokio::task::spawn_blocking(format).await.context("formatting was interrupted")??;
+                self.record_if_open()?;
             }
             RoleKind::Metanode => holdfast_metanode::format(&self.dir).await?,
             RoleKind::Datanode => holdfast_datanode::format(&self.dir, &self.disks).await?,
@@ -189,8 +194,20 @@ impl RoleConfig {
         Ok(())
     }
 
+    /// Records [`Self::is_open`] in a formatted directory.
+    pub(crate) fn record_if_open(&self) -> Result<()> {
+        if self.is_open && superblock::exists(&self.dir) && is_open(&self.dir) {
+            declare_open(&self.dir)?;
+        }
+        Ok(())
+    }
+
     /// Starts serving, beside the other roles of this process.
     pub(crate) async fn start(self, process: &Process) -> Result<Role> {
+        // A full disk must not keep it from starting.
+        if let Err(error) = self.record_if_open() {
+            tracing::warn!("cannot record that the cluster is open on purpose: {error:#}");
+        }
         let Self { dir: directory, listen, volmgrs: others, disks, master_key, backups, memory_limit_bytes, .. } = self;
         let volmgr = others.clone().unwrap_or_default();
         Ok(match self.kind {

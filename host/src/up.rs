@@ -7,6 +7,7 @@ mod members;
 mod plan;
 mod processes;
 mod progress;
+mod protection;
 mod stall;
 
 use std::time::Duration;
@@ -94,7 +95,7 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
     if let Some(listen) = args.metrics {
         let volmgrs = ready.volmgr.split(',').map(str::to_owned).collect();
         // The cluster works all the same.
-        metrics::serve(listen, volmgrs, &plan.layout.volmgr(0), false)
+        metrics::serve(listen, volmgrs, &plan.layout.volmgr(0), args.open_metrics)
             .await
             .unwrap_or_else(|error| eprintln!("holdfast: {error:#}"));
     }

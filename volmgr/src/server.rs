@@ -23,6 +23,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -257,6 +258,7 @@ pub fn start_with_backups(
         let others = VolumeManager::remembered_in(directory, &known, &keyring)?;
         others.set_epoch(record.epoch);
         core.set_epoch(record.epoch);
+        core.is_declared_open.store(holdfast_node::security::is_declared_open(directory), Ordering::Relaxed);
         let issuer =
             Arc::new(Issuer { core: Arc::clone(&core), peers: Arc::clone(&peers), tokens: Default::default() });
         core.load_master_keys(&config.master_key).await;

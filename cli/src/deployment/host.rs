@@ -8,12 +8,12 @@ use anyhow::{Context as _, Result};
 use holdfast_host::config::volmgrs_of_environment;
 use holdfast_host::daemon::{self, Purpose};
 use holdfast_host::enrollment::TOKEN_VARIABLE;
-use holdfast_host::format::{self, Enrolled, Invitation};
+use holdfast_host::format::{self, Access, Enrolled, Invitation};
 use holdfast_host::roles::{RoleConfig, RoleKind};
 use holdfast_security::Token;
 use serde_json::{Value, json};
 
-use self::args::{ConfigFile, FormatFile, HostFormatArgs, HostServeArgs, TokenSource};
+use self::args::{ConfigFile, FormatFile, Founding, HostFormatArgs, HostServeArgs, TokenSource};
 use crate::common::admin::print;
 
 impl TokenSource {
@@ -39,7 +39,12 @@ pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Resu
             _ => println!("formatted {dir} for a {kind}"),
         }
     };
-    let enrolled = format::host(&args.config, only, args.join, args.secure, args.token.read()?, done).await?;
+    let access = match (args.secure, args.open) {
+        (true, _) => Access::Secure,
+        (_, true) => Access::Open,
+        _ => Access::Default,
+    };
+    let enrolled = format::host(&args.config, only, args.join, access, args.token.read()?, done).await?;
     let mut lines = Vec::from_iter(enrolled.names.iter().map(|name| format!("enrolled {name}")));
     if let Some(Invitation { admin_file, hosts_count, token }) = &enrolled.invitation {
         lines.push(format!("the cluster is secure; its admin credential is {}", admin_file.display()));
@@ -65,20 +70,41 @@ fn format_json(roles: &[Value], Enrolled { names, invitation }: &Enrolled) -> Va
 }
 
 /// Formats one role, which is given by flags or by a configuration file.
-pub(crate) async fn format_one(kind: RoleKind, file: FormatFile, join: bool, disks: Vec<PathBuf>) -> Result<()> {
+pub(crate) async fn format_one(
+    kind: RoleKind,
+    file: FormatFile,
+    founding: Founding,
+    disks: Vec<PathBuf>,
+) -> Result<()> {
+    let Founding { join, open } = founding;
     let (config, json) = (file.config.unwrap_or_default(), file.json);
     if file.check_config {
         return check_config(&config, Some(kind), volmgrs_of_environment(), Purpose::Format);
     }
     let Some(dir) = file.dir else {
-        return format(HostFormatArgs { config, join, secure: false, token: Default::default(), json }, Some(kind))
-            .await;
+        return format(
+            HostFormatArgs { config, join, secure: false, open, token: Default::default(), json },
+            Some(kind),
+        )
+        .await;
     };
-    let text = format!("formatted {0}; start it with: holdfast {1} serve --dir {0} ...", dir.display(), kind.name());
+    let mut text =
+        format!("formatted {0}; start it with: holdfast {1} serve --dir {0} ...", dir.display(), kind.name());
     // Formatting does not use the address.
-    let role = RoleConfig { joins: join, disks, ..RoleConfig::new(kind, dir, ([127, 0, 0, 1], 0).into(), None) };
-    format::role(&role).await?;
-    print(json, format_json(&[role_json(&role, true)], &Enrolled::default()), text)
+    let role = RoleConfig {
+        joins: join,
+        is_open: open,
+        disks,
+        ..RoleConfig::new(kind, dir, ([127, 0, 0, 1], 0).into(), None)
+    };
+    let enrolled = Box::pin(format::role(&role)).await?;
+    if let Some(Invitation { admin_file, .. }) = &enrolled.invitation {
+        text += &format!(
+            "\nthe cluster is secure; its admin credential is {}\nenroll each further node with 'holdfast security join'",
+            admin_file.display()
+        );
+    }
+    print(json, format_json(&[role_json(&role, true)], &enrolled), text)
 }
 
 fn check_config(path: &Path, only: Option<RoleKind>, volmgrs: Option<String>, purpose: Purpose) -> Result<()> {

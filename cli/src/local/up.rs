@@ -7,12 +7,10 @@ use holdfast_client_fuse::SessionEnd;
 use holdfast_host::config::UpArgs;
 use holdfast_host::roles::is_open;
 use holdfast_host::up::{Absent, Event, Gateway, Gateways, Observer, Plan, Ready, RoleInfo};
-use holdfast_process::identity;
 use serde_json::{Value, json};
 
 use crate::common::keys::{environment_of, json_of, json_with_secret};
 use crate::common::location::BadArgument;
-use crate::common::output::shell_quoted;
 
 pub(crate) async fn run(args: UpArgs) -> Result<()> {
     if let Some(address) = args.exposed_console() {
@@ -66,11 +64,14 @@ impl Observer for Teller {
         }
         if !plan.nodes_ip.is_loopback() && is_open(&plan.layout.volmgr(0)) {
             self.say(&format!(
-                "warning: anyone who can reach {} can read and modify all data; use a trusted network only, or --secure",
+                "warning: anyone who can reach {} can read and modify all data; use a trusted network only, or see 'holdfast security --help'",
                 plan.nodes_ip
             ));
         } else if plan.nodes_ip.is_loopback() && !plan.args.listen.ip().is_loopback() {
             self.say("warning: other hosts can reach the volume manager but cannot mount, because the nodes listen on 127.0.0.1; see --remote-clients");
+        }
+        if let Some(address) = plan.args.exposed_s3() {
+            self.say(&format!("warning: S3 at {address} uses plain HTTP; for HTTPS, see 'holdfast s3 serve --help'"));
         }
         for Absent { role, reason } in &ready.absent {
             self.say(&format!(
@@ -126,20 +127,17 @@ fn ready_text(plan: &Plan, ready: &Ready) -> String {
         volume.data_shards,
         volume.parity_shards,
     );
-    let export = plan
-        .admin_credential()
-        .map(|file| format!("  export {}={}\n", identity::VARIABLE, shell_quoted(&file)))
-        .unwrap_or_default();
+    text.extend(plan.admin_credential().map(|file| format!("  credential      {}\n", file.display())));
     let Some(point) = &plan.mount else {
         text.push_str(&format!(
-            "\nTry:\n{export}  holdfast mount {}/{} DIR\n  holdfast volume list --volmgr {0}\n\nPress Ctrl-C to stop.",
+            "\nTry:\n  holdfast mount {}/{} DIR\n  holdfast volume list --volmgr {0}\n\nPress Ctrl-C to stop.",
             ready.volmgr, volume.name
         ));
         return text;
     };
     let place = point.path().display();
     text.push_str(&format!(
-        "  mounted at      {place}\n\nTry:\n{export}  cp -a /usr/include {place}/ && diff -r /usr/include {place}/include\n  df -h {place}\n  holdfast volume show {} --volmgr {}\n\nPress Ctrl-C to unmount and stop. The data is kept for the next 'holdfast up'.",
+        "  mounted at      {place}\n\nTry:\n  cp -a /usr/include {place}/ && diff -r /usr/include {place}/include\n  df -h {place}\n  holdfast volume show {} --volmgr {}\n\nPress Ctrl-C to unmount and stop. The data is kept for the next 'holdfast up'.",
         volume.name, ready.volmgr
     ));
     text

@@ -39,7 +39,9 @@ pub(crate) enum DatanodeCommand {
 /// Runs `holdfast datanode ...`.
 pub(crate) async fn run(command: DatanodeCommand) -> Result<()> {
     match command {
-        DatanodeCommand::Format { file, disks } => host::format_one(RoleKind::Datanode, file, false, disks).await,
+        DatanodeCommand::Format { file, disks } => {
+            host::format_one(RoleKind::Datanode, file, Default::default(), disks).await
+        }
         DatanodeCommand::Serve { serve: args, disks } => serve(RoleKind::Datanode, args, disks).await,
     }
 }

@@ -81,7 +81,9 @@ pub(crate) struct ReplaceArgs {
 /// Runs `holdfast metanode ...`.
 pub(crate) async fn run(command: MetanodeCommand) -> Result<()> {
     match command {
-        MetanodeCommand::Format(file) => host::format_one(RoleKind::Metanode, file, false, Vec::new()).await,
+        MetanodeCommand::Format(file) => {
+            host::format_one(RoleKind::Metanode, file, Default::default(), Vec::new()).await
+        }
         MetanodeCommand::Serve(args) => serve(RoleKind::Metanode, args, Vec::new()).await,
         MetanodeCommand::Recover(args) => recover::run(args).await,
         MetanodeCommand::Export(args) => tokio::task::spawn_blocking(|| offline_export::run(args)).await?,

@@ -16,7 +16,7 @@ use self::backup::BackupCommand;
 use self::members::VolmgrChange;
 use crate::common::admin::{AdminArgs, Administer};
 use crate::deployment::host;
-use crate::deployment::host::args::{ConfigFile, FormatFile};
+use crate::deployment::host::args::{ConfigFile, FormatFile, Founding};
 use crate::volumes::volume;
 use crate::volumes::volume::args::VolumeCommand;
 
@@ -25,6 +25,7 @@ The first volume manager creates the cluster. Others join it to replicate the cl
 
 Examples:
   holdfast volmgr format --dir /srv/volmgr --join
+  holdfast security join --dir /srv/volmgr --volmgr 10.0.0.1:7400
   holdfast volmgr serve --dir /srv/volmgr --listen 10.0.0.2:7400 --volmgr 10.0.0.1:7400
   holdfast volmgr add    # once three are running";
 
@@ -35,9 +36,8 @@ pub(crate) enum VolmgrCommand {
     Format {
         #[command(flatten)]
         file: FormatFile,
-        /// Join the cluster given to 'serve --volmgr' instead of creating one
-        #[arg(long)]
-        join: bool,
+        #[command(flatten)]
+        founding: Founding,
     },
     /// Run in the foreground until SIGINT or SIGTERM
     #[command(mut_group("master_key", |group| group.conflicts_with("config")))]
@@ -54,6 +54,9 @@ pub(crate) enum VolmgrCommand {
         master_key: KeySourceArgs,
         #[command(flatten)]
         backups: BackupScheduleArgs,
+        /// Declare an existing open cluster open on purpose; the directory keeps this setting
+        #[arg(long, conflicts_with = "config")]
+        open: bool,
         /// Print one line of JSON when ready
         #[arg(long)]
         json: bool,
@@ -71,9 +74,19 @@ pub(crate) enum VolmgrCommand {
 /// Runs `holdfast volmgr ...`, as far as it is about a role.
 pub(crate) async fn run(command: VolmgrCommand) -> Result<()> {
     match command {
-        VolmgrCommand::Format { file, join } => host::format_one(RoleKind::Volmgr, file, join, Vec::new()).await,
-        VolmgrCommand::Serve { file: ConfigFile { dir: Some(dir), .. }, listen, volmgr, master_key, backups, json } => {
-            let role = RoleConfig::new(RoleKind::Volmgr, dir, listen, volmgr);
+        VolmgrCommand::Format { file, founding } => {
+            host::format_one(RoleKind::Volmgr, file, founding, Vec::new()).await
+        }
+        VolmgrCommand::Serve {
+            file: ConfigFile { dir: Some(dir), .. },
+            listen,
+            volmgr,
+            master_key,
+            backups,
+            open,
+            json,
+        } => {
+            let role = RoleConfig { is_open: open, ..RoleConfig::new(RoleKind::Volmgr, dir, listen, volmgr) };
             serve_role(RoleConfig { master_key: master_key.into(), backups: backups.schedule()?, ..role }, json).await
         }
         VolmgrCommand::Serve { file, volmgr, json, .. } => host::serve_one(RoleKind::Volmgr, file, volmgr, json).await,

@@ -186,9 +186,10 @@ async fn a_datanode_of_three_thousand_segments_serves_is_stopped_and_serves_agai
     let temporary = tempfile::tempdir().unwrap();
     let path = |name| temporary.path().join(name).to_str().unwrap().to_owned();
     let (manager, node, disk) = (path("manager"), path("node"), path("disk"));
-    for words in
-        [&["volmgr", "format", "--dir", &manager][..], &["datanode", "format", "--dir", &node, "--disk", &disk]]
-    {
+    for words in [
+        &["volmgr", "format", "--open", "--dir", &manager][..],
+        &["datanode", "format", "--dir", &node, "--disk", &disk],
+    ] {
         assert!(holdfast("", words).output().unwrap().status.success());
     }
     let volmgr = Role::serve("-S", &["volmgr", "serve", "--dir", &manager]);

@@ -18,6 +18,9 @@ const UP_EXAMPLES: &str = "\
 By default, 1 volume manager, 3 metanodes and 6 datanodes run in one process. The data is kept
 between runs. Ctrl-C flushes, unmounts and stops; a second Ctrl-C exits without flushing.
 
+The cluster is secure. Your commands and mounts on this machine, and root's, find its credential;
+for other users and hosts, see 'holdfast credential --help'.
+
 With --s3, $HOLDFAST_S3_ACCESS_KEY_ID and $HOLDFAST_S3_SECRET_ACCESS_KEY choose the key, and
 $HOLDFAST_S3_BUCKETS lists buckets to create. With the suffix _FILE, each names a file instead.
 
@@ -45,12 +48,15 @@ pub struct UpArgs {
     /// Listen address of the volume manager; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", default_value = VOLMGR_DEFAULT, value_parser = parse_listen)]
     pub listen: SocketAddr,
-    /// Allow mounts from other hosts: all roles listen on the IP address of --listen; see --secure
+    /// Allow mounts from other hosts: all roles listen on the IP address of --listen
     #[arg(long)]
     pub(crate) remote_clients: bool,
-    /// Require credentials and encrypt all traffic; a new cluster keeps this setting
+    /// Require credentials and encrypt all traffic, which is the default; also secures a cluster that was started with --open
     #[arg(long)]
     pub(crate) secure: bool,
+    /// Let anyone who can reach the cluster read and modify all data, without TLS; the cluster keeps this setting
+    #[arg(long, conflicts_with_all = ["secure", "encrypt"])]
+    pub(crate) open: bool,
     /// Encrypt a new volume and new buckets at rest; implies --secure, and needs a master key at every start
     #[arg(long, requires = "master_key")]
     pub(crate) encrypt: bool,
@@ -75,7 +81,7 @@ pub struct UpArgs {
     #[cfg(feature = "console")]
     #[arg(long, value_name = "URL", requires = "s3", requires = "console")]
     pub(crate) s3_endpoint: Option<holdfast_console::Endpoint>,
-    /// Serve plain HTTP beyond loopback: the console, and S3 in a secure cluster
+    /// Serve plain HTTP beyond loopback: the console, and S3 with --secure
     #[arg(long)]
     pub(crate) insecure: bool,
     /// Run the web console, and on a loopback address print a login link [default: 127.0.0.1:7480]
@@ -106,6 +112,9 @@ pub struct UpArgs {
     /// Serve Prometheus metrics at http://ADDRESS/metrics
     #[arg(long, value_name = "ADDRESS", value_parser = parse_listen)]
     pub(crate) metrics: Option<SocketAddr>,
+    /// Serve the metrics over plain HTTP, without a credential
+    #[arg(long, requires = "metrics")]
+    pub(crate) open_metrics: bool,
     /// Run each role in its own process, and restart it if it exits
     #[arg(long)]
     pub(crate) separate_processes: bool,
@@ -115,6 +124,11 @@ pub struct UpArgs {
 }
 
 impl UpArgs {
+    /// The S3 gateway's address, if it lies beyond loopback without `--insecure`.
+    pub fn exposed_s3(&self) -> Option<SocketAddr> {
+        self.s3.filter(|address| !address.ip().is_loopback() && !self.insecure)
+    }
+
     /// The console's address, if it lies beyond loopback without `--insecure`.
     pub fn exposed_console(&self) -> Option<SocketAddr> {
         self.console.filter(|address| !address.ip().is_loopback() && !self.insecure)

@@ -87,6 +87,10 @@ impl NbdGateway {
     /// Repeated for each connection, because a cluster can be secured while the server runs.
     fn require_authentication(&self) -> io::Result<()> {
         let is_secure = || self.config.images.iter().any(|image| self.identity(image).has_credential());
+        self.refuse_open_port(is_secure)
+    }
+
+    fn refuse_open_port(&self, is_secure: impl Fn() -> bool) -> io::Result<()> {
         if self.is_open() && !self.config.insecure && is_secure() {
             return Err(io::Error::other(
                 "in a secure cluster, NBD over TCP requires client certificates; use --tls-cert, --tls-key and --tls-client-ca, or --insecure",
@@ -142,6 +146,12 @@ impl NbdGateway {
         let (NbdConfig { images, read_only, shared, force, .. }, address) = (&self.config, &self.address);
         let access = if *read_only { Access::ReadOnly } else { Access::Writable { is_shared: *shared, force: *force } };
         let metrics: Vec<_> = images.iter().map(|image| Metrics::of(&image.to_string())).collect();
+        if self.is_open() {
+            // The credential of a cluster on this machine is found only by connecting. The sessions report a failure.
+            let keyring = self.keyring()?;
+            drop(holdfast_admin::Admin::connect(&self.volmgr, &keyring).await);
+            self.refuse_open_port(|| keyring.credential().is_some())?;
+        }
         let listener = Listener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         let (mut found, failed) = (Vec::new(), |name| format!("cannot export {name}"));
         let cache = self.cache.open()?;

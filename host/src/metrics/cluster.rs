@@ -66,7 +66,7 @@ fn add_summary(registry: &mut Registry, status: &Status) {
     let count = |counts: &dyn Fn(&Problem) -> bool| status.problems.iter().filter(|it| counts(it)).count() as u64;
     Gauges::of(registry, [Grade::Degraded, Grade::AtRisk, Grade::Unavailable], |it| vec![("grade", it.name().into())])
         .gauge("holdfast_problems", "Problems reported by 'holdfast status', by severity", |grade| {
-            count(&|it| it.grade == *grade && it.kind != "open_cluster")
+            count(&|it| it.grade == *grade)
         });
     let kinds = OrderedSet::from_iter(status.problems.iter().map(|it| (it.kind, it.grade)));
     Gauges::of(registry, kinds, |(kind, grade)| vec![("kind", (*kind).into()), ("grade", grade.name().into())]).gauge(

@@ -91,7 +91,8 @@ async fn invitation(site: &Site, credential: Option<Credential>) -> Result<Token
 /// Without a token, this founds the cluster.
 async fn format_roles(site: &Site, token: Option<Token>) -> Result<()> {
     let (verb, done) = (if token.is_some() { "join" } else { "found" }, |_: &RoleConfig, _: bool| {});
-    let formatting = format::configured(site.config()?, site.origin(), None, false, true, token, done);
+    let formatting =
+        format::configured(site.config()?, site.origin(), None, false, format::Access::Secure, token, done);
     Box::pin(formatting).await.with_context(|| format!("cannot {verb} the cluster"))?;
     hide_routine_events(false);
     tracing::info!(target: EVENT_TARGET, "this pod has {verb}ed the cluster");

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use holdfast_admin::Admin;
 use holdfast_client::FileSystem;
 use holdfast_control::VolumeAddress;
-use holdfast_process::identity::{MountIdentity, NONE};
+use holdfast_process::identity::MountIdentity;
 use holdfast_proto::control::SetVolumeRequest;
 use holdfast_proto::meta::Reason;
 use holdfast_proto::volume::{Policy, Replication};
@@ -40,12 +40,11 @@ impl End {
 
     /// The source's credential is presented only at the source's own address.
     pub fn destination(&self, address: VolumeAddress, local: &str, credential: Option<&str>) -> Self {
-        let end =
-            Self { hint: " (see --destination-credential)", ..Self::new(address, local, credential.or(Some(NONE))) };
-        if credential.is_none() && end.volmgr == self.volmgr {
-            Self { identity: self.identity.clone(), ..end }
-        } else {
-            end
+        let end = Self { hint: " (see --destination-credential)", ..Self::new(address, local, credential) };
+        match credential {
+            Some(_) => end,
+            None if end.volmgr == self.volmgr => Self { identity: self.identity.clone(), ..end },
+            None => Self { identity: MountIdentity::Local, ..end },
         }
     }
 

@@ -9,6 +9,7 @@ use holdfast_admin::{Admin, Error};
 use holdfast_proto::control::{
     ChangeVolmgrsRequest, CreateVolumeRequest, Role, SetVolumeRequest, Volume, VolumeOptions, VolumeState,
 };
+use holdfast_security::Announcement;
 use tokio::sync::mpsc;
 use tonic::Code;
 
@@ -17,6 +18,7 @@ use super::members::{Absent, Event, Launcher, Member, RoleInfo, format_if_new};
 use super::plan::Plan;
 use super::processes::Spawner;
 use super::progress::Progress;
+use super::protection;
 use crate::enrollment::{self, LocalAuthority};
 use crate::roles::{RoleConfig, RoleKind};
 use crate::service::Group;
@@ -34,6 +36,7 @@ pub(crate) struct Cluster {
     volmgrs: Group,
     nodes: Group,
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
+    announcements: Vec<Announcement>,
 }
 
 /// A cluster that came up.
@@ -53,7 +56,8 @@ impl Cluster {
             true => Launcher::Separate(Spawner::start(layout.run())?),
             false => Launcher::InProcess(Default::default()),
         };
-        Ok(Self { launcher, volmgrs: Group::default(), nodes: Group::default(), events: mpsc::channel(EVENTS_MAX) })
+        let (volmgrs, nodes, announcements) = Default::default();
+        Ok(Self { launcher, volmgrs, nodes, events: mpsc::channel(EVENTS_MAX), announcements })
     }
 
     /// Starts every role, waits until all are known to be alive, and sees to the volume. Metanodes that lost their log are done without.
@@ -66,6 +70,8 @@ impl Cluster {
         let authority = LocalAuthority::among(std::slice::from_ref(&config.dir)).filter(|_| plan.is_secure);
         let keyring = authority.as_ref().map(LocalAuthority::keyring).transpose()?.unwrap_or_default();
         format_if_new(&config).await?;
+        // Before the port opens, so that a mount that waits for it is not refused.
+        self.announcements.extend(enrollment::announce(config.listen, &config.dir));
         let cluster = holdfast_volmgr::cluster_of(&config.dir)?;
         let cluster = cluster.with_context(|| format!("{} does not belong to a cluster", config.dir.display()))?;
         plan.record.cluster.get_or_insert(cluster);
@@ -82,7 +88,10 @@ impl Cluster {
         }
         let addresses: Vec<&str> = volmgrs.iter().map(|role| role.address.as_str()).collect();
         let volmgr = addresses.join(",");
-        let admin = Admin::connect(&volmgr, &keyring).await?;
+        for address in addresses.iter().filter_map(|it| it.parse().ok()).filter(|it| *it != plan.args.listen) {
+            self.announcements.extend(enrollment::announce(address, &plan.layout.volmgr(0)));
+        }
+        let mut admin = Admin::connect(&volmgr, &keyring).await?;
         if volmgrs.len() > 1 {
             progress.say(format!("forming a quorum of {} volume managers", volmgrs.len()));
             see_to_volmgrs(&admin, volmgrs.len()).await?;
@@ -101,6 +110,22 @@ impl Cluster {
             // The mount and the gateways need it, and 'security reset-admin' needs a running cluster.
             authority.ensure_admin(&admin).await?;
         }
+        let roles: Vec<_> = volmgrs.into_iter().chain(nodes).collect();
+        if plan.is_to_be_secured {
+            match Box::pin(protection::secure(&admin, &roles, progress)).await {
+                Ok(local) => {
+                    (admin, plan.is_secure) = (local.admin(&volmgr).await?, true);
+                    tracing::warn!(
+                        "this cluster was open, and now requires credentials; mount again what was mounted before"
+                    );
+                }
+                Err(error) if plan.args.secure || plan.args.encrypt => {
+                    return Err(error.context("cannot secure the cluster"));
+                }
+                // A damaged cluster must run to be repaired. `status` reports that it is open.
+                Err(error) => tracing::warn!("this cluster stays open: {error:#}"),
+            }
+        }
         let (mut volume, created) = see_to_volume(&admin, plan, &plan.volume, progress).await?;
         for bucket in &plan.s3.buckets {
             see_to_volume(&admin, plan, bucket, progress).await?;
@@ -108,7 +133,6 @@ impl Cluster {
         if plan.args.asyncdirs && !volume.async_dirs {
             volume = turn_on_async_dirs(&admin, &plan.volume, progress).await?;
         }
-        let roles = volmgrs.into_iter().chain(nodes).collect();
         Ok(Ready { cluster, volmgr, roles, absent, volume, created })
     }
 
@@ -122,6 +146,8 @@ impl Cluster {
         let group = if is_volmgr { &mut self.volmgrs } else { &mut self.nodes };
         let (sender, mut starts) = mpsc::channel(count.max(1));
         for (index, config) in all {
+            // A separate process is not told.
+            config.record_if_open()?;
             let (launcher, events) = (self.launcher.clone(), self.events.0.clone());
             group.add(Member { config, index, launcher, first_start: sender.clone(), events }, false);
         }

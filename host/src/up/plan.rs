@@ -9,13 +9,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_client_fuse::MountPoint;
 use holdfast_control::{Address, ShortForm, Volmgrs};
 use holdfast_erasure::CodeMode;
-use holdfast_node::security;
 use holdfast_process::listen::parse_listen;
-use holdfast_proto::security::Mode;
 use holdfast_storage::DirectoryLock;
 use holdfast_volmgr::check_volume_name;
 
 use super::layout::{Layout, Record};
+use super::protection::Protection;
 use crate::config::{S3Setup, UpArgs};
 use crate::features;
 use crate::roles::{RoleConfig, RoleKind};
@@ -36,6 +35,8 @@ pub struct Plan {
     pub volume: String,
     pub s3: S3Setup,
     pub is_secure: bool,
+    /// It starts as an open cluster, and is secured before it is ready.
+    pub(super) is_to_be_secured: bool,
     pub mount: Option<MountPoint>,
     _lock: DirectoryLock,
     undo: Undo,
@@ -69,23 +70,26 @@ pub(crate) fn prepare(args: &UpArgs) -> Result<Plan> {
     if first {
         check_width(args.code, record.datanodes)?;
     }
-    // After an interrupted `security enable`, the cluster starts as an open one, so that the command can be repeated.
-    let is_enrolling = security::policy_in(&layout.volmgr(0)).is_some_and(|policy| policy.mode() == Mode::Enrolling);
-    let is_enrolled = security::is_enrolled(&layout.volmgr(0)) && !is_enrolling;
-    let is_secure = args.secure || args.encrypt || is_enrolled;
-    if is_secure && !is_enrolled && holdfast_node::superblock::exists(&layout.volmgr(0)) {
-        bail!(
-            "{0} holds an open cluster; start it without --secure or --encrypt, then run 'holdfast security enable --dir {0}'",
-            layout.dir().display()
-        );
-    }
+    let Protection { is_secure, is_to_be_secured } = Protection::of(args, &layout.volmgr(0))?;
     // A running cluster is told before its port is: that is the reason, the port only follows from it.
     let early = known.is_some().then(|| DirectoryLock::acquire(layout.dir())).transpose()?;
     check_port(args.listen)?;
     let mut undo = Undo { first, made: Vec::new() };
     let claimed = claim_all(&layout, mount.as_deref(), early, &mut undo);
     let (mount, lock) = claimed.inspect_err(|_| undo.remove_directories())?;
-    let plan = Plan { layout, record, args: args.clone(), nodes_ip, volume, s3, is_secure, mount, _lock: lock, undo };
+    let plan = Plan {
+        layout,
+        record,
+        args: args.clone(),
+        nodes_ip,
+        volume,
+        s3,
+        is_secure,
+        is_to_be_secured,
+        mount,
+        _lock: lock,
+        undo,
+    };
     if first && let Err(error) = plan.layout.write(&plan.record) {
         plan.undo();
         return Err(error);
@@ -165,8 +169,9 @@ impl Plan {
     pub(super) fn role(&self, kind: RoleKind, index: u32, volmgrs: Option<&str>) -> RoleConfig {
         let at = |dir| RoleConfig::new(kind, dir, (self.nodes_ip, 0).into(), volmgrs.map(str::to_owned));
         let (layout, master_key) = (&self.layout, self.args.master_key.clone().into());
+        let is_open = self.args.open || holdfast_node::security::is_declared_open(&layout.volmgr(0));
         match kind {
-            RoleKind::Volmgr => RoleConfig { joins: index > 0, master_key, ..at(layout.volmgr(index)) },
+            RoleKind::Volmgr => RoleConfig { joins: index > 0, is_open, master_key, ..at(layout.volmgr(index)) },
             RoleKind::Metanode => at(layout.metanode(index)),
             RoleKind::Datanode => RoleConfig { disks: vec![layout.disk(index)], ..at(layout.datanode(index)) },
         }

@@ -17,11 +17,11 @@ use tonic::Status;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The file that a mount reads its credential from.
+/// Where a mount gets its credential. Without one, it takes that of its user's cluster on this machine.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
-    pub(crate) path: PathBuf,
-    pub(crate) may_be_absent: bool,
+pub(crate) enum Source {
+    File { path: PathBuf, may_be_absent: bool },
+    Plaintext,
 }
 
 pub(crate) struct Credentials {
@@ -37,8 +37,14 @@ pub(crate) fn grant_of(keyring: &Keyring) -> ClientGrant {
 
 impl Credentials {
     pub(crate) fn load(source: Option<&Source>, volmgrs: Volmgrs) -> Result<Self, Error> {
-        let file = source.map(|source| Keyring::following(&source.path, source.may_be_absent)).transpose();
-        Ok(Self { file: file.map_err(|error| Error::Mount(error.to_string()))?.unwrap_or_default(), volmgrs })
+        let file = match source {
+            Some(Source::File { path, may_be_absent }) => {
+                Keyring::following(path, *may_be_absent).map_err(|error| Error::Mount(error.to_string()))?
+            }
+            Some(Source::Plaintext) => Keyring::default(),
+            None => Keyring::seeking(),
+        };
+        Ok(Self { file, volmgrs })
     }
 
     /// Looks the volume up with the file's credential. Datanodes know volumes only by id, so a service first exchanges its credential for
@@ -65,6 +71,10 @@ impl Credentials {
 
     /// Finds the volume, by its id if that is known. The task that is returned follows the file until it is dropped.
     pub(crate) async fn start(self, name: &str, id: Option<VolumeId>) -> Result<(Volume, JoinSet<()>), Status> {
+        if self.file.credential().is_none() {
+            // A connection finds the credential of a cluster on this machine.
+            self.volmgrs.clone().with_keyring(&self.file).patient(VOLMGR_TIMEOUT).await?;
+        }
         let epoch = self.file.epoch();
         let name = match id {
             Some(id) => self.current_name(id.0, name).await?,

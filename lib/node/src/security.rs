@@ -18,6 +18,8 @@ use crate::volmgr::VolumeManager;
 
 /// The node's credential, in its directory.
 pub const CREDENTIAL_FILE: &str = "node.pem";
+/// An empty file in a volume manager's directory: its cluster is open on purpose.
+const OPEN_FILE: &str = "open";
 const POLICY: Kind = Kind::file("security", *b"HFPOLICY", 1 << 20, "a node directory");
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const RENEWAL: Duty =
@@ -39,6 +41,21 @@ pub enum SecurityError {
 #[must_use]
 pub fn is_enrolled(directory: &Path) -> bool {
     directory.join(CREDENTIAL_FILE).exists()
+}
+
+/// Whether [`declare_open`] was called for this directory.
+#[must_use]
+pub fn is_declared_open(directory: &Path) -> bool {
+    directory.join(OPEN_FILE).exists()
+}
+
+/// Records that the cluster of the volume manager in this directory is open on purpose. It takes effect at its next start.
+pub fn declare_open(directory: &Path) -> Result<(), SuperblockError> {
+    let path = directory.join(OPEN_FILE);
+    if is_declared_open(directory) {
+        return Ok(());
+    }
+    holdfast_storage::replace_file(&path, &[]).map_err(|source| SuperblockError::Io { path, source })
 }
 
 /// The stored policy, if it can be read. Blocks.

@@ -75,7 +75,8 @@ pub fn of_command() -> Result<Keyring> {
     Ok(match admin_file().filter(|path| path != Path::new(NONE)) {
         Some(path) if logins::state_file(&path).exists() => MountIdentity::File(path).keyring()?,
         Some(path) => Credential::read(&path)?.into(),
-        None => Keyring::default(),
+        None if named().is_some() => Keyring::default(),
+        None => Keyring::seeking(),
     })
 }
 
@@ -89,9 +90,11 @@ fn login_for(volume: &str) -> Option<PathBuf> {
 pub enum MountIdentity {
     /// No credential.
     Plaintext,
+    /// None, except that of a cluster of this user on this machine.
+    Local,
     /// This file, which must exist.
     File(PathBuf),
-    /// Plaintext until this file appears.
+    /// As [`Self::Local`] until this file appears.
     Expected(PathBuf),
 }
 
@@ -128,10 +131,10 @@ impl MountIdentity {
         )
     }
 
-    /// Whether a credential is presented now.
+    /// Whether its file is present now.
     pub fn has_credential(&self) -> bool {
         match self {
-            Self::Plaintext => false,
+            Self::Plaintext | Self::Local => false,
             Self::File(_) => true,
             Self::Expected(path) => path.exists(),
         }
@@ -141,6 +144,7 @@ impl MountIdentity {
     pub fn keyring(&self) -> Result<Keyring> {
         Ok(match self {
             Self::Plaintext => Keyring::default(),
+            Self::Local => Keyring::seeking(),
             Self::File(path) => {
                 logins::keep_renewed(path);
                 Keyring::following(path, false)?

@@ -173,6 +173,7 @@ impl Keyring {
     /// An I/O error, which carries [`Denied`] if the server is not trusted.
     pub async fn connect(&self, socket: TcpStream, from: Mode) -> io::Result<(Stream, Dialed)> {
         socket.set_nodelay(true)?;
+        self.seek(&socket).await;
         let (epoch, trust, address) = (self.epoch(), self.trust(), socket.peer_addr()?);
         if trust.mode < from {
             return Ok((Stream::Left(socket), Dialed { epoch, verified: None }));

@@ -2,18 +2,20 @@
 
 use holdfast_common::OrderedSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_proto::security::{AuditRecord, Claims, Mode, Policy};
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::access::{Action, authorize};
 use crate::credential::{Credential, CredentialError};
 use crate::journal::Journal;
+use crate::local;
 use crate::peer::{Caller, Denied};
 use crate::time::now_ns;
 use crate::token::Token;
@@ -29,6 +31,10 @@ struct Shared {
     trust: watch::Sender<Arc<Trust>>,
     epoch: AtomicU64,
     journal: Mutex<Journal>,
+    /// Without a credential, it takes the one that a cluster on this machine announces.
+    is_seeking: bool,
+    /// The file that it has taken in this way.
+    announced: OnceLock<PathBuf>,
 }
 
 /// The contents of a keyring at one moment.
@@ -73,10 +79,29 @@ impl Keyring {
         keyring
     }
 
-    /// Reads a credential, and reloads it whenever the file changes. With `may_be_absent`, plaintext is used until the file appears.
+    /// Uses plaintext, unless it connects to a cluster on this machine whose [announced](crate::Announcement) credential it can read.
+    #[must_use]
+    pub fn seeking() -> Self {
+        Self(Arc::new(Shared { is_seeking: true, ..Shared::default() }))
+    }
+
+    /// Takes the credential that is announced for the server at the other end, if it is seeking one, and follows its file.
+    pub(crate) async fn seek(&self, socket: &TcpStream) {
+        if !self.0.is_seeking || self.trust().credential.is_some() {
+            return;
+        }
+        if let Some((path, credential)) = Box::pin(local::find(socket)).await {
+            if self.0.announced.set(path.clone()).is_ok() {
+                tokio::spawn(follow(Arc::downgrade(&self.0), path));
+            }
+            self.set(credential, None);
+        }
+    }
+
+    /// Reads a credential, and reloads it whenever the file changes. With `may_be_absent`, it is [`Self::seeking`] until the file appears.
     /// Must be called inside a tokio runtime.
     pub fn following(path: &Path, may_be_absent: bool) -> Result<Self, CredentialError> {
-        let keyring = if may_be_absent && !path.exists() { Self::default() } else { Credential::read(path)?.into() };
+        let keyring = if may_be_absent && !path.exists() { Self::seeking() } else { Credential::read(path)?.into() };
         tokio::spawn(follow(Arc::downgrade(&keyring.0), std::path::absolute(path)?));
         Ok(keyring)
     }
@@ -167,7 +192,7 @@ impl Keyring {
     }
 }
 
-/// Ends with the keyring. A file that is missing or invalid leaves the credential in use.
+/// Ends with the keyring, or when that has taken another file. A file that is missing or invalid leaves the credential in use.
 async fn follow(shared: std::sync::Weak<Shared>, path: PathBuf) {
     let mut last_error = String::new();
     loop {
@@ -175,6 +200,9 @@ async fn follow(shared: std::sync::Weak<Shared>, path: PathBuf) {
         let file = path.clone();
         let read = tokio::task::spawn_blocking(move || file.exists().then(|| Credential::read(&file))).await;
         let Some(keyring) = shared.upgrade().map(Keyring) else { return };
+        if keyring.0.announced.get().is_some_and(|announced| *announced != path) {
+            return;
+        }
         match read.ok().flatten() {
             Some(Ok(credential)) if keyring.trust().credential.as_ref() != Some(&credential) => {
                 keyring.set(credential, None);

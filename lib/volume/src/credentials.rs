@@ -10,7 +10,8 @@ use holdfast_security::Credential;
 /// Makes a session present the credential.
 pub(crate) fn configure(identity: &MountIdentity, builder: MountBuilder) -> MountBuilder {
     match identity {
-        MountIdentity::Plaintext => builder,
+        MountIdentity::Plaintext => builder.without_credential(),
+        MountIdentity::Local => builder,
         MountIdentity::File(path) => {
             holdfast_process::logins::keep_renewed(path);
             builder.credential(path)

@@ -34,6 +34,9 @@ const KILL_LIMIT: Duration = Duration::from_secs(20);
 /// Promised: an asked-for stop ends within 20 s.
 pub const STOP_LIMIT: Duration = Duration::from_secs(20);
 
+const ADMIN_FILE: &str = "admin.pem";
+const ADMIN_COPY: &str = "copy-of-admin.pem";
+
 static NEXT_PART: AtomicU64 = AtomicU64::new(1);
 
 pub(crate) fn base_directory() -> PathBuf {
@@ -137,6 +140,11 @@ impl Cluster {
             up: None,
             ready: None,
         }
+    }
+
+    /// Other arguments of `up`, from the next start on.
+    pub fn set_arguments(&mut self, arguments: &[&str]) {
+        self.arguments = arguments.iter().map(OsString::from).collect();
     }
 
     /// Another place for the data than below [`Self::root`].
@@ -322,6 +330,8 @@ impl Cluster {
             }
         }
         self.up = Some(child);
+        // A test may destroy the directory that has it. An open cluster has none.
+        let _ = std::fs::copy(self.role_directory("volmgr", 0).join(ADMIN_FILE), self.root.join(ADMIN_COPY));
         let mount = self.mount();
         assert!(is_mounted(&mount), "up says it is ready, but nothing is mounted at {}", mount.display());
         Ok(())
@@ -354,10 +364,12 @@ impl Cluster {
         wait_or_kill(&mut child, limit)
     }
 
-    /// The admin credential, once security is enabled.
+    /// The admin credential, unless the cluster is open.
     #[must_use]
     pub fn admin_credential(&self) -> Option<PathBuf> {
-        Some(self.role_directory("volmgr", 0).join("admin.pem")).filter(|file| file.exists())
+        [self.role_directory("volmgr", 0).join(ADMIN_FILE), self.root.join(ADMIN_COPY)]
+            .into_iter()
+            .find(|it| it.exists())
     }
 
     /// Runs a `holdfast` command against this cluster's volume manager.

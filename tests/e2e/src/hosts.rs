@@ -112,7 +112,7 @@ impl Hosts {
         let mut hosts = Self::new(count);
         hosts.is_open = true;
         for host in &mut hosts.hosts {
-            host.ok("sed -i '/^secure = true/d' deploy/three-hosts/*");
+            host.ok("sed -i 's/^secure = true/open = true/' deploy/three-hosts/*");
             host.placeholders.push(("TOKEN", String::new()));
         }
         hosts

@@ -36,7 +36,6 @@ const AREAS: &[&[Suite]] = &[
 fn up_arguments(suite: &str) -> &'static [&'static str] {
     match suite {
         "asyncdirs" => &["--asyncdirs"],
-        "bench" | "safety" | "security" | "storage" => &["--secure"],
         _ => &[],
     }
 }

@@ -4,7 +4,7 @@
 mod master_keys;
 mod recovery;
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_common::{ClusterId, NodeId, random_bytes};
@@ -57,6 +57,7 @@ pub(super) struct Core {
     files: FileScrub,
     /// The leader's last request to read the master keys again.
     key_reload: AtomicU64,
+    pub(super) is_declared_open: AtomicBool,
 }
 
 impl Core {
@@ -79,6 +80,7 @@ impl Core {
             changes: watch::Sender::new(0),
             files: FileScrub::default(),
             key_reload: AtomicU64::new(0),
+            is_declared_open: AtomicBool::new(false),
         }
     }
 
@@ -241,7 +243,10 @@ impl Core {
                     }
                     Event::Changed
                 }
-                Step::Done(result) => {
+                Step::Done(mut result) => {
+                    if let Ok(VolmgrResponse::ShowCluster(Cluster { security: Some(security), .. })) = &mut result {
+                        security.is_declared_open = Some(self.is_declared_open.load(Ordering::Relaxed));
+                    }
                     match (&result, &conversation.audit) {
                         (Err(Denial { kind: DenialKind::Unauthorized, detail }), _) => {
                             self.keyring.record_denial(&caller, Reason::Denied.unlabeled(detail))

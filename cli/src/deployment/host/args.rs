@@ -9,7 +9,7 @@ const FILE: &str = "\
 The configuration file lists the roles of this host:
 
   volmgrs = \"10.0.0.1,10.0.0.2,10.0.0.3\"  # a string or a list; the default port is 7400
-  secure = true                           # require credentials, and encrypt all traffic
+  secure = true                           # a node without a certificate does not start
   metrics = \"10.0.0.1:7409\"               # optional Prometheus endpoint
 
   [log]                                   # optional; $HOLDFAST_LOG and $HOLDFAST_LOG_DIR override it
@@ -52,6 +52,17 @@ pub(crate) struct FormatFile {
     pub(crate) dir: Option<PathBuf>,
 }
 
+/// The cluster of a new volume manager.
+#[derive(Args, Debug, Default)]
+pub(crate) struct Founding {
+    /// Join the cluster given to 'serve --volmgr' instead of creating one
+    #[arg(long)]
+    pub(crate) join: bool,
+    /// Create or join a cluster that anyone who can reach it may use
+    #[arg(long)]
+    pub(crate) open: bool,
+}
+
 #[derive(Args, Debug)]
 #[command(after_help = FILE)]
 pub(crate) struct HostFormatArgs {
@@ -61,9 +72,12 @@ pub(crate) struct HostFormatArgs {
     /// Join the cluster listed in 'volmgrs' instead of creating one
     #[arg(long)]
     pub(crate) join: bool,
-    /// Create a secure cluster, as 'secure = true' in the configuration file does
+    /// Create or join only a secure cluster; a new one is secure by default
     #[arg(long)]
     pub(crate) secure: bool,
+    /// Create a cluster that anyone who can reach it may use, as 'open = true' in the configuration file does
+    #[arg(long, conflicts_with = "secure")]
+    pub(crate) open: bool,
     #[command(flatten)]
     pub(crate) token: TokenSource,
     /// Print JSON

@@ -1,6 +1,6 @@
 //! Cluster health as text and as JSON.
 
-use holdfast_admin::health::{Problem, Status};
+use holdfast_admin::health::{Grade, Problem, Status};
 use holdfast_admin::text::show_size;
 use holdfast_admin::volume::{show_fault_tolerance, state_name};
 use holdfast_proto::control::{Node, Volume};
@@ -58,8 +58,8 @@ pub(super) fn json_of(status: &Status) -> Value {
     let problem = |p: &Problem| json!({ "grade": p.grade.name(), "kind": p.kind, "text": p.text, "volume": p.volume, "node": p.node, "disk": p.disk, "duty": p.duty });
     json!({
         "state": status.grade().name(),
-        // An upgrade must not alarm scripts that expect none. The field `security` has the mode.
-        "problems": status.problems.iter().filter(|it| it.kind != "open_cluster").map(problem).collect::<Vec<_>>(),
+        // A cluster that is open on purpose must not alarm scripts that expect none. The field `security` has the mode.
+        "problems": status.problems.iter().filter(|it| (it.kind, it.grade) != ("open_cluster", Grade::Note)).map(problem).collect::<Vec<_>>(),
         "duties": status.duties.iter().map(duties::json_of).collect::<Value>(),
         "healing": status.cluster.healing.as_ref().map(cluster::json_of),
         "nodes": status.cluster.nodes.iter().map(node_json).collect::<Vec<_>>(),

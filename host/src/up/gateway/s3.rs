@@ -29,7 +29,8 @@ pub(super) async fn start(listen: SocketAddr, plan: &Plan, volmgr: &str) -> Resu
         domains: vec!["localhost".to_owned()],
         cors_origins: plan.args.cors_origins.clone(),
         guess_content_type: plan.args.guess_content_type,
-        insecure: plan.args.insecure,
+        // Requests are signed, and `up` warns of the plain HTTP.
+        insecure: plan.args.insecure || !(plan.args.secure || plan.args.encrypt),
         ..S3Config::default()
     };
     let mut gateway = S3Gateway::new(section, volmgr.to_owned())?;

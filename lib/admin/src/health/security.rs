@@ -15,7 +15,13 @@ const AUTHORITY_WARNING_S: i64 = 365 * 24 * 3600;
 pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Problem> {
     let security = cluster.security.clone().unwrap_or_default();
     let mut addresses = cluster.nodes.iter().filter_map(|node| node.address.parse::<SocketAddr>().ok());
+    // Volume managers of earlier releases cannot be told that it is on purpose.
+    let is_undeclared = security.is_declared_open == Some(false);
     let open = match security.mode() {
+        Mode::Open if is_undeclared => Some(
+            "this cluster is open: anyone who can reach its ports can read and modify all data; secure it (see 'holdfast security --help'), or declare it open with 'open = true' or --open on every volume manager"
+                .to_owned(),
+        ),
         Mode::Open => addresses.find(|address| !address.ip().is_loopback()).map(|address| {
             format!("this cluster is open: anyone who can reach {} can read and modify all data; see 'holdfast security --help'", address.ip())
         }),
@@ -31,9 +37,10 @@ pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Problem> {
         }
         _ => None,
     };
-    let notes = [("open_cluster", open), ("ca_rotation", authority)]
+    let open_grade = if is_undeclared { Grade::Degraded } else { Grade::Note };
+    let notes = [(open_grade, "open_cluster", open), (Grade::Note, "ca_rotation", authority)]
         .into_iter()
-        .filter_map(|(kind, text)| Some(Grade::Note.of(kind, text?)));
+        .filter_map(|(grade, kind, text)| Some(grade.of(kind, text?)));
     let expiring = security.expiring.iter().map(|claims| of_expiring(claims, security.now_s));
     notes.chain(expiring).chain(security.encryption.iter().flat_map(key_problems)).collect()
 }
@@ -71,6 +78,20 @@ mod tests {
                 .map(|address| kinds(address, Overview { mode: mode.into(), ..Overview::default() }).len())
         });
         assert_eq!(counts, [[0, 1], [1, 1], [1, 1], [0, 0]]);
+    }
+
+    #[test]
+    fn an_open_cluster_is_a_problem_until_it_is_secured_or_declared_open() {
+        let grades = |mode: Mode, is_declared| {
+            let security = Overview { mode: mode.into(), is_declared_open: Some(is_declared), ..Overview::default() };
+            Vec::from_iter(
+                of_cluster(&Cluster { security: Some(security), ..Cluster::default() }).iter().map(|it| it.grade),
+            )
+        };
+        for mode in [Mode::Open, Mode::Enrolling, Mode::Mixed] {
+            assert_eq!(grades(mode, false), [Grade::Degraded]);
+        }
+        assert_eq!([grades(Mode::Required, false), grades(Mode::Open, true)], [[], []]);
     }
 
     #[test]

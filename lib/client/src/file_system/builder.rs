@@ -81,16 +81,23 @@ impl MountBuilder {
         Self { options: Options { zone: Some(zone.into()), ..self.options }, ..self }
     }
 
-    /// The credential file, which a secure cluster requires. It is read again whenever it changes.
+    /// The credential file, which a secure cluster requires. It is read again whenever it changes. Root and the owner of a cluster of
+    /// `holdfast up` on this machine need not name one.
     pub fn credential(self, path: impl Into<PathBuf>) -> Self {
-        let credential = Some(Source { path: path.into(), may_be_absent: false });
+        let credential = Some(Source::File { path: path.into(), may_be_absent: false });
         Self { options: Options { credential, ..self.options }, ..self }
     }
 
     /// As [`MountBuilder::credential`], but plaintext is used until the file exists. Such a mount keeps running while its cluster is secured.
     pub fn credential_if_present(self, path: impl Into<PathBuf>) -> Self {
-        let credential = Some(Source { path: path.into(), may_be_absent: true });
+        let credential = Some(Source::File { path: path.into(), may_be_absent: true });
         Self { options: Options { credential, ..self.options }, ..self }
+    }
+
+    /// Uses plaintext, and looks for no credential. It is not part of the stable API.
+    #[doc(hidden)]
+    pub fn without_credential(self) -> Self {
+        Self { options: Options { credential: Some(Source::Plaintext), ..self.options }, ..self }
     }
 
     /// Finds the volume by its id, whatever its name is now. It is not part of the stable API.

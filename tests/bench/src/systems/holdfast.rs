@@ -90,6 +90,12 @@ impl Holdfast {
         if !up_arguments.iter().any(|argument| argument.starts_with("--listen")) {
             command.arg("--listen=127.0.0.1:0");
         }
+        // The other systems run without TLS too. Earlier releases do so by default.
+        let is_secure = up_arguments.iter().any(|argument| argument == "--secure" || argument == "--encrypt");
+        let help = Command::new(&binary).args(["up", "--help"]).output()?.stdout;
+        if !is_secure && String::from_utf8_lossy(&help).split_whitespace().any(|word| word == "--open") {
+            command.arg("--open");
+        }
         command.arg("--dir").arg(data).arg("--mount").arg(&mount).args(up_arguments).envs(environment(work.path()));
         let mut up = spawn(command, &log, Stdio::piped())?;
         let processes = Processes::default();

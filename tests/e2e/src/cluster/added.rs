@@ -31,6 +31,11 @@ impl Added {
     fn start_on(cluster: &Cluster, host: &str, role: &str, format: &[OsString], serve: &[OsString]) -> Self {
         let directory = place(cluster);
         Run::holdfast().args([role, "format", "--dir"]).arg(&directory).args(format).ok();
+        if cluster.admin_credential().is_some() {
+            let token = cluster.admin_json(&["security", "token", "--roles", role, "--json"]);
+            let join = Run::holdfast().args(["security", "join", "--volmgr", &cluster.ready().volmgr, "--dir"]);
+            join.arg(&directory).env("HOLDFAST_JOIN_TOKEN", token["token"].as_str().expect("it prints a token")).ok();
+        }
         let mut command = tagged_command(holdfast_binary(), &cluster.part);
         command.args([role, "serve", "--dir"]).arg(&directory).args(serve);
         command.args(["--listen", &format!("{host}:0"), "--volmgr", &cluster.ready().volmgr]).stdout(Stdio::null());

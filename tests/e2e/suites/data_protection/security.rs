@@ -1,5 +1,6 @@
 //! Secure clusters: who is refused, what each credential allows, and changes of policy under load.
 
+mod defaults;
 mod direct;
 mod transitions;
 
@@ -23,10 +24,10 @@ const CLAIMS: &[Claim] = &claims![
     60 => viewers_and_services_stay_within_their_rights,
 ];
 
-const SMALL: [&str; 7] = ["--secure", "--metanodes", "1", "--datanodes", "2", "--code", "1+1"];
+const SMALL: [&str; 6] = ["--metanodes", "1", "--datanodes", "2", "--code", "1+1"];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    [CLAIMS, direct::CLAIMS, transitions::CLAIMS].concat()
+    [CLAIMS, defaults::CLAIMS, direct::CLAIMS, transitions::CLAIMS].concat()
 }
 
 fn words(line: &str) -> Vec<&str> {

@@ -54,7 +54,7 @@ fn assert_recovered(cluster: &Cluster) {
 }
 
 fn a_secure_host_that_booted_six_years_ahead_keeps_its_trash_and_returns_to_the_right_time(_: &mut Room) {
-    let (mut cluster, clock) = start(&["--secure"]);
+    let (mut cluster, clock) = start(&[]);
     cluster.stop();
     let path = cluster.role_directory("metanode", 1).join("node.pem");
     let certificate = fs::read(&path).unwrap();
@@ -70,9 +70,10 @@ fn a_secure_host_that_booted_six_years_ahead_keeps_its_trash_and_returns_to_the_
     cluster.stop();
 }
 
-/// The wrong host has the volume manager, the metanodes and the mount.
+/// The wrong host has the volume manager, the metanodes and the mount. The cluster is open, because that host would refuse the
+/// credential of `status` as not valid yet.
 fn a_host_with_a_wrong_clock_is_named_and_outvoted(_: &mut Room) {
-    let (mut cluster, clock) = start(&[]);
+    let (mut cluster, clock) = start(&["--open"]);
     let others = ["127.0.0.2", "127.0.0.3"].map(|host| cluster.add_metanode_on(host));
     wait::for_state("all hosts are compared", seconds(60), || {
         let nodes = cluster.admin_json(&["node", "list", "--json"]).to_string();

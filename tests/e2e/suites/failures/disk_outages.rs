@@ -88,7 +88,7 @@ fn a_bad_directory_at_boot_costs_only_itself(_: &mut Room) {
         );
     };
     site.ok(&format!(
-        "chown 65534 .; install $(command -v holdfast) .; echo '{HOST}' > host.toml; {AS_SERVICE} format --config host.toml"
+        "chown 65534 .; install $(command -v holdfast) .; echo '{HOST}' > host.toml; {AS_SERVICE} format --open --config host.toml"
     ));
     let [hanging, _readonly] = ["frozen", "readonly"].map(|name| OwnDisk::at(&site, site.path().join(name)));
     let host = serve(&site);

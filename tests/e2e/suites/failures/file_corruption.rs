@@ -266,7 +266,8 @@ fn heal(cluster: &Cluster, roles: [(&str, u64); 4], expected: &Manifest) {
 
 fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     room.drop_cluster();
-    let mut cluster = Cluster::start(&["--datanodes", "7"]);
+    // Every file is damaged in turn, and nothing repairs an admin credential or a CA key without its administrator.
+    let mut cluster = Cluster::start(&["--open", "--datanodes", "7"]);
     let local = room.local_directory();
     tree::grow(&local, 300, 31);
     let expected = Manifest::of(&local);

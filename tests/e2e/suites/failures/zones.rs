@@ -17,7 +17,7 @@ const SERVE: &str = r#"
 cp holdfast /usr/bin/holdfast
 mkdir -p /etc/holdfast
 {
-    printf 'volmgrs = "10.0.0.1,10.0.0.2,10.0.0.3"\nmetrics = "%s:7409"\n' $ip
+    printf 'open = true\nvolmgrs = "10.0.0.1,10.0.0.2,10.0.0.3"\nmetrics = "%s:7409"\n' $ip
     printf '[volmgr]\ndir = "/srv/volmgr"\nlisten = "%s:7400"\n' $ip
     printf '[metanode]\ndir = "/srv/metanode"\nlisten = "%s:7401"\n' $ip
     if [ $disks != 0 ]; then

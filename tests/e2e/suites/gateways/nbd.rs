@@ -84,7 +84,7 @@ fn fio_verifies_random_and_large_writes(room: &mut Room) {
     {
         // The second server has an empty cache.
         for only in [0, 1] {
-            let server = site.serve("demo/fio --listen 127.0.0.1:0 --memory 32M");
+            let server = site.serve("demo/fio --listen 127.0.0.1:0 --insecure --memory 32M");
             let verify = format!("--verify=crc32c --verify_fatal=1 --verify_only={only}");
             let report = site.ok(&format!("fio --name=job --ioengine=nbd --uri={} {verify} --rw={job}", server.uri()));
             assert!(report.contains("READ:") && server.stop(), "{report}");
@@ -288,7 +288,7 @@ fn free_address() -> String {
 
 fn a_host_with_only_a_gateway_waits_for_its_image_and_has_metrics(room: &mut Room) {
     let (site, metrics) = (Site::of(room.cluster()), free_address());
-    let config = format!("metrics = '{metrics}'\n[[nbd]]\nimages = ['demo/late']\nsocket = 's'\n");
+    let config = format!("metrics = '{metrics}'\nopen_metrics = true\n[[nbd]]\nimages = ['demo/late']\nsocket = 's'\n");
     fs::write(site.path().join("c"), config).unwrap();
     for (added, message) in [
         ("readonly = true", "unknown field"),
@@ -316,7 +316,7 @@ fn a_host_flushes_its_gateway_before_its_roles_stop(_: &mut Room) {
     let mut config = role("[volmgr]", "v").replace("127.0.0.1:0", &site.volmgr) + &role("[metanode]", "m");
     config.extend(["d", "e", "f"].map(|dir| role("[[datanode]]", dir) + &format!("disks = '{dir}.disk'\n")));
     fs::write(site.path().join("c"), config + "[[nbd]]\nimages = ['own/disk']\nsocket = 's'").unwrap();
-    site.ok("holdfast format --config c");
+    site.ok("holdfast format --open --config c");
     let (host, data) = (site.spawn("holdfast serve --config c --json"), vec![5; 1 << 20]);
     host.wait_for_line("no volume named own");
     site.ok("holdfast volume create own --code 2+1; holdfast image create own/disk --size 1M");
@@ -377,6 +377,10 @@ fn a_secure_cluster_requires_client_certificates_and_applies_credentials(room: &
     site.fails("holdfast image create demo/other --size 4K --credential vms.pem", "allows only /vms");
     site.fails("holdfast image list demo --credential none", "requires a credential");
     site.fails("holdfast nbd serve demo/vms/disk --socket s --credential reader.pem", "read-only");
+    site.fails(
+        "env -u HOLDFAST_CREDENTIAL holdfast nbd serve demo/vms/disk --listen 127.0.0.1:0",
+        "requires client certificates",
+    );
     let plain = "demo/vms/disk --listen 127.0.0.1:0 --credential vms.pem";
     let tls = format!("{plain} --tls-cert good/server-cert.pem --tls-key good/server-key.pem");
     for arguments in [plain, &tls] {

@@ -27,7 +27,7 @@ const CLUSTER: &str = r#"
         printf '[[datanode]]\ndir = "/srv/node%s"\ndisks = ["/srv/disk%s"]\nlisten = "10.0.0.1:741%s"\n' $n $n $n
     done
 } > host.toml
-./holdfast format --config host.toml
+./holdfast format --open --config host.toml
 ./holdfast serve --config host.toml > serve.log 2>&1 &
 until ./holdfast volume create demo --code 4+2 --volmgr 10.0.0.1; do kill -0 $!; sleep 0.5; done
 "#;

@@ -224,6 +224,7 @@ fn mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root(_: &m
     assert_eq!(host.ok("cd /mnt/part; mkdir new; mv file new/; ls -a; cat ../all/a/b/new/file"), ".\n..\nnew\nseen\n");
     host.ok("holdfast info /mnt/part/new/file; umount /mnt/part");
 
+    host.ok("holdfast credential create nobody --volume demo; install -D -m 600 -o nobody nobody.pem /etc/holdfast/credentials/demo.pem");
     // As systems have it on which people log in.
     host.ok("mknod -m 666 /run/fuse c 10 229; mount --bind /run/fuse /dev/fuse; : > /etc/fuse.conf");
     let nobody = |line: &str| format!("cd /; runuser -u nobody -- sh -ec '{line}'");

@@ -286,7 +286,8 @@ fn protocol_levels_are_shown_and_the_current_one_can_be_required(room: &mut Room
         let refused = cluster.admin(&[&["cluster", "require-level"][..], &arguments[..]].concat());
         assert!(refused.stderr.contains(reason), "{}", refused.describe());
     }
-    assert_eq!(levels()["required"]["nodes"], 0);
+    // A secure cluster requires level 3 from its start.
+    assert_eq!(levels()["required"]["nodes"], 3);
     let shown = cluster.admin_json(&["cluster", "require-level", &level, "--yes", "--json"]);
     assert!(shown["required"]["clients"] == current && shown["lowest"]["clients"] == current, "{shown}");
     write_synced(&directory.join("file"), &vec![7; 1 << 20]).unwrap();

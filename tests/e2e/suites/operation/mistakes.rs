@@ -151,7 +151,8 @@ fn a_wrong_configuration_and_a_wrong_owner_are_named(_: &mut Room) {
 
 fn up_serves_other_hosts_on_request_and_a_wrong_port_is_named(_: &mut Room) {
     let mut hosts = installed(2);
-    let up = "up --no-mount --code 1+1 --datanodes 2 --metanodes 1 --listen 10.0.0.1:7400 --metrics 10.0.0.1:7409";
+    let up =
+        "up --open --no-mount --code 1+1 --datanodes 2 --metanodes 1 --listen 10.0.0.1:7400 --metrics 10.0.0.1:7409";
     start(hosts.host(1), "up", &format!("{up} --remote-clients"), 1);
     let client = hosts.host(2);
     client.ok(
@@ -177,7 +178,7 @@ fn a_mount_outlives_the_only_volume_manager_that_it_was_given(_: &mut Room) {
     const METANODES: [&str; 3] = ["m1", "m2", "m3"];
     let mut hosts = installed(1);
     let host = hosts.host(1);
-    host.ok("rm -r /etc/holdfast; volmgr format --dir old; volmgr format --dir new --join
+    host.ok("rm -r /etc/holdfast; volmgr format --open --dir old; volmgr format --open --dir new --join
         for dir in m1 m2 m3; do metanode format --dir $dir; done
         datanode format --dir data --disk a --disk b");
     start(host, "old", "volmgr serve --dir old --listen 127.0.0.1:7400", 1);

@@ -283,7 +283,8 @@ fn the_type_fuse_mounts_like_the_others(room: &mut Room) {
     host.refuses(r"mount -t fuse holdfast#localhost/demo/$'\xe9' /mnt/a", "must be UTF-8");
 
     host.ok("umount /mnt/a; chown nobody /mnt/a; mknod -m 666 /run/fuse c 10 229; mount --bind /run/fuse /dev/fuse
-        cd /; mount -t fuse holdfast#:/demo/part /mnt/a -o setuid=nobody
+        install -m 600 -o nobody holdfast-data/volmgr/admin.pem /run/nobody.pem
+        cd /; mount -t fuse holdfast#:/demo/part /mnt/a -o setuid=nobody,credential=/run/nobody.pem
         runuser -u nobody -- grep text /mnt/a/file; umount /mnt/a");
 }
 

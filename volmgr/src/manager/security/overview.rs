@@ -41,6 +41,7 @@ impl Manager {
             outdated: abridged(security.unrevoked().filter(is_outdated).map(|claims| claims.name.clone()).collect()),
             now_s,
             encryption,
+            is_declared_open: None,
         }
     }
 

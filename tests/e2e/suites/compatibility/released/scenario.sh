@@ -47,7 +47,7 @@ listen = "127.0.0.1:7502"
 queue_depth = 4
 io_uring = false
 END
-    answer format --config all.toml
+    answer format "${open[@]}" --config all.toml
     holdfast serve --config all.toml --check-config > /dev/null
     awk '/^\[/ { table = $1 " " } / = / { print "key " table $1 }' all.toml
     holdfast serve --config all.toml --json > serve.json &
@@ -68,7 +68,7 @@ END
 # A volume manager that is restored does not know the later volumes.
 recovery() {
     up() {
-        holdfast up --dir small --no-mount --metanodes 1 --datanodes 2 --code 1+1 --json > small.json &
+        holdfast up "${open[@]}" --dir small --no-mount --metanodes 1 --datanodes 2 --code 1+1 --json > small.json &
         until grep -q '"ready"' small.json; do kill -0 $!; sleep 0.2; done
     }
     up
@@ -167,11 +167,13 @@ failures() {
     answer_with '"operation"' 'debug requests' /mnt/demo
 }
 
+# features.sh has a secure cluster. This script also runs with releases whose clusters are open by default.
+mapfile -t open < <(holdfast up --help | grep -oE -e '--open( |$)' | tr -d ' ' | uniq)
 mount_options
 hidden_flags
 configuration
 recovery
-holdfast up --mount /mnt/demo --datanodes 7 --separate-processes --metrics 127.0.0.1:7409 --json > up.json &
+holdfast up "${open[@]}" --mount /mnt/demo --datanodes 7 --separate-processes --metrics 127.0.0.1:7409 --json > up.json &
 until grep -q '"ready"' up.json; do kill -0 $!; sleep 0.2; done
 mounts
 volumes

@@ -50,6 +50,11 @@ pub(super) fn admin(binary: &Path, line: &str) -> Run {
     Run::new(binary).args(line.split(' ')).args(["--volmgr", &volmgrs()])
 }
 
+/// The cluster is open, which the current volume managers must be told.
+fn declaration(binary: &Path, role: &str) -> Option<&'static str> {
+    (role == "volmgr" && binary == holdfast_tests::command::holdfast_binary()).then_some("--open")
+}
+
 impl Mixed {
     pub(super) fn start(root: PathBuf, binary: &Path) -> Self {
         let mut cluster = Self { root, nodes: Vec::new(), mounts: Vec::new() };
@@ -69,7 +74,8 @@ impl Mixed {
 
     fn format(&self, binary: &Path, index: usize, role: &str) {
         let join = (role == "volmgr" && index > 0).then_some("--join");
-        Run::new(binary).args([role, "format"]).args(self.directories(index, role)).args(join).ok();
+        let format = Run::new(binary).args([role, "format"]).args(self.directories(index, role));
+        format.args(join).args(declaration(binary, role)).ok();
     }
 
     fn serving(&self, index: usize, role: &str) -> Vec<String> {
@@ -94,7 +100,9 @@ impl Mixed {
 
     fn serve(&self, binary: &Path, index: usize) -> Running {
         let role = ROLES[index];
-        self.spawn(binary, &format!("{role}-{index}"), &self.serving(index, role), |out| out.ends_with('\n'))
+        let mut arguments = self.serving(index, role);
+        arguments.extend(declaration(binary, role).map(str::to_owned));
+        self.spawn(binary, &format!("{role}-{index}"), &arguments, |out| out.ends_with('\n'))
     }
 
     /// Stops a node, starts it with this binary, and waits until the cluster is healthy.

@@ -80,7 +80,7 @@ await query 'length == 1' snapshot list demo --volmgr b
 holdfast replication create demo b/demo --max-lag 1s --yes
 holdfast umount /mnt/a
 stop $source_pid
-holdfast up --dir /srv/a --listen a:7400 --no-mount --metrics 127.0.0.1:9100
+holdfast up --dir /srv/a --listen a:7400 --no-mount --metrics 127.0.0.1:9100 --open-metrics
 source_pid=$!
 set +o pipefail
 for name in a b; do

@@ -15,12 +15,12 @@ has_backups() {
 }
 
 touch backups
-holdfast volmgr format --dir v1
+holdfast volmgr format --open --dir v1
 serve 1 --backup-dir backups --backup-interval 1s --backup-keep 2
 await problem duty_failed 'scheduled backup'
 rm backups
 for n in 2 3; do
-    holdfast volmgr format --dir v$n --join
+    holdfast volmgr format --open --dir v$n --join
     serve $n
 done
 holdfast volmgr add
@@ -35,7 +35,7 @@ refused damaged holdfast volmgr restore short --dir new --yes
 [ ! -e new ]
 stop "${pid[@]}"
 refused 'neither empty' holdfast volmgr restore whole --dir . --yes
-holdfast volmgr format --dir other
+holdfast volmgr format --open --dir other
 refused 'belongs to cluster' holdfast volmgr restore whole --dir other --yes
 
 # The third keeps entries that the others forget, and the others then reach a later term.
@@ -58,7 +58,7 @@ await problem volmgr_not_following '127.0.0.3.*holdfast volmgr replace 3'
 
 stop "${pid[3]}"
 rm -r v3
-holdfast volmgr format --dir v3 --join
+holdfast volmgr format --open --dir v3 --join
 serve 3
 holdfast volmgr replace 3 --by "$(query '.[] | select(.part == "waiting") | .id' volmgr list)"
 await is_healthy

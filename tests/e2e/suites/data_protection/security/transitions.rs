@@ -23,7 +23,7 @@ fn repeat_until_done(cluster: &Cluster, line: &str) {
 
 fn an_open_cluster_becomes_secure_and_rotates_its_ca_under_fio(room: &mut Room) {
     room.drop_cluster();
-    let mut cluster = Cluster::start(&["--volmgrs", "3", "--asyncdirs"]);
+    let mut cluster = Cluster::start(&["--open", "--volmgrs", "3", "--asyncdirs"]);
     let session = |cluster: &Cluster| cluster.admin_json(&words("client list demo --json"))[0]["id"].as_u64().unwrap();
     let before = session(&cluster);
     let mut load = under_fio_at(&cluster.mount(), 1, |signal, _| {
@@ -54,6 +54,7 @@ fn an_open_cluster_becomes_secure_and_rotates_its_ca_under_fio(room: &mut Room) 
         credential(&cluster, &format!("after-{index}"), "--viewer");
     }
     cluster.stop();
+    cluster.set_arguments(&[]);
     cluster.up();
     load.verify(&cluster.mount());
 }

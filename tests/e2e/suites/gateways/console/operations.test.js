@@ -10,7 +10,7 @@ import { Cluster, until } from "./cluster.js";
 const MARKUP = `<img src=x onerror="alert('&amp;')">`;
 
 const cluster = new Cluster();
-await cluster.up("--mount mnt --datanodes 4 --code 2+2");
+await cluster.up("--open --mount mnt --datanodes 4 --code 2+2");
 cluster.ask("cluster set --balance off");
 const page = await open(cluster.console.login_url);
 const [data, file] = [randomBytes(8 << 20), `${cluster.mount}/data`];

@@ -11,7 +11,7 @@ from driver import SIZE, Cluster, Controller, Node, capability, wait_for
 @pytest.mark.parametrize("values", [MINIMAL, FULL])
 def test_the_rendered_commands_serve_a_volume(values):
     helm(values, "lint", "--strict")
-    with Cluster("--metanodes=1") as cluster, Node(cluster) as node:
+    with Cluster("--open", "--metanodes=1") as cluster, Node(cluster) as node:
         objects = render(values | {"volmgrs": cluster.volmgr, "kubeletDir": f"{node.root}/"})
         kinds, specs = {it["kind"]: it for it in objects}, pods(objects)
 

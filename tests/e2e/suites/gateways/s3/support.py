@@ -57,10 +57,10 @@ class Cluster(contextlib.ExitStack):
         self.environment = dict(os.environ)
         place = ["--dir", root / "data", "--mount", self.mount, "--listen", "127.0.0.1:0", "--s3", "127.0.0.1:0"]
         _, self.ready = self.start("up", *place, *options)
-        self.environment |= {
-            "HOLDFAST_VOLMGR": self.ready["volmgr"],
-            "HOLDFAST_CREDENTIAL": self.ready["credential"] or "none",
-        }
+        # Commands find the credential of each cluster that they reach, unless they are given one.
+        self.environment["HOLDFAST_VOLMGR"] = self.ready["volmgr"]
+        if {"--secure", "--encrypt"} & set(options):
+            self.environment["HOLDFAST_CREDENTIAL"] = self.ready["credential"]
         self.gateway = Gateway(self.ready["s3"]["endpoint"], self.ready["s3"])
 
     def start(self, *arguments, **environment):

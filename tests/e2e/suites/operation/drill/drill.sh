@@ -39,6 +39,7 @@ systemd-sysusers - < deploy/holdfast.sysusers
 install -d -o holdfast -g holdfast /var/lib/holdfast /srv/disk{1..3}
 for number in 2 1; do
     "${as_service[@]}" holdfast datanode format --dir /var/lib/holdfast/datanode$number --disk /srv/disk$number
+    holdfast security join --dir /var/lib/holdfast/datanode$number
     start_datanode $number /srv/disk$number
 done
 first=$!

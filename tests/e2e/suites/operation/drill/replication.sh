@@ -20,7 +20,7 @@ diff -r /mnt/demo/project /mnt/demo/project-test
 unset HOLDFAST_VOLMGR HOLDFAST_CREDENTIAL
 
 follow docs/protect/replication.md#set-up
-holdfast replication run site-a/demo --once --credential a.pem 2>&1 | grep 'access denied'
+holdfast replication run site-a/demo --once --credential a.pem --destination-credential none 2>&1 | grep 'access denied'
 holdfast mount site-b/standby /mnt/replica --credential b.pem
 diff -r /mnt/demo /mnt/replica
 follow docs/protect/replication.md#work-from-the-replica

@@ -1,5 +1,5 @@
 #!/bin/bash
-# The manual's examples for S3 and blobs: first on an open cluster, then on a secure one.
+# The manual's examples for S3 and blobs: first with the credential that `up` provides, then with one of the gateway's own.
 
 export AWS_EC2_METADATA_DISABLED=true AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null
 export AWS_ENDPOINT_URL=http://127.0.0.1:9000

@@ -1,7 +1,7 @@
 #!/bin/bash
 # The manual's examples for modes, quotas, the trash, snapshots, the change feed and encryption.
 
-holdfast up --mount /mnt/demo
+holdfast up --open --mount /mnt/demo
 
 follow docs/protect/snapshots.md#take-a-snapshot
 grep -x draft /mnt/demo/project/notes

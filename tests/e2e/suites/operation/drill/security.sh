@@ -75,7 +75,7 @@ metanode = { dir = "/srv/open/metanode", listen = "127.0.0.1:7401" }
 datanode = [{ dir = "/srv/open/datanode1", disks = "/srv/open/disk1", listen = "127.0.0.1:7402" }]
 END
 mkdir -p /srv/open/disk1 /mnt/photos
-holdfast format
+holdfast format --open
 start holdfast serve
 holdfast datanode format --dir /srv/open/datanode2 --disk /srv/open/disk2
 holdfast datanode serve --dir /srv/open/datanode2 --disk /srv/open/disk2 --listen 127.0.0.1:7403

@@ -43,7 +43,8 @@ pub(super) fn can_resend() -> bool {
 }
 
 fn on_any_kernel_a_mount_that_cannot_resend_is_mounted_again(room: &mut Room) {
-    let mut kept = Kept::by(room, if can_resend() { WITHOUT_RESEND } else { "" }, "metrics=127.0.0.1:7412");
+    let mut kept =
+        Kept::by(room, if can_resend() { WITHOUT_RESEND } else { "" }, "metrics=127.0.0.1:7412,open_metrics");
     write_synced(&kept.point.join("file"), b"synced").unwrap();
     kept.site.ok("holdfast mount h/v m -o remount,ro,noexec");
     let file = File::open(kept.point.join("file")).unwrap();

@@ -143,7 +143,7 @@ fn bad_arguments_are_explained(room: &mut Room) {
 }
 
 fn the_new_binary_inherits_metrics_cache_and_signals_and_is_used_after_a_crash(room: &mut Room) {
-    let mut kept = Kept::new(room, "metrics=127.0.0.1:7411,cache_dir=ssd,cache_size=64M,client_key=a/b");
+    let mut kept = Kept::new(room, "metrics=127.0.0.1:7411,open_metrics,cache_dir=ssd,cache_size=64M,client_key=a/b");
     write_synced(&kept.other.join("file"), &[7; 1 << 20]).unwrap();
     kept.site
         .ok("holdfast warmup m/file; cp $(command -v holdfast) new; mkdir bound; mount --bind m bound; ln -s m link");
@@ -175,8 +175,14 @@ fn a_user_upgrades_and_recovers_only_their_own_mount(room: &mut Room) {
     let setup =
         "mount -t tmpfs tmpfs $P; cp -a /dev/fuse $P; cp $H $P; chmod 666 $P/fuse; mount --bind $P/fuse /dev/fuse";
     Run::shell(setup).env("P", &public).env("H", holdfast_binary()).ok();
-    let [owner, other] = [65534, 1]
-        .map(|id| format!("setpriv --reuid {id} --regid {id} --clear-groups env PATH={}:/usr/bin", public.display()));
+    Run::new("install")
+        .args(["-m600", "-o65534"])
+        .arg(room.cluster().admin_credential().unwrap())
+        .arg(public.join("pem"))
+        .ok();
+    let variables = format!("PATH={0}:/usr/bin HOLDFAST_CREDENTIAL={0}/pem", public.display());
+    let [owner, other] =
+        [65534, 1].map(|id| format!("setpriv --reuid {id} --regid {id} --clear-groups env {variables}"));
     let mut kept = Kept::by(room, &format!("{owner} HOLDFAST_FUSE_DISABLE=HAS_RESEND"), "rw");
     fs::write(kept.other.join("file"), "text").unwrap();
     assert_eq!(kept.site.ok(&format!("{owner} sh -ec 'exec < m/file; holdfast upgrade-mount m >&2; cat'")), "text");

@@ -16,6 +16,8 @@ disk_of() {
     query ".nodes[] | select(.address == \"$(address "$1")\").disks[0].id" status
 }
 
+# The cluster is open: its nodes are formatted anew, copied and exchanged, each of which would need an enrollment.
+
 # As `systemctl start holdfast` would.
 launch() {
     local name
@@ -38,7 +40,7 @@ add() {
             volmgr[2-9]) join=(--join) ;;
             datanode?) section="[$section]"$'\n'"disks = '/srv/$name-disk'" ;;
         esac
-        printf "volmgrs = '%s'\n%s\ndir = '/srv/%s'\nlisten = '%s'\n" "$HOLDFAST_VOLMGR" "$section" "$name" "$(address "$name")" > "$name.toml"
+        printf "open = true\nvolmgrs = '%s'\n%s\ndir = '/srv/%s'\nlisten = '%s'\n" "$HOLDFAST_VOLMGR" "$section" "$name" "$(address "$name")" > "$name.toml"
         holdfast format --config "$name.toml" "${join[@]}" --json | jq -e ".roles[0].role == \"${name%?}\" and .token == null"
         launch "$name"
     done

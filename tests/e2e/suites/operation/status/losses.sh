@@ -40,7 +40,7 @@ holdfast umount --force /mnt/demo || true
 holdfast volume recover demo --from "$(id_of metanode1)" --yes
 healthy
 
-holdfast volmgr format --dir /srv/stray
+holdfast volmgr format --open --dir /srv/stray
 start holdfast volmgr serve --dir /srv/stray --listen "$(address volmgr2)"
 HOLDFAST_VOLMGR+=,$(address volmgr2)
 reported second_cluster "$(address volmgr2)"

@@ -46,7 +46,8 @@ impl Ports {
     fn new() -> Self {
         let (_, descriptors_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         setrlimit(Resource::RLIMIT_NOFILE, descriptors_max, descriptors_max).unwrap();
-        let cluster = Cluster::start(&["--metanodes", "1", "--datanodes", "2", "--code", "1+1", "--metrics", METRICS]);
+        let cluster =
+            Cluster::start(&["--open", "--metanodes", "1", "--datanodes", "2", "--code", "1+1", "--metrics", METRICS]);
         let runtime = Runtime::new().unwrap();
         let hello = hello_of(&cluster, &runtime);
         let node = |role, connections_max, greeting: &[u8], welcome: &[u8]| Port {

@@ -73,13 +73,24 @@ pub fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes).and_then(|()| file.sync_all())
 }
 
-/// Writes a new file that has shards at once, however small it is. An fsync would send it inline.
+/// Writes a new file that has shards at once, however small it is. An fsync or a close would send it inline.
 ///
 /// # Panics
 /// If that fails.
 pub fn write_sharded(path: &Path, bytes: &[u8]) {
-    std::fs::write(path, bytes).expect("a file can be written");
-    crate::Run::holdfast().arg("sync").arg(path.parent().expect("a file has a directory")).ok();
+    let mut file = File::create(path).expect("a file can be created");
+    file.write_all(bytes).expect("a file can be written");
+    // As `holdfast sync` does. A child process would close its copy of the descriptor first.
+    crate::attribute::get(path, b"system.holdfast.sync").expect("the mount can be flushed");
+}
+
+/// On a mount with `asyncdirs`, writes and closes a new file whose name is durable, and whose data is still buffered.
+///
+/// # Panics
+/// If that fails.
+pub fn write_deferred(path: &Path, bytes: &[u8]) {
+    let mut file = File::create_new(path).expect("a file can be created");
+    file.sync_all().and_then(|()| file.write_all(bytes)).expect("a file can be written");
 }
 
 /// Opens a file and drops its pages: bytes that the kernel has kept prove nothing of the file system.

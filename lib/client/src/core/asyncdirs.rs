@@ -63,6 +63,12 @@ impl AsyncDirs {
         self.is_on |= is_possible && settings.async_directories;
     }
 
+    /// Whether a rename from this name needs the data that its file's close has deferred. git deletes the loose references once it
+    /// has renamed `packed-refs.new`, and cannot read an empty reference.
+    pub(crate) fn commits_by_rename(&self, name: &[u8]) -> bool {
+        self.is_on && (name.ends_with(b".lock") || name.ends_with(b".new"))
+    }
+
     pub(super) fn was_overwritten(&self, inode: InodeId) -> bool {
         self.overwritten.contains(&inode)
     }

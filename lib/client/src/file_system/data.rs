@@ -223,8 +223,8 @@ impl FileSystem {
         }
     }
 
-    /// At each close(2): commits what may not be held back; tells of a lost write, and leaves it to be told
-    /// by fsync(2), because a close is often ignored (R22).
+    /// close(2): commits the file, unless asynchronous directory operations defer that. Reports a lost write, and leaves it for
+    /// fsync(2) to report again, because the result of a close is often ignored (R22).
     pub async fn flush(&self, handle: FileHandle) -> Result<(), Error> {
         self.run(Call::Flush { handle, closing: true }).await.map(|_| ())
     }
@@ -238,7 +238,7 @@ impl FileSystem {
         }
     }
 
-    /// The last close. The handle and its locks are gone after it.
+    /// Gives up a handle and its locks. Data that [`Self::flush`] has not committed may stay buffered, to be packed with other files.
     pub async fn release(&self, handle: FileHandle) -> Result<(), Error> {
         let (mode, file) = self.open_file(handle)?;
         let unlocked = self.tell_of_handle(LockAction::Release, file.inode, handle).await;

@@ -231,9 +231,10 @@ impl FileSystem {
         };
         let moved = find(from).await?.filter(|inode| self.mounted.shell.with(|core, _| core.files.is_insecure(*inode)));
         let Some(moved) = moved else { return Ok(None) };
-        // git deletes the loose references once it has renamed `packed-refs.new`, and cannot read an empty reference.
-        let is_commit = from.1.ends_with(b".lock") || from.1.ends_with(b".new");
-        let needs_data = is_commit || self.mounted.shell.with(|core, _| core.may_cross_quotas(from.0, to.0));
+        let needs_data = self
+            .mounted
+            .shell
+            .with(|core, _| core.asyncdirs.commits_by_rename(from.1) || core.may_cross_quotas(from.0, to.0));
         Ok((needs_data || find(to).await?.is_some()).then_some(moved))
     }
 

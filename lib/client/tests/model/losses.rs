@@ -143,6 +143,7 @@ fn a_file_that_git_commits_by_a_rename_to_a_new_name_survives_a_crash() {
             let (fs, mut ledger) = kept(&cluster).await;
             let (inode, handle) = create(&fs, name).await;
             write(&fs, handle, 0, "refs").await.unwrap();
+            fs.flush(handle).await.unwrap();
             fs.release(handle).await.unwrap();
             fs.rename(InodeId::ROOT, name.as_bytes(), InodeId::ROOT, b"first", RenameMode::Replace).await.unwrap();
             let fs = crash(&cluster, &fs, &mut ledger).await;

@@ -4,6 +4,7 @@
 mod amiss;
 mod amplification;
 mod budgets;
+mod closing;
 mod cluster;
 mod depth;
 mod encoding;

@@ -273,9 +273,12 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
     let expected = Manifest::of(&local);
     let kept = cluster.mount().join("kept");
     fs::create_dir(&kept).unwrap();
-    Run::new("cp").arg("-a").arg(local.join(".")).arg(&kept).ok();
+    // Inline files would reach the disks only after the damage has begun.
+    let copier = cluster.mount_with("demo", &["-o", "noinline,asyncdirs"]);
+    Run::new("cp").arg("-a").arg(local.join(".")).arg(copier.point().join("kept")).ok();
+    Run::holdfast().arg("sync").arg(copier.point()).ok();
+    copier.unmount();
     write_synced(&cluster.mount().join("large"), &run_of_blocks(77, 0, 8192, 1)).unwrap();
-    Run::holdfast().arg("sync").arg(&kept).ok();
     (0..30).for_each(|file| write_sharded(&cluster.mount().join(format!("small-{file}")), b"small"));
     outgrow_log(&cluster);
     let disk = disk_of(&status_of(&cluster), number_of(&cluster, 1))["id"].clone();

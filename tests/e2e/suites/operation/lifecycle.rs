@@ -94,8 +94,10 @@ fn sigterm_stops_it_as_ctrl_c_does(room: &mut Room) {
 }
 
 fn a_role_obeys_its_own_sigterm_but_outlasts_the_flush_if_up_gets_one_too(room: &mut Room) {
-    let d = room.directory();
-    let cluster = room.cluster();
+    room.drop_cluster();
+    // Its closed files may stay buffered.
+    let mut cluster = Cluster::start(&["--asyncdirs"]);
+    let d = cluster.mount();
     let alone = cluster.pid("datanode", 0).unwrap();
     processes::signal(alone, Signal::SIGTERM);
     wait::for_state("it is restarted", seconds(30), || cluster.pid("datanode", 0).is_some_and(|pid| pid != alone));
@@ -120,7 +122,8 @@ fn a_role_obeys_its_own_sigterm_but_outlasts_the_flush_if_up_gets_one_too(room: 
 fn a_second_signal_does_not_wait(room: &mut Room) {
     let d = room.directory();
     let cluster = room.cluster();
-    fs::write(d.join("much"), vec![7; 32 << 20]).unwrap();
+    let mut unflushed = fs::File::create(d.join("much")).unwrap();
+    std::io::Write::write_all(&mut unflushed, &vec![7; 33 << 20]).unwrap();
     // Metanodes that do not answer keep the flush from ending.
     for index in 0..3 {
         processes::signal(cluster.pid("metanode", index).unwrap(), Signal::SIGSTOP);
@@ -132,6 +135,7 @@ fn a_second_signal_does_not_wait(room: &mut Room) {
     processes::signal(cluster.up_pid(), Signal::SIGINT);
     assert!(cluster.wait_for_end(seconds(5)).is_some(), "it did not end within 5 s\n{}", cluster.said());
     wait::for_state("every role has ended", seconds(5), || processes::tagged(&cluster.tag()).is_empty());
+    drop(unflushed);
     cluster.up();
     let started = Instant::now();
     fs::write(d.join("file"), "works").unwrap();

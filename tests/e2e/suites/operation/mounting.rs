@@ -42,7 +42,7 @@ fn signal_metanodes(cluster: &Cluster, signal: Signal) {
     (0..3).for_each(|index| assert!(processes::signal(cluster.pid("metanode", index).unwrap(), signal)));
 }
 
-/// Leaves data in a mount that it cannot commit until the metanodes get SIGCONT.
+/// Leaves data in a mount with `asyncdirs` that it cannot commit until the metanodes get SIGCONT.
 fn write_and_stall(cluster: &Cluster, path: &Path) {
     let mut file = fs::File::create(path).unwrap();
     // The first write reserves space.
@@ -86,7 +86,7 @@ fn umount_returns_while_a_bind_mount_or_another_namespace_keeps_the_mount(room: 
 fn umount_of_a_bind_mount_waits_for_a_flush(room: &mut Room) {
     let bound = room.local_directory();
     let cluster = room.cluster();
-    let mounted = cluster.mount_again("demo");
+    let mounted = cluster.mount_with("demo", &["-o", "asyncdirs"]);
     bind(mounted.point(), &bound);
     write_and_stall(cluster, &bound.join("bound"));
     outlasts_the_stall(cluster, umount(&bound), 1);
@@ -96,7 +96,7 @@ fn umount_of_a_bind_mount_waits_for_a_flush(room: &mut Room) {
 
 fn umount_waits_for_a_slow_flush(room: &mut Room) {
     let cluster = room.cluster();
-    let mounted = cluster.mount_again("demo");
+    let mounted = cluster.mount_with("demo", &["-o", "asyncdirs"]);
     write_and_stall(cluster, &mounted.point().join("slow"));
     outlasts_the_stall(cluster, umount(mounted.point()), 2);
     assert_eq!(fs::read(cluster.mount().join("slow")).unwrap(), b"first last");
@@ -105,7 +105,7 @@ fn umount_waits_for_a_slow_flush(room: &mut Room) {
 /// The datanodes are stopped here, so that the new mount could open its session, and fence the former one.
 fn a_new_mount_waits_for_the_flush_of_the_former_one(room: &mut Room) {
     let cluster = room.cluster();
-    let mounted = cluster.mount_with("demo", &["-o", "noinline"]);
+    let mounted = cluster.mount_with("demo", &["-o", "noinline,asyncdirs"]);
     let (point, path) = (mounted.point(), mounted.point().join("former"));
     let signal_datanodes =
         |signal| (0..6).all(|index| processes::signal(cluster.pid("datanode", index).unwrap(), signal));
@@ -125,7 +125,7 @@ fn a_new_mount_waits_for_the_flush_of_the_former_one(room: &mut Room) {
 
 fn umount_fails_if_the_mount_process_dies_during_its_last_flush(room: &mut Room) {
     let cluster = room.cluster();
-    let mounted = cluster.mount_again("demo");
+    let mounted = cluster.mount_with("demo", &["-o", "asyncdirs"]);
     write_and_stall(cluster, &mounted.point().join("lost"));
     let minor = namespace::fuse_mounts_below(mounted.point())[0].minor;
     let lock = fs::File::open(format!("/run/holdfast/mount-0:{minor}")).unwrap();
@@ -150,7 +150,7 @@ fn the_metrics_port_is_free_when_umount_returns(room: &mut Room) {
         : < /dev/tcp/127.0.0.1/7410
         "$H" umount "$POINT"
         if : < /dev/tcp/127.0.0.1/7410; then exit 1; fi
-        "$H" mount "$SOURCE" "$POINT" -o metrics=127.0.0.1:7410
+        "$H" mount "$SOURCE" "$POINT" -o metrics=127.0.0.1:7410,asyncdirs
         head -c 1M /dev/zero > "$POINT/unflushed"
         umount --internal-only "$POINT"
     done"#;

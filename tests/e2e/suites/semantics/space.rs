@@ -381,7 +381,9 @@ fn full_disks_of_small_files_have_most_of_the_space_back_a_minute_after_every_se
 /// Another program takes the room that the mount has reserved.
 fn data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync(room: &mut Room) {
     let (disks, mut cluster) = on_own_disks(room);
-    let path = |number: u64| cluster.mount().join(number.to_string());
+    // Any other close would report the loss itself.
+    let mounted = cluster.mount_with("demo", &["-o", "asyncdirs"]);
+    let path = |number: u64| mounted.point().join(number.to_string());
     let fillers: Vec<_> = disks.iter().map(|disk| disk.point.join("filler")).collect();
     // The mount may hear of it first; then write(2) or close(2) says so, and the attempt is repeated.
     wait::for_state("a closed file is lost", seconds(200), || {
@@ -394,7 +396,7 @@ fn data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync(r
             Ok::<_, io::Error>(nix::unistd::close(file)?)
         };
         let closed_count = (1..200).take_while(|number| close(*number).is_ok()).count() as u64;
-        let synced = Run::holdfast().arg("sync").arg(cluster.mount()).limit(seconds(90)).end();
+        let synced = Run::holdfast().arg("sync").arg(mounted.point()).limit(seconds(90)).end();
         let is_lost = |number: &u64| match File::open(path(*number)).unwrap().sync_all() {
             Ok(()) => {
                 check(&path(*number), *number, 1);
@@ -408,6 +410,7 @@ fn data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync(r
         (1..=closed_count + 1).for_each(|number| _ = fs::remove_file(path(number)));
         lost_count > 0
     });
+    drop(mounted);
     cluster.kill_everything();
 }
 

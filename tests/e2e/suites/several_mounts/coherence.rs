@@ -23,7 +23,7 @@ const CLAIMS: &[Claim] = &claims![
     60 => a_store_through_a_mapping_outlives_the_recall_of_its_page,
     60 => a_mount_answers_from_memory_what_it_has_seen,
     60 => data_that_is_held_back_keeps_its_times_and_survives_a_sync_or_unmount,
-    60 => files_that_tar_unpacks_are_committed_together_and_keep_their_times,
+    60 => files_that_tar_unpacks_share_chunks_and_keep_their_times,
     120 => appends_of_two_mounts_at_once_all_land_in_their_order,
     120 => appends_beside_another_mounts_truncations_leave_no_hole,
     60 => a_deadlock_of_two_mounts_is_refused_to_one,
@@ -165,7 +165,7 @@ fn a_mount_answers_from_memory_what_it_has_seen(room: &mut Room) {
 }
 
 fn data_that_is_held_back_keeps_its_times_and_survives_a_sync_or_unmount(room: &mut Room) {
-    let (one, two, second) = room.directory_twice();
+    let (one, two, second) = room.directory_twice_with(&["-o", "asyncdirs"]);
     let shown =
         |path: &Path| fs::metadata(path).map(|it| (it.len(), it.blocks(), it.mtime_nsec(), it.ctime_nsec())).unwrap();
     fs::write(two.join("synced"), [1; 5000]).unwrap();
@@ -180,7 +180,7 @@ fn data_that_is_held_back_keeps_its_times_and_survives_a_sync_or_unmount(room: &
     assert!(refused.stderr.contains("not on a mounted Holdfast volume"), "{}", refused.describe());
 }
 
-fn files_that_tar_unpacks_are_committed_together_and_keep_their_times(room: &mut Room) {
+fn files_that_tar_unpacks_share_chunks_and_keep_their_times(room: &mut Room) {
     let ((one, two, _second), local) = (room.directory_twice(), room.local_directory());
     let made =
         "for n in $(seq 200); do seq $n > $n; touch -d @$n $n; done; chown 7:8 1*; chmod 4750 2; tar cf tar [0-9]*";

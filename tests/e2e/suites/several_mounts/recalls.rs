@@ -22,7 +22,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => writes_end_while_another_mount_truncates_without_a_pause,
     120 => a_bind_mount_and_an_overlay_stay_while_another_mount_changes_names,
     180 => a_full_write_back_is_recalled_also_without_two_datanodes,
-    120 => a_refusal_behind_the_close_is_told_by_sync_rename_and_the_next_fsync,
+    120 => a_lost_write_is_reported_by_close_sync_rename_and_the_next_fsync,
     120 => a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on,
     120 => a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks,
     120 => a_mount_that_is_killed_while_a_recall_waits_for_a_page_lets_its_callers_go,
@@ -126,21 +126,24 @@ fn a_full_write_back_is_recalled_also_without_two_datanodes(room: &mut Room) {
     }
 }
 
-/// The session expires while the data of a closed file waits for frozen datanodes.
-fn a_refusal_behind_the_close_is_told_by_sync_rename_and_the_next_fsync(room: &mut Room) {
+/// The session expires while a close waits for frozen datanodes.
+fn a_lost_write_is_reported_by_close_sync_rename_and_the_next_fsync(room: &mut Room) {
     let (one, two, mount) = room.directory_twice();
     let (heir, locked) = (open(&one.join("lock")), open(&two.join("lock")));
     locked.lock().unwrap();
     let (old, path) = (two.join("old"), two.join("file"));
     write_synced(&old, &[1; 2 << 20]).unwrap();
     signal_datanodes(room.cluster(), 0..5, Signal::SIGSTOP);
-    open(&path).write_all(&[2; 256 << 10]).unwrap();
+    let mut file = open(&path);
+    file.write_all(&[2; 256 << 10]).unwrap();
+    let closing = thread::spawn(move || nix::unistd::close(file));
     let pids = [mount.pid(), mount.worker()];
     assert!(pids.iter().all(|pid| processes::signal(*pid, Signal::SIGSTOP)));
     // The lock is free once the session has ended.
     heir.lock().unwrap();
     signal_datanodes(room.cluster(), 0..5, Signal::SIGCONT);
     assert!(pids.iter().all(|pid| processes::signal(*pid, Signal::SIGCONT)));
+    assert_eq!(closing.join().unwrap(), Err(nix::Error::EIO));
     drop(locked);
     let refused = Run::holdfast().arg("sync").arg(mount.point()).end();
     assert!(refused.stderr.contains("was lost"), "{}", refused.describe());
@@ -180,14 +183,14 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
     let (locked, mut log, rounds_count) = (open(&two.join("locked")), open(&two.join("log")), AtomicUsize::new(0));
     assert!(try_flock(&locked).unwrap());
     lock_bytes(&locked, libc::F_SETLK, libc::F_WRLCK, (0, 0)).unwrap();
-    fs::write(two.join("closed"), "unasked").unwrap();
-    wait::for_state("closed data goes by itself", seconds(30), || count(&two, "layer=\"shards\",operation=\"put") >= 3);
+    let mut unclosed = open(&two.join("unclosed"));
+    unclosed.write_all(b"unasked").unwrap();
+    wait::for_state("written data goes by itself", seconds(30), || count(&two, "layer=\"shards\",operation=\"put") >= 3);
     write_synced(&two.join("emptied"), b"former").unwrap();
     let mut round = |number: u8| {
         log.write_all(&[number; 5000])?;
         fs::write(two.join("new"), [number; 5000]).and_then(|()| fs::rename(two.join("new"), two.join("file")))
     };
-    // The first one replaces nothing, and so may be lost.
     round(0).unwrap();
     let shown_bytes = thread::scope(|scope| {
         scope.spawn(|| {
@@ -197,6 +200,7 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
         let shown_bytes = fs::metadata(one.join("log")).unwrap().len();
         let _standing = Standing::begin(&two, &one).unwrap();
         fs::write(two.join("emptied"), "last").unwrap();
+        fs::write(two.join("closed"), "new").unwrap();
         assert!(processes::signal(second.pid(), Signal::SIGKILL));
         shown_bytes
     });
@@ -210,7 +214,7 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
         left.len() as u64 >= shown_bytes && left.iter().enumerate().all(|(at, byte)| usize::from(*byte) == at / 5000)
     );
     assert!(file == [file[0]; 5000] && usize::from(file[0]) >= rounds_count.load(SeqCst));
-    assert_eq!(["closed", "emptied"].map(|name| fs::read_to_string(one.join(name)).unwrap()), ["unasked", "last"]);
+    assert_eq!(["unclosed", "emptied", "closed"].map(|name| fs::read_to_string(one.join(name)).unwrap()), ["unasked", "last", "new"]);
 }
 
 /// More than a session has sequence numbers.

@@ -88,7 +88,7 @@ impl Core {
         self.flush(op, inode, Then::Change(inode, change));
     }
 
-    /// tar(1) and cp(1) set owner, mode and times of each new file. Its data stays held back all the same, to be packed with others.
+    /// tar(1) and cp(1) set owner, mode and times of each new file. Its data waits for the close all the same, or is packed with others.
     fn may_overtake(&self, inode: InodeId, change: &mutation::Op) -> bool {
         let mutation::Op::SetAttr(set) = change else { return false };
         let is_new = self.cache.last_attributes(inode).is_some_and(|attr| attr.size_bytes == 0);

@@ -64,7 +64,7 @@ pub(crate) struct Inode {
     /// One past the last generation that took pages of a shared mapping.
     pub(crate) mapped_through: u64,
     pub(super) map: CachedMap,
-    /// A close commits: a crash would else leave neither the old content nor the new.
+    /// Its close is not deferred: a crash would else leave neither the old content nor the new.
     pub(crate) was_truncated: bool,
     /// Nothing was written since it was last opened for writing, so a truncation is probably that of O_TRUNC.
     pub(crate) is_just_opened: bool,

@@ -12,7 +12,7 @@ pub(crate) struct Rhythm {
     lone_syncs_count: u8,
     /// Syncs that had to wait for data, or still do.
     waits_count: u8,
-    /// A caller has waited for this file to be durable, unlike in an ordinary close or a sync of the whole mount.
+    /// A caller has waited for this file to be durable, by an fsync, a close or a rename. A sync of the whole mount does not count.
     pub(crate) was_fsynced: bool,
 }
 

@@ -39,7 +39,7 @@ impl Core {
                 if !closing {
                     self.asyncdirs.note_sync(inode);
                 }
-                let flush = if closing { Self::flush_for_close } else { Self::flush };
+                let flush = if closing && self.asyncdirs.is_on() { Self::flush_for_close } else { Self::flush };
                 flush(self, op, inode, Then::Report { handle, closing });
                 // Not left to the tick: an inline commit is then sent by the caller's own thread.
                 self.start_jobs();

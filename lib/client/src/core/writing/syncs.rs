@@ -7,7 +7,7 @@ use holdfast_common::InodeId;
 use holdfast_common::limits::SESSION_LEASE_MS;
 use std::time::Duration;
 
-/// With more unflushed data, a close waits: it could not be flushed within seconds, which would delay recalls.
+/// With more unflushed data, a deferred close waits: it could not be flushed within seconds, which would delay recalls.
 const HELD_BACK_BYTES_MAX: usize = 32 << 20;
 /// A session with less left has missed several keep-alives.
 const SESSION_LEFT_MIN: Duration = Duration::from_millis(SESSION_LEASE_MS as u64 / 2);
@@ -21,9 +21,7 @@ impl Core {
             self.writeback.expedite(inode, &mut self.files);
         }
         if let Some(state) = self.files.inode(inode) {
-            let replaces =
-                matches!(then, Then::Secured(..)) || (matches!(then, Then::Report { .. }) && state.was_truncated);
-            state.rhythm.was_fsynced |= is_fsync || replaces;
+            state.rhythm.was_fsynced |= matches!(then, Then::Report { .. } | Then::Secured(..));
             state.is_dirty_due |= gathers;
         }
         let left = self.wait_for(op, inode);
@@ -40,6 +38,7 @@ impl Core {
         })
     }
 
+    /// For the release of a handle, and for a close with `asyncdirs`. Any other close commits the file.
     pub(in crate::core) fn flush_for_close(&mut self, op: OpId, inode: InodeId, then: Then) {
         if self.outlasts_close(inode) { self.go_on(op, then) } else { self.flush(op, inode, then) }
     }
@@ -86,8 +85,8 @@ impl Core {
         }
     }
 
-    /// Whether a file's data may stay in memory after its close. It may not if space is short or the session is at risk, because close
-    /// is the last call that can report a failure.
+    /// Whether a file's data may stay in memory across a change of its attributes, the release of a handle or a deferred close. It may
+    /// not if space is short or the session is at risk, because no later call may be able to report a failure.
     pub(in crate::core) fn outlasts_close(&self, id: InodeId) -> bool {
         let used_bytes = self.admission.memory.used_bytes();
         self.cache.may_hold_back(id)

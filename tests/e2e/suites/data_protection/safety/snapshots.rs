@@ -48,7 +48,7 @@ fn a_snapshot_holds_the_unsynced_writes_of_all_mounts(room: &mut Room) {
 
 /// The stopped datanodes keep the mount's own timer from committing the file first.
 fn a_snapshot_waits_for_closed_files_that_cannot_be_flushed_yet(_: &mut Room) {
-    let mut cluster = Cluster::start(&["--metanodes", "1", "--datanodes", "3", "--code", "2+1"]);
+    let mut cluster = Cluster::start(&["--metanodes", "1", "--datanodes", "3", "--code", "2+1", "--asyncdirs"]);
     let site = Site::of(&cluster);
     let signal_datanodes =
         |signal| (0..3).for_each(|index| assert!(processes::signal(cluster.pid("datanode", index).unwrap(), signal)));

@@ -13,7 +13,8 @@ pub(super) const CLAIMS: &[Claim] = &claims![
 const MIB: u64 = 1 << 20;
 
 fn mount(cluster: &Cluster, volume: &str) -> Mounted {
-    cluster.mount_with(volume, &["--credential", cluster.admin_credential().unwrap().to_str().unwrap()])
+    // A run skips small files until they have left the metanodes.
+    cluster.mount_with(volume, &["-o", "noinline", "--credential", cluster.admin_credential().unwrap().to_str().unwrap()])
 }
 
 /// Mounts a new volume as `m`, with two copies of the local file `image`, which is compressible.

@@ -87,14 +87,27 @@ def test_an_overwrite_takes_one_request(mount):
             assert (other.path / "file").read_text() == NAMES[-1]
 
 
-@pytest.mark.parametrize(("options", "requests"), [("asyncdirs", 1), ("noasyncdirs", 2)])
-def test_data_and_the_rename_over_another_file_share_a_request(mount, options, requests):
+def test_a_small_file_takes_one_request_for_its_close(mount):
+    with mount() as it:
+        with it.at_most(2.1 * COUNT), it.counting() as grown:
+            write_all(it.path)
+        assert not grown["shards put"]
+    assert_written(mount)
+
+
+@pytest.mark.parametrize(
+    ("options", "is_closed", "requests"), [("asyncdirs", True, 1), ("noasyncdirs", False, 2), ("noasyncdirs", True, 3)]
+)
+def test_unflushed_data_and_the_rename_over_another_file_share_a_request(mount, options, is_closed, requests):
     with mount(options) as it:
         (it.path / "file").write_text("first")
         with it.at_most((requests + 0.1) * COUNT):
             for name in NAMES:
-                (it.path / "new").write_text(name)
-                (it.path / "new").rename(it.path / "file")
+                with open(it.path / "new", "wb", buffering=0) as file:
+                    file.write(name.encode())
+                    if is_closed:
+                        file.close()
+                    (it.path / "new").rename(it.path / "file")
         with mount() as other:
             assert [(path.name, path.read_text()) for path in other.path.iterdir()] == [("file", NAMES[-1])]
 

@@ -1,7 +1,7 @@
 //! Single crashes of the worker, at chosen moments.
 
 use super::{Kept, PATIENCE, locked, open, text, without_datanodes};
-use holdfast_tests::posix::{errno, space, try_flock, write_sharded, write_synced};
+use holdfast_tests::posix::{errno, space, try_flock, write_deferred, write_sharded, write_synced};
 use holdfast_tests::wait::for_state;
 use holdfast_tests::{Claim, Room, Run, claims, is_linux, namespace, needing, processes};
 use nix::sys::signal::Signal;
@@ -67,20 +67,20 @@ fn on_any_kernel_a_mount_that_cannot_resend_is_mounted_again(room: &mut Room) {
 }
 
 fn the_loss_of_a_closed_file_is_reported_after_mounting_again(room: &mut Room) {
-    let kept = Kept::by(room, WITHOUT_RESEND, "noinline");
+    let kept = Kept::by(room, WITHOUT_RESEND, "noinline,asyncdirs");
     write_synced(&kept.point.join("reserves space"), b"x").unwrap();
     without_datanodes(room.cluster(), || {
-        fs::write(kept.point.join("closed"), "lost").unwrap();
+        write_deferred(&kept.point.join("closed"), b"lost");
         kept.crash();
     });
     assert_eq!(errno(open(&kept.point.join("closed")).sync_all()), libc::EIO);
 }
 
 fn with_syncfs_sync_fails_after_a_loss(room: &mut Room) {
-    let kept = Kept::new(room, "noinline,syncfs");
+    let kept = Kept::new(room, "noinline,asyncdirs,syncfs");
     write_synced(&kept.point.join("reserves space"), b"x").unwrap();
     without_datanodes(room.cluster(), || {
-        fs::write(kept.point.join("closed"), "lost").unwrap();
+        write_deferred(&kept.point.join("closed"), b"lost");
         kept.crash();
     });
     kept.site.fails("LC_ALL=C sync -f m", "Input/output error");
@@ -88,7 +88,7 @@ fn with_syncfs_sync_fails_after_a_loss(room: &mut Room) {
 }
 
 fn open_files_survive_a_crash_and_every_loss_is_reported(room: &mut Room) {
-    let kept = Kept::new(room, "noinline");
+    let kept = Kept::new(room, "noinline,asyncdirs");
     let at = |name: &str| kept.point.join(name);
     ["unlinked", "dirty"].iter().for_each(|name| write_synced(&at(name), b"synced").unwrap());
     let ([unlinked, dirty, syncing, wanted], lock) =
@@ -99,7 +99,7 @@ fn open_files_survive_a_crash_and_every_loss_is_reported(room: &mut Room) {
     let waiter = thread::spawn(move || wanted.lock());
     let interrupted = without_datanodes(room.cluster(), || {
         [&dirty, &syncing].iter().for_each(|file| file.write_all_at(b"lost data", 0).unwrap());
-        fs::write(at("closed"), "lost").unwrap();
+        write_deferred(&at("closed"), b"lost");
         let calls = [thread::spawn(move || syncing.sync_all()), thread::spawn(move || log.write_all(b"once"))];
         ["setlk", "fsync", "write"].iter().for_each(|operation| kept.wait_for_request(operation));
         kept.crash();
@@ -126,7 +126,7 @@ fn open_files_survive_a_crash_and_every_loss_is_reported(room: &mut Room) {
 }
 
 fn a_script_fails_at_its_next_output_after_a_loss(room: &mut Room) {
-    let kept = Kept::new(room, "noinline");
+    let kept = Kept::new(room, "noinline,asyncdirs");
     write_synced(&kept.point.join("source"), b"second").unwrap();
     // flock(1) inherits the descriptors, and closes them after the crash.
     let scripts = [
@@ -140,7 +140,7 @@ fn a_script_fails_at_its_next_output_after_a_loss(room: &mut Room) {
     let gate = locked(&kept.site.path().join("gate"));
     let running = without_datanodes(room.cluster(), || {
         let running = scripts.map(|(name, script)| {
-            kept.site.spawn(&format!("bash -ec 'pause() {{ echo paused; flock gate true; }}; f=m/{name}; {script}'"))
+            kept.site.spawn(&format!("bash -ec 'pause() {{ sync m; echo paused; flock gate true; }}; f=m/{name}; {script}'"))
         });
         for script in &running {
             script.wait_for_line("paused");
@@ -181,10 +181,10 @@ fn a_worker_that_cannot_exit_is_replaced(room: &mut Room) {
 }
 
 fn umount_fails_if_the_worker_dies_during_its_last_flush(room: &mut Room) {
-    let mut kept = Kept::new(room, "noinline");
+    let mut kept = Kept::new(room, "noinline,asyncdirs");
     write_synced(&kept.point.join("reserves space"), b"x").unwrap();
     let mut umount = without_datanodes(room.cluster(), || {
-        fs::write(kept.point.join("file"), "lost").unwrap();
+        write_deferred(&kept.point.join("file"), b"lost");
         let umount = kept.site.spawn("holdfast umount m");
         for_state("it is unmounted", PATIENCE, || !namespace::is_mounted(&kept.point));
         processes::signal(kept.worker(), Signal::SIGKILL);

@@ -93,7 +93,7 @@ fn a_broken_hanging_or_incompatible_successor_leaves_the_old_worker_serving(room
 }
 
 fn an_upgrade_that_cannot_flush_changes_nothing(room: &mut Room) {
-    let mut kept = Kept::new(room, "noinline");
+    let mut kept = Kept::new(room, "noinline,asyncdirs");
     write_synced(&kept.point.join("reserves space"), b"x").unwrap();
     without_datanodes(room.cluster(), || {
         fs::write(kept.point.join("file"), "kept").unwrap();

@@ -21,7 +21,7 @@ impl Inode {
         self.rhythm.has_waited_before() && self.is_awaited()
     }
 
-    /// Whether an fsync waits for its only generation, which is therefore not the tail of a long write.
+    /// Whether an fsync or a close waits for its only generation, which is therefore not the tail of a long write.
     pub(crate) fn is_synced_first(&self) -> bool {
         self.rhythm.was_fsynced && self.frozen_through() == 1 && self.is_awaited()
     }

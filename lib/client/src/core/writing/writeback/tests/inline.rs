@@ -452,14 +452,24 @@ fn a_rename_whose_batch_is_lost_fails_and_is_not_repeated() {
 }
 
 #[test]
-fn the_close_of_a_truncated_file_commits_inline() {
+fn a_close_commits_inline() {
     let mut bench = Bench::mounted();
     let handle = held(&mut bench);
     bench.core.writeback.inlining.takes_first_syncs = true;
-    bench.core.files.inode(FILE).unwrap().was_truncated = true;
     bench.written(handle, 0, 100);
     let (close, commit) = (bench.begin(Call::Flush { handle, closing: true }), bench.take("Commit"));
     assert_eq!((bench.done(close), bench.puts.len()), (None, 0));
     bench.committed(&commit);
     assert_eq!(bench.done(close), Some(Ok(())));
+}
+
+#[test]
+fn a_close_uses_the_datanodes_while_the_table_is_crowded() {
+    let mut bench = Bench::mounted();
+    let handle = held(&mut bench);
+    bench.core.writeback.inlining.takes_first_syncs = true;
+    bench.core.writeback.inlining.crowded(bench.now);
+    bench.written(handle, 0, 100);
+    let close = bench.begin(Call::Flush { handle, closing: true });
+    assert_eq!((bench.done(close), bench.count("Commit"), bench.puts.len()), (None, 0, 1));
 }

@@ -76,6 +76,7 @@ pub(crate) struct Adapter {
     /// Directory that is mounted.
     pub(crate) root: InodeId,
     runtime: runtime::Handle,
+    longest_call: std::time::Duration,
     /// Every file is as if opened with O_SYNC.
     sync_writes: bool,
     allows_id_mapping: bool,
@@ -104,6 +105,7 @@ impl Adapter {
         file_system.set_kernel(Arc::<Caches>::downgrade(&caches));
         Self {
             allows_id_mapping: policy.id_mapping.unwrap_or(!file_system.squashes_root()),
+            longest_call: file_system.longest_call(),
             file_system,
             root,
             runtime,
@@ -184,7 +186,7 @@ impl Operations for Adapter {
         } else if call.is_direct_transfer() && self.activity.is_parking() {
             self.begin_after_parking(call, work);
         } else {
-            serve::begin(&self.runtime, call, work, self.activity.begin());
+            serve::begin(&self.runtime, call, work, self.activity.begin(), self.longest_call);
         }
     }
 

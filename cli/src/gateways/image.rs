@@ -106,7 +106,7 @@ pub(crate) async fn run(Administer { command, admin }: Administer<ImageCommand>)
         let (volmgr, target) = resolve(&admin, at).await?;
         ensure!(verb == "list" || !target.path.is_empty(), "{target} is a volume's root, not an image");
         let identity = MountIdentity::find(None, &target.volume);
-        let session = connect(&volmgr, &target, &identity, MEMORY_BYTES_DEFAULT, None).await?;
+        let session = connect(&volmgr, &target, &identity, MEMORY_BYTES_DEFAULT, None, None).await?;
         let outcome = Box::pin(execute(&command, &session, &target)).await;
         session.close().await;
         outcome.map(|(text, value)| (value, text)).with_context(|| format!("cannot {verb} {target}"))

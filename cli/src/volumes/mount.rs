@@ -31,8 +31,8 @@ Mount options:
   open_metrics       Serve the metrics to everyone, although the mount has a credential
   retry=DURATION     Wait this long for an unavailable cluster [default: $HOLDFAST_MOUNT_RETRY, or 0]
   hard, soft         While the cluster is unreachable, calls wait until it returns, or fail after
-                     a timeout. Use hard for databases [default: soft]
-  timeout=DURATION   The timeout of a soft mount [default: 60s]
+                     a timeout [default: hard]
+  timeout=DURATION   Implies soft, with this timeout instead of 60s
   [no]strictlocks    After a lock was lost, refuse all changes until the next mount [default: off]
   client_key=TEXT    Identify this mount; a later mount with the same key ends its session
                      [default: derived from the boot, the mount namespace and DIR]

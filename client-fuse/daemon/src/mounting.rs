@@ -65,7 +65,7 @@ pub struct MountRequest {
     pub streams: StreamSettings,
     /// Whether all changes are refused after a lock was lost.
     pub has_strict_locks: bool,
-    /// Longest wait of a call for the cluster, if an option says so.
+    /// Longest wait of a call for the cluster: `Duration::MAX` for a hard mount, `None` for the default of a soft one.
     pub timeout: Option<Duration>,
     /// The credential.
     pub identity: MountIdentity,
@@ -92,7 +92,7 @@ impl MountRequest {
             rate_limits: RateLimits::default(),
             streams: StreamSettings::default(),
             has_strict_locks: false,
-            timeout: None,
+            timeout: Some(Duration::MAX),
             identity,
             client_key: None,
             tenure: None,
@@ -343,13 +343,13 @@ impl Mounted {
         self.finish_unless(std::future::pending()).await
     }
 
-    /// The same. The flush continues while it makes progress, like fsync(2); after `stop` it gets the time of [`Self::stop`].
+    /// The same. The flush continues while it makes progress, like sync(2); after `stop` it gets the time of [`Self::stop`].
     pub(crate) async fn finish_unless(self, stop: impl Future<Output = ()>) -> Result<()> {
         let report = |error: &str| self.lock.iter().for_each(|lock| lock.report(error));
         report(KILLED);
         // The shutdown names the files that were not flushed.
         let synced = tokio::select! {
-            synced = self.file_system.sync_all() => synced,
+            synced = self.file_system.sync_or_time_out() => synced,
             () = stop => Ok(()),
         };
         let rest = if synced.is_ok() { STOP_FLUSH_MAX } else { Duration::ZERO };

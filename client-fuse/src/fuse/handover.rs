@@ -56,9 +56,10 @@ impl Adapter {
     /// A drain reads requests only to unblock notifications. Direct transfers block none, and would cause new ones without end.
     pub(super) fn begin_after_parking(&self, call: Call, work: Work) {
         let (activity, running, runtime) = (Arc::clone(&self.activity), self.activity.begin(), self.runtime.clone());
+        let longest_call = self.longest_call;
         self.runtime.spawn(async move {
             activity.park().await;
-            serve::begin(&runtime, call, work, running);
+            serve::begin(&runtime, call, work, running, longest_call);
         });
     }
 

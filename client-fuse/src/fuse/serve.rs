@@ -4,25 +4,25 @@
 //! a task, and 11 to 22 us so. A poll never waits, so neither does that thread.
 
 use super::activity::Running;
-use holdfast_common::limits::{CACHE_VALIDITY_MS, FLUSH_DEADLINE_MS};
+use holdfast_common::limits::{CACHE_VALIDITY_MS, REQUEST_DEADLINE_MS};
 use holdfast_fuse::{Call, Errno, Work};
 use holdfast_metrics::{Layer, Stopwatch, timeline};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The client ends every call within its own deadline. This one is behind it, for the case that it does not.
-const DEADLINE: Duration = Duration::from_millis(FLUSH_DEADLINE_MS as u64 + 5_000);
+/// The client ends every call within its own deadline, if it has one. This much later the call is ended here, in case it does not.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(5);
 /// Time between looks at a caller that got a signal: the kernel tells only of the first. Most operations end before the first look.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts `work` and returns.
-pub(super) fn begin(runtime: &Handle, call: Call, work: Work, running: Running) {
+pub(super) fn begin(runtime: &Handle, call: Call, work: Work, running: Running, longest_call: Duration) {
     let counted = async move {
         // The fields of a tuple are dropped in order: cancelled work answers while it still counts.
         let mut both = (work, running);
         (&mut both.0).await;
     };
-    begin_until(runtime, call, counted, DEADLINE);
+    begin_until(runtime, call, counted, longest_call.saturating_add(DEADLINE_MARGIN));
 }
 
 /// Work that is dropped answers EIO: at the deadline, after a panic, or when the runtime stops.
@@ -58,7 +58,11 @@ pub(crate) fn begin_until(
 
 /// Lets a caller go that was killed. Other signals change nothing, for programs expect no EINTR of a disk. Ends if the work is to be dropped.
 async fn let_die(call: &Call) {
-    call.interrupted().await;
+    tokio::select! {
+        biased;
+        () = call.interrupted() => {}
+        () = stalled_exit(call), if call.operation() == "flush" => {}
+    }
     tokio::time::sleep(LOOK_INTERVAL).await;
     // The kernel takes a failed change for none, and keeps what it was lent before.
     while call.age() < Duration::from_millis(CACHE_VALIDITY_MS.into()) || !call.is_dying() {
@@ -69,5 +73,17 @@ async fn let_die(call: &Call) {
     if !matches!(call.operation(), "write" | "setattr" | "fallocate" | "copy_file_range") {
         call.fail(Errno::EINTR);
         std::future::pending::<()>().await;
+    }
+}
+
+/// Ends when a close has held up its caller's exit for long enough. An exiting process takes no signal, so the kernel sends no
+/// interrupt, and nobody could end its wait. It discards the result anyway, and the file is still committed.
+async fn stalled_exit(call: &Call) {
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        let is_overdue = call.age() >= Duration::from_millis(REQUEST_DEADLINE_MS.into());
+        if call.exit_status().is_some_and(|status| libc::WIFSIGNALED(status) || is_overdue) {
+            return;
+        }
     }
 }

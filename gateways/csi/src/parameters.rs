@@ -36,7 +36,8 @@ pub(crate) fn is_undecided(attributes: &BTreeMap<String, String>, modes: &[Volum
 
 /// The mount option that attributes ask for.
 pub(crate) fn mount_option(attributes: &BTreeMap<String, String>) -> Result<Option<String>> {
-    Ok(is_on(attributes, HARD)?.then(|| HARD.to_owned()))
+    let option = if is_on(attributes, HARD)? { HARD } else { "soft" };
+    Ok(attributes.contains_key(HARD).then(|| option.to_owned()))
 }
 
 fn is_on(settings: &BTreeMap<String, String>, name: &'static str) -> Result<bool> {
@@ -51,7 +52,7 @@ pub(crate) fn attributes(
 ) -> Result<BTreeMap<String, String>> {
     let is_wanted = !parameters.contains_key(ENFORCE) || is_on(parameters, ENFORCE)?;
     let enforce = modes.iter().any(is_read_write_once).then(|| is_wanted && modes.iter().all(is_read_write_once));
-    let switches = [(ENFORCE, enforce), (HARD, is_on(parameters, HARD)?.then_some(true))];
+    let switches = [(ENFORCE, enforce), (HARD, parameters.contains_key(HARD).then_some(is_on(parameters, HARD)?))];
     Ok(switches.into_iter().filter_map(|(name, is_on)| Some((name.to_owned(), is_on?.to_string()))).collect())
 }
 

@@ -36,10 +36,11 @@ pub async fn connect(
     identity: &MountIdentity,
     memory_bytes: usize,
     disk_cache: Option<DiskCache>,
+    timeout: Option<Duration>,
 ) -> Result<Session> {
     let description = format!("{}:nbd:{} (pid {})", host_name(), image.file_name(), std::process::id());
     let defaults = Opener::new(SessionKind::Nbd, volmgr, &image.volume, identity.clone());
-    Ok(Session::open(Opener { description, memory_bytes, disk_cache, ..defaults }).await?)
+    Ok(Session::open(Opener { description, memory_bytes, disk_cache, timeout, ..defaults }).await?)
 }
 
 /// A checked configuration.
@@ -155,8 +156,11 @@ impl NbdGateway {
         let listener = Listener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         let (mut found, failed) = (Vec::new(), |name| format!("cannot export {name}"));
         let cache = self.cache.open()?;
+        // A file system on the device would take an error for a failed disk.
+        let hard = Some(Duration::MAX);
         for name in images {
-            let session = connect(&self.volmgr, name, &self.identity(name), self.memory_bytes, cache.clone()).await?;
+            let identity = self.identity(name);
+            let session = connect(&self.volmgr, name, &identity, self.memory_bytes, cache.clone(), hard).await?;
             found.push((name, Image::find(sessions.push_mut(session), &name.path).await.context(failed(name))?));
         }
         // Last, so that a wrong address or name fences nobody.

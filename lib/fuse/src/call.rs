@@ -123,17 +123,26 @@ impl Call {
     /// until the thread begins to exit and closes its files.
     #[must_use]
     pub fn is_dying(&self) -> bool {
-        const PF_EXITING: u32 = 4;
-        let read = |name| std::fs::read(format!("/proc/{}/{name}", self.thread())).unwrap_or_default();
-        let (status, stat) = (read("status"), read("stat"));
-        let (status, stat) = (String::from_utf8_lossy(&status), String::from_utf8_lossy(&stat));
-        // The flags are the seventh field after the command's name, which may contain anything.
-        let flags = stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(6)?.parse::<u32>().ok());
+        let status = self.read_of_thread("status");
         let mut pending =
             status.lines().filter_map(|line| line.strip_prefix("SigPnd:").or(line.strip_prefix("ShdPnd:")));
         let has_kill =
             |set: &str| u128::from_str_radix(set.trim(), 16).is_ok_and(|it| it >> (libc::SIGKILL - 1) & 1 == 1);
-        flags.is_some_and(|flags| flags & PF_EXITING != 0) || pending.any(has_kill)
+        self.exit_status().is_some() || pending.any(has_kill)
+    }
+
+    /// If the caller is exiting, its status as wait(2) will report it. It is 0 for a thread that this process may not trace.
+    #[must_use]
+    pub fn exit_status(&self) -> Option<i32> {
+        const PF_EXITING: i64 = 4;
+        let stat = self.read_of_thread("stat");
+        // By its number in proc_pid_stat(5). The second field is the command's name, which may contain anything.
+        let field = |number: usize| stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse::<i64>().ok();
+        (field(9)? & PF_EXITING != 0).then(|| field(52).and_then(|status| status.try_into().ok()).unwrap_or(0))
+    }
+
+    fn read_of_thread(&self, name: &str) -> String {
+        String::from_utf8_lossy(&std::fs::read(format!("/proc/{}/{name}", self.thread())).unwrap_or_default()).into()
     }
 
     /// Answers with an error now, unless it was answered. Its operation goes on; a handle or entry in the result is given back.

@@ -31,7 +31,7 @@ pub(super) struct ClientArgs {
     /// Mount point; created if missing
     #[arg(value_name = "DIR")]
     target: PathBuf,
-    /// Mount options in addition to _netdev and nofail, such as hard for databases; see 'holdfast mount --help'
+    /// Mount options in addition to _netdev and nofail, such as noatime; see 'holdfast mount --help'
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<String>,
 }

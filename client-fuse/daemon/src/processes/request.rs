@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn the_last_option_for_the_timeout_wins() {
         let timeout = |options| request("h/v", options).ok().map(|it| it.mount.timeout);
-        assert_eq!(timeout("timeout=5s,hard"), Some(Some(Duration::MAX)));
+        assert_eq!(["rw", "timeout=5s,hard"].map(timeout), [Some(Some(Duration::MAX)); 2]);
         assert_eq!(timeout("hard,timeout=2min"), Some(Some(Duration::from_secs(120))));
         assert_eq!(["hard,soft", "timeout=0s", "timeout=5", "hard=1"].map(timeout), [Some(None), None, None, None]);
     }

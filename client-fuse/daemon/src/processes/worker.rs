@@ -38,7 +38,8 @@ pub(super) async fn run(request: Result<Request>) -> Result<()> {
         check.get_or_init(|| Box::new(mounted.handover.liveness_check()));
         let fs = mounted.file_system.clone();
         tokio::spawn(async move {
-            holdfast_process::systemd::report_shutdown(|| fs.expects_outage(), |it| fs.note_host_shutdown(it)).await;
+            let may_be_cut_off = || fs.expects_outage() || fs.session_lease().is_none();
+            holdfast_process::systemd::report_shutdown(may_be_cut_off, |it| fs.note_host_shutdown(it)).await;
         });
         let end = serve(&mounted, &link).await;
         finish(mounted, end, &request, &link, endpoint, filters_hangups).await

@@ -104,7 +104,7 @@ impl Client {
         is_trusted(getsockopt(&stream, PeerCredentials).ok()?.uid()).then_some(Self(stream))
     }
 
-    /// Blocks while the flush makes progress: the limits are those of fsync(2).
+    /// Blocks while the flush makes progress: the limits are those of sync(2).
     pub(crate) fn flush(mut self, byte: u8) -> Reply {
         let mut reply = String::new();
         match self.0.write_all(&[byte]).and_then(|()| self.0.read_to_string(&mut reply)) {

@@ -19,6 +19,8 @@ use parking_lot::Mutex;
 use crate::error::{Error, Result, optional, required};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Together as long as the flush of an unmount waits for the cluster.
+const IDLE_WAITS_MAX: u32 = 3;
 /// A hung call keeps its thread, so each path has one call at a time.
 static GATES: Mutex<BTreeMap<String, Gate>> = Mutex::new(BTreeMap::new());
 
@@ -66,6 +68,17 @@ pub(super) async fn enter<T: Send + 'static>(
     };
     let ended = tokio::time::timeout(CALL_TIMEOUT, calling).await;
     ended.map_err(|_| Error::TimedOut("the mount"))?.map_err(io::Error::from).flatten().map_err(Error::at(path))
+}
+
+/// Waits for the running call on a mount. False if that hangs, as it does on a hard mount for as long as an outage lasts.
+pub(super) async fn becomes_idle(path: &str) -> Result<bool> {
+    for _ in 0..IDLE_WAITS_MAX {
+        match enter(path, |_| Ok(())).await {
+            Err(Error::TimedOut(_)) => {}
+            entered => return entered.map(|()| true),
+        }
+    }
+    Ok(false)
 }
 
 /// `None` if the mount has lost its process. Unlike stat(2), this is never answered from the kernel's cache.

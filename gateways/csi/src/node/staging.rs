@@ -161,7 +161,12 @@ impl Stager {
             && self.records.shows(&mount, &request.volume_id)?
         {
             // A running check for dead mounts would keep this one busy.
-            mounts::enter(&path, |_| Ok(())).await?;
+            if !mounts::becomes_idle(&path).await? {
+                mounts::abort(&path)?;
+                let text = "it did not respond, and was aborted; writes to files that were not closed may be lost";
+                self.events.report(Reason::FlushFailed, &request.volume_id, text);
+                return self.records.remove(&path);
+            }
             // Unlike umount(2), it waits until all writes are durable.
             if let Err(error) = self.program.run(&["umount", &path]).await {
                 if mounts::at(&path)?.is_none() {

@@ -9,6 +9,7 @@ use super::{Answer, Core, Moment, OpId, State};
 use crate::Error;
 use holdfast_common::OrderedMap;
 use holdfast_common::limits::{FLUSH_DEADLINE_MS, REQUEST_DEADLINE_MS};
+use std::time::Duration;
 
 /// Flushes and writes that make progress may take this many timeouts.
 const FLUSH_TIMEOUTS: u32 = FLUSH_DEADLINE_MS / REQUEST_DEADLINE_MS;
@@ -118,6 +119,18 @@ impl Core {
         }
     }
 
+    /// Longest time that any call takes, even while data is being flushed.
+    pub(crate) fn longest_call(&self) -> Duration {
+        self.settings.timeout.saturating_mul(FLUSH_TIMEOUTS)
+    }
+
+    /// Time left for a sync of the whole mount. Even a hard mount has the default deadlines for it, because sync(2) and unmounting
+    /// hold up the whole host.
+    pub(crate) fn time_left_for_sync(&self, begun: Moment, now: Moment) -> Duration {
+        let stalled_at = self.writeback.flushed_at().max(begun) + Duration::from_millis(REQUEST_DEADLINE_MS.into());
+        stalled_at.min(begun + Duration::from_millis(FLUSH_DEADLINE_MS.into())).since(now)
+    }
+
     /// The new deadline of an overdue flush or write, if data has become durable recently.
     fn extension(&self, operation: &Operation) -> Option<Moment> {
         let timeout = self.settings.timeout;
@@ -135,7 +148,7 @@ impl Core {
         while self.is_stranded()
             && let Some((op, _)) = self.operations.first_due()
         {
-            self.abort(op, Error::TimedOut("the cluster has shut down".to_owned()));
+            self.abort(op, Error::TimedOut("the host is shutting down, and the cluster does not respond".to_owned()));
         }
         while let Some((op, operation)) = self.operations.first_due().filter(|(_, it)| it.deadline <= self.now) {
             let why = match &operation.state {

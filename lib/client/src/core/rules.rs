@@ -1,12 +1,17 @@
 //! The volume's mode, and barriers: flushes that the leader asks of all mounts (decision 26).
 
-use super::{Core, Files};
+use super::{Core, Files, Moment};
 use crate::{Error, FileHandle, WriteAt};
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::lease::Barriers;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, SetAttr};
 use holdfast_proto::volume::{Mode, Rules};
+use std::time::Duration;
+
+/// Time for which a host that shuts down waits for a cluster that has gone silent. It outlasts a change of leader, and is well
+/// within the 90 s that systemd gives a service to stop.
+const SHUTDOWN_WAIT: Duration = Duration::from_secs(30);
 
 /// The changes that were unflushed when work on a barrier began.
 #[derive(Debug)]
@@ -23,7 +28,7 @@ pub(crate) struct VolumeRules {
     flushed: u64,
     /// It is finished before a later barrier is begun, so that frequent barriers cannot starve each other.
     flush: Option<Flush>,
-    is_host_stopping: bool,
+    host_stopping_since: Option<Moment>,
     /// The host is shutting down, and its programs may still write.
     is_leaving: bool,
     /// The mount's credential ends within seconds, or has ended.
@@ -63,8 +68,9 @@ impl VolumeRules {
         self.current.expects_outage
     }
 
-    pub(crate) fn note_host_shutdown(&mut self, has_writers: bool) {
-        (self.is_host_stopping, self.is_leaving) = (true, has_writers);
+    pub(crate) fn note_host_shutdown(&mut self, has_writers: bool, now: Moment) {
+        self.host_stopping_since.get_or_insert(now);
+        self.is_leaving = has_writers;
     }
 
     pub(crate) fn refuses_overwrites(&self) -> bool {
@@ -119,8 +125,9 @@ impl Core {
         self.rules.flushed > before
     }
 
-    /// The cluster has stopped as announced, and this host is shutting down too. Waiting would only delay that.
+    /// This host is shutting down, and the cluster has stopped as announced or stays silent. Waiting would only delay the shutdown.
     pub(super) fn is_stranded(&self) -> bool {
-        self.rules.is_host_stopping && self.rules.expects_outage() && self.session.lease_left(self.now).is_none()
+        let has_waited = |since| self.rules.expects_outage() || self.now >= since + SHUTDOWN_WAIT;
+        self.rules.host_stopping_since.is_some_and(has_waited) && self.session.lease_left(self.now).is_none()
     }
 }

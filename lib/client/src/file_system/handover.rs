@@ -29,7 +29,7 @@ impl FileSystem {
 
     /// Flushes written data, to shorten a suspension. Unlike [`Self::sync_all`], it consumes no report of a loss.
     pub async fn write_back(&self) -> Result<(), Error> {
-        self.hand_over(HandoverStep::WriteBack).await
+        self.with_sync_deadline(Box::pin(self.hand_over(HandoverStep::WriteBack))).await
     }
 
     /// Makes everything durable, stops the mount, and returns its state for [`Standby::resume`]. It does not wait for the kernel.

@@ -5,7 +5,7 @@ use crate::Error;
 use crate::core::effects::Input;
 use crate::runtime::within;
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Code, GetAttr, read_request};
 use holdfast_proto::security::Limits;
@@ -40,10 +40,36 @@ pub struct Losses {
 
 #[doc(hidden)]
 impl FileSystem {
-    /// As [`Self::sync_all`]. A file that is gone is returned only once, because no fsync can clear its loss.
+    /// Longest time that a call may take on this mount.
+    #[must_use]
+    pub fn longest_call(&self) -> Duration {
+        self.mounted.shell.with(|core, _| core.longest_call())
+    }
+
+    /// Fails a sync of the whole mount that makes no progress, even if other calls wait forever. The data is kept.
+    pub(super) async fn with_sync_deadline(&self, mut sync: BoxFuture<'_, Result<(), Error>>) -> Result<(), Error> {
+        let shell = &self.mounted.shell;
+        let begun = shell.now();
+        loop {
+            let left = shell.with(|core, now| core.time_left_for_sync(begun, now));
+            if left.is_zero() {
+                return Err(Error::TimedOut("written data has not been flushed yet; it remains buffered".to_owned()));
+            }
+            if let Some(outcome) = within(&*shell.runtime, left, &mut sync).await {
+                return outcome;
+            }
+        }
+    }
+
+    /// As [`Self::sync_all`], but it times out on a hard mount too.
+    pub async fn sync_or_time_out(&self) -> Result<(), Error> {
+        self.with_sync_deadline(Box::pin(self.sync_all())).await
+    }
+
+    /// As [`Self::sync_or_time_out`]. A file that is gone is returned only once, because no fsync can clear its loss.
     /// For `is_repeated`, see [`Self::check_repeated_sync`].
     pub async fn sync_and_report(&self, is_repeated: bool) -> Result<Losses, Error> {
-        let (shell, synced) = (&self.mounted.shell, self.sync_all().await);
+        let (shell, synced) = (&self.mounted.shell, self.sync_or_time_out().await);
         let unexamined = |inode| LostFile { inode, is_gone: false, uid: None };
         let mut operations: Option<Vec<_>> =
             match synced.and_then(|()| if is_repeated { self.check_repeated_sync(None) } else { Ok(()) }) {

@@ -36,7 +36,7 @@ impl FileSystem {
 
     /// This host is shutting down. Stopping servers wait while it `has_writers`; once they are gone, calls no longer wait for them.
     pub fn note_host_shutdown(&self, has_writers: bool) {
-        self.mounted.shell.with(|core, _| core.rules.note_host_shutdown(has_writers));
+        self.mounted.shell.with(|core, now| core.rules.note_host_shutdown(has_writers, now));
     }
 
     /// An older release made the mount that this client serves. `holdfast status` then asks for a remount.

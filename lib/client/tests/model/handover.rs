@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Each process counts from its own start.
-struct Process(Instant);
+pub(crate) struct Process(pub(crate) Instant);
 
 impl Runtime for Process {
     fn now(&self) -> Duration {

@@ -11,6 +11,7 @@ mod encoding;
 mod fail_stop;
 mod groups;
 mod handover;
+mod hard;
 mod interruptions;
 mod limits;
 mod losses;

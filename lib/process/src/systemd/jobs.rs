@@ -51,13 +51,13 @@ impl Jobs {
     }
 }
 
-/// While a client expects its servers to stop, tells it if its own host is shutting down too, and whether units are still stopping.
-pub async fn report_shutdown(expects_outage: impl Fn() -> bool, note_shutdown: impl Fn(bool)) {
+/// While a client expects its servers to stop or cannot reach them, tells it if its own host is shutting down too, and whether units are still stopping.
+pub async fn report_shutdown(may_be_cut_off: impl Fn() -> bool, note_shutdown: impl Fn(bool)) {
     // The queue can look idle between two jobs.
     let mut was_busy = true;
     while is_booted() {
         sleep(REPORT_INTERVAL).await;
-        let jobs = if expects_outage() { Jobs::list().await } else { continue };
+        let jobs = if may_be_cut_off() { Jobs::list().await } else { continue };
         if jobs.is_shutdown() {
             let is_busy = jobs.stopping().next().is_some();
             note_shutdown(std::mem::replace(&mut was_busy, is_busy) || is_busy);

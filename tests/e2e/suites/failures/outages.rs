@@ -41,7 +41,7 @@ fn wait_for_suspensions(hosts: &mut Hosts, count: &str) {
 
 fn programs_on_a_hard_mount_outlast_outages_and_changes_of_leader(_: &mut Room) {
     let mut hosts = Hosts::brought_up(CLIENT);
-    on(&mut hosts, CLIENT, "remount hard; start_programs; await_progress");
+    on(&mut hosts, CLIENT, "start_programs; await_progress");
     for (outage_s, changes_leader) in short_or_long(&[(14, true)][..], &[(7, false), (30, true), (300, false)]) {
         isolate_client(&hosts);
         if *changes_leader {

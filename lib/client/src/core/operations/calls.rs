@@ -3,11 +3,17 @@
 use super::Operation;
 use crate::core::{Answer, Asker, Call, Core, OpId, Sabotage, Seek, State, Then};
 use crate::{Error, FileHandle};
+use holdfast_common::limits::REQUEST_DEADLINE_MS;
 use holdfast_proto::meta::{CloseSession, mutation};
+use std::time::Duration;
+
+const START_MAX: Duration = Duration::from_millis(REQUEST_DEADLINE_MS as u64);
 
 impl Core {
     pub(in crate::core) fn begin(&mut self, op: OpId, call: Call, uid: Option<u32>) {
-        let (begun, deadline) = (self.now, self.now + self.settings.timeout);
+        // Not even a hard mount waits for its first session. It is the first call, so deadlines stay in order.
+        let limit = if matches!(call, Call::Start) { START_MAX } else { Duration::MAX };
+        let (begun, deadline) = (self.now, self.now + self.settings.timeout.min(limit));
         let position = self.asyncdirs.journal.end();
         let is_read = matches!(call, Call::Ask(_) | Call::Open { .. } | Call::Plan { .. } | Call::Seek { .. });
         let operation =

@@ -49,22 +49,27 @@ fn a_grant_of_a_former_term_is_void() {
 }
 
 #[test]
-fn before_an_outage_a_close_waits_for_its_flush_and_gives_up_early_only_on_a_host_that_shuts_down() {
+fn a_close_waits_for_its_flush_and_gives_up_early_only_on_a_host_that_shuts_down() {
     for (expects_outage, is_host_stopping, outcome) in
-        [(false, true, Some(true)), (true, false, None), (true, true, Some(false))]
+        [(false, true, None), (true, false, None), (true, true, Some(false))]
     {
         let (mut bench, handle) = attached(Sabotage::None);
         let grants = vec![Grant { inode: FILE.0, rights: Rights::EXCLUSIVE.bits(), ..Grant::default() }];
         bench.core.take_grants(&Grants { session: bench.session, term: TERM, stamp: 9, grants }, false);
         bench.core.apply_rules(Rules { expects_outage, ..Rules::default() });
         if is_host_stopping {
-            bench.core.rules.note_host_shutdown(true);
+            bench.core.rules.note_host_shutdown(true, bench.core.now);
         }
         bench.written(handle, 0, 1);
         let close = bench.begin(Call::Flush { handle, closing: true });
         bench.core.session.make_unsure();
         bench.step(Input::Tick);
         assert_eq!(bench.done(close).map(|it| it.is_ok()), outcome, "{expects_outage} {is_host_stopping}");
+        if outcome.is_none() {
+            bench.later(std::time::Duration::from_secs(31));
+            bench.step(Input::Tick);
+            assert_eq!(bench.done(close).map(|it| it.is_ok()), is_host_stopping.then_some(false));
+        }
     }
 }
 

@@ -187,7 +187,7 @@ def test_a_silent_node_returns_only_if_no_other_has_taken_over(cluster, controll
 
 
 def test_the_parameter_hard_reaches_the_mount(controller, node):
-    created = controller.call("CreateVolume", name="pvc-hard", parameters={"hard": "true"}, volume_capabilities=[ONCE])
+    created = controller.call("CreateVolume", name="pvc-soft", parameters={"hard": "false"}, volume_capabilities=[ONCE])
     node.mount(created.volume.volume_id, volume_context=created.volume.volume_context)
     (worker,) = node.workers()
-    assert "hard" in re.split("[=,\0]", Path(f"/proc/{worker}/cmdline").read_text())
+    assert "soft" in re.split("[=,\0]", Path(f"/proc/{worker}/cmdline").read_text())

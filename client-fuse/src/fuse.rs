@@ -449,11 +449,12 @@ impl Operations for Adapter {
     }
 
     async fn syncfs(&self, call: &Call, (): ()) -> Result<()> {
+        self.caches.pages.note_kernel_sync();
         if self.is_write_back(call) {
             return Ok(());
         }
-        let losses = Box::pin(self.file_system.sync_and_report(call.is_resent())).await.map_err(errno)?;
-        if losses.data.is_empty() && losses.operations.is_none() { Ok(()) } else { Err(Errno::EIO) }
+        let has_loss = Box::pin(self.file_system.sync_and_peek()).await.map_err(errno)?;
+        if has_loss { Err(Errno::EIO) } else { self.check_sync(call, None) }
     }
 
     async fn statfs(&self, call: &Call, (): ()) -> Result<Space> {

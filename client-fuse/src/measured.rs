@@ -96,8 +96,16 @@ pub fn requests(path: &Path) -> io::Result<Vec<Request>> {
 /// # Errors
 /// It is in no volume of Holdfast, or the cluster did not take the data in time.
 pub fn sync(path: &Path) -> io::Result<LossReport> {
-    // Pages of mappings first. The kernel passes this call on to no FUSE mount of our kind.
-    nix::unistd::syncfs(std::fs::File::open(path)?)?;
+    // Pages of mappings first. If the kernel passes this call on, it fails for a loss, of which the report says more.
+    let synced = nix::unistd::syncfs(std::fs::File::open(path)?);
+    let report = ask_for_sync(path)?;
+    if report.is_empty() {
+        synced?;
+    }
+    Ok(report)
+}
+
+fn ask_for_sync(path: &Path) -> io::Result<LossReport> {
     match ask(path, SYNC_REPORT_XATTR) {
         // A mount of an earlier release.
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {

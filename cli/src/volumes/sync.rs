@@ -8,7 +8,7 @@ use serde_json::json;
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "sync(1) flushes only a mount with the option syncfs.\n\nExamples:\n  holdfast sync /mnt/photos"
+    after_help = "Closed files are committed already, except with asyncdirs. Unlike sync(1), this works on every kernel, and names the files that lost data.\n\nExamples:\n  holdfast sync /mnt/photos"
 )]
 pub(crate) struct SyncArgs {
     /// Any directory in the mount

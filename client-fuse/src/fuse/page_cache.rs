@@ -4,11 +4,13 @@
 //! So the mount drops the pages itself, on every version, before it answers the write. [`Pages`] decides; this file notifies and waits.
 
 use super::pages::{Access, Dropping, Pages, SavedPages, Tick};
+use holdfast_common::limits::REQUEST_DEADLINE_MS;
 use holdfast_fuse::{Handle, NodeId, Notification, Notifier, page_bytes};
 use holdfast_metrics::serial::Mutex;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle as Runtime;
@@ -22,6 +24,8 @@ const FULL_PAUSE: Duration = Duration::from_millis(10);
 const DROP_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Longest wait of a refused write(2) for its drop. The call locks its last page if that is not valid, and the drop stops there.
 const UNDO_WAIT_MAX: Duration = Duration::from_millis(250);
+/// Longest wait of a sync for the pages of one file.
+const SYNC_WAIT_MAX: Duration = Duration::from_millis(REQUEST_DEADLINE_MS as u64);
 /// Direct transfers that may wait for a drop without that limit. Asynchronous ones share the kernel's 128 background slots with the
 /// read-ahead that holds the locks of the pages.
 const WAITERS_MAX: usize = 64;
@@ -35,6 +39,7 @@ pub(super) struct PageCache {
     waiters: Semaphore,
     /// Each pending drop that no operation waits for holds a clone.
     unawaited: Arc<()>,
+    kernel_syncs: AtomicBool,
 }
 
 impl PageCache {
@@ -45,6 +50,7 @@ impl PageCache {
             tails_changed: Notify::new(),
             waiters: Semaphore::new(WAITERS_MAX),
             unawaited: Arc::default(),
+            kernel_syncs: AtomicBool::new(false),
         }
     }
 
@@ -74,7 +80,7 @@ impl PageCache {
     }
 
     pub(super) fn may_have_dirty(&self) -> bool {
-        self.pages.lock().may_have_dirty()
+        self.pages.lock().mapped().next().is_some()
     }
 
     fn drop_refused(self: Arc<Self>, node: NodeId, range: Range<u64>) -> impl Future<Output = ()> {
@@ -154,6 +160,27 @@ impl PageCache {
     pub(super) async fn write_back(&self, node: NodeId, range: Range<u64>) {
         let dropping = self.pages.lock().begin_write_back(node, range);
         self.drop_for_transfer(node, dropping).await;
+    }
+
+    /// The kernel passes sync(2) on, which it does only after the mount has received all pages of mappings.
+    pub(super) fn note_kernel_sync(&self) {
+        self.kernel_syncs.store(true, Ordering::Relaxed);
+    }
+
+    /// Follows the caller's syncfs(2), and waits for the pages of mappings. Unless the kernel passes that call on, it only starts
+    /// their write-back. False if a page stays busy, as it may in an outage.
+    pub(super) async fn finish_sync(&self) -> bool {
+        if self.kernel_syncs.load(Ordering::Relaxed) {
+            return true;
+        }
+        let nodes = Vec::from_iter(self.pages.lock().mapped());
+        for node in nodes {
+            let dropping = self.begin_dropping_all();
+            if timeout(SYNC_WAIT_MAX, self.carry_out(node, &dropping)).await.is_err() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Returns false if it gave up waiting.

@@ -138,12 +138,12 @@ impl Pages {
         self.files.get(&node).is_some_and(|file| file.handles.iter().any(|(_, access)| *access != Access::Cached))
     }
 
-    /// The same for any file. A direct handle is mapped only if pages were read since.
-    pub(super) fn may_have_dirty(&self) -> bool {
-        self.files.values().any(|file| {
+    /// The files that may have such pages. A direct handle is mapped only if pages were read since.
+    pub(super) fn mapped(&self) -> impl Iterator<Item = NodeId> {
+        self.files.iter().filter_map(|(node, file)| {
             let is_mapped =
                 |access| access == Access::Mappable || (access == Access::Direct && file.last_used != Tick(0));
-            file.handles.iter().any(|(_, access)| is_mapped(*access))
+            file.handles.iter().any(|(_, access)| is_mapped(*access)).then_some(*node)
         })
     }
 

@@ -54,6 +54,11 @@ impl Adapter {
         if name == CAPABILITY_XATTR {
             self.copy_ups.lock().cancel(call.node());
         }
+        if [SYNC_XATTR, SYNC_REPORT_XATTR].iter().any(|it| it.to_bytes() == name)
+            && !Box::pin(self.caches.pages.finish_sync()).await
+        {
+            return Err(Errno::EIO);
+        }
         let value = get(&self.file_system, call, self.root, inode, name).await;
         let is_acl = AclKind::of_xattr(name).is_some();
         if is_acl && value.is_ok() {

@@ -1,9 +1,10 @@
-//! The mount option `syncfs`. The kernel passes sync(2) only to mounts of the type `fuseblk`, which need a block device.
+//! Lets sync(2) reach a mount. The kernel passes sync(2) only to mounts of the type `fuseblk`, which need a block device.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::{Component, Path};
+use std::sync::OnceLock;
 
 use nix::sched::CloneFlags;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -15,6 +16,25 @@ const LOOP_CONFIGURE: libc::Ioctl = 0x4c0a;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
 /// Another process may take a free device first.
 const ATTEMPTS_MAX: usize = 64;
+
+/// Whether this kernel passes sync(2) to such mounts. No capability tells.
+pub(super) fn gets_syncs() -> bool {
+    fs::read_to_string("/proc/sys/kernel/osrelease").is_ok_and(|release| release_gets_syncs(&release))
+}
+
+fn release_gets_syncs(release: &str) -> bool {
+    let mut numbers = release.split(|it: char| !it.is_ascii_digit()).map(|number| number.parse::<u32>().ok());
+    numbers.next().flatten().zip(numbers.next().flatten()) >= Some((6, 18))
+}
+
+/// Must be called by every process that keeps a mount's FUSE device open.
+///
+/// The last unmount of `fuseblk` waits for an answer or for the device to be closed. A dying process ends its mount namespace before it
+/// closes its files, so the last one in a container would wait for itself forever. An open namespace ends only after those files.
+pub(super) fn pin_mount_namespace() {
+    static NAMESPACE: OnceLock<io::Result<File>> = OnceLock::new();
+    NAMESPACE.get_or_init(|| File::open("/proc/self/ns/mnt"));
+}
 
 /// Attaches an empty file to a loop device, and returns the open device with its path.
 fn attach_loop_device() -> io::Result<(File, String)> {
@@ -53,4 +73,15 @@ pub(super) fn with_source<T: Send>(source: &str, mount: impl FnOnce() -> T + Sen
     };
     std::thread::scope(|scope| scope.spawn(in_directory).join())
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kernels_pass_syncs_on_from_6_18() {
+        let releases = ["5.19.0", "6.9.12-amd64", "6.17.3", "6.18-rc1", "7.0.0\n", ""];
+        assert_eq!(releases.map(release_gets_syncs), [false, false, false, true, true, false]);
+    }
 }

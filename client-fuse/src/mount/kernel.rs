@@ -26,7 +26,7 @@ pub(super) fn is_root() -> bool {
 pub(super) fn mount(source: &str, point: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
     // Also for other users: fusermount3 opens it with their rights, and says less clearly why it cannot.
     let device = open_device()?;
-    if !is_root() && options.passes_syncs {
+    if !is_root() && options.passes_syncs == Some(true) {
         return Err(MountError::NoBlockDevice(io::Error::other("only root can attach one")));
     }
     if !is_root() {
@@ -43,11 +43,16 @@ pub(super) fn mount_device(
     options: &MountOptions,
 ) -> Result<OwnedFd, MountError> {
     let data = options.data(device.as_raw_fd());
-    let mount = |kind: &str| nix::mount::mount(Some(source), point, Some(kind), options.flags, Some(data.as_str()));
-    let mounted = if options.passes_syncs {
-        block_device::with_source(source, || mount(BLOCK_FILE_SYSTEM_TYPE)).map_err(MountError::NoBlockDevice)?
-    } else {
-        mount(FILE_SYSTEM_TYPE)
+    let mount = |kind: &str, data: &str| nix::mount::mount(Some(source), point, Some(kind), options.flags, Some(data));
+    let on_device =
+        || block_device::with_source(source, || mount(BLOCK_FILE_SYSTEM_TYPE, &format!("{data},blksize=4096")));
+    let mounted = match options.passes_syncs {
+        Some(true) => on_device().map_err(MountError::NoBlockDevice)?,
+        None if block_device::gets_syncs() => on_device().and_then(|it| Ok(it?)).or_else(|error| {
+            tracing::info!(%error, "cannot mount on a loop device; sync(2) will not flush open files");
+            mount(FILE_SYSTEM_TYPE, &data)
+        }),
+        Some(false) | None => mount(FILE_SYSTEM_TYPE, &data),
     };
     match mounted {
         Ok(()) => Ok(device),
@@ -74,6 +79,7 @@ pub fn unmount(point: &Path, flags: MntFlags) -> nix::Result<()> {
 }
 
 pub(super) fn open_device() -> Result<OwnedFd, MountError> {
+    block_device::pin_mount_namespace();
     // Opened with O_CLOEXEC: a child that inherited it would keep a dead mount from being noticed.
     match OpenOptions::new().read(true).write(true).open(FUSE_DEVICE) {
         Ok(device) => Ok(device.into()),
@@ -121,6 +127,8 @@ pub fn read_packet(socket: &impl AsRawFd) -> io::Result<(Vec<u8>, Vec<OwnedFd>)>
             attached.extend(numbers.into_iter().map(|number| unsafe { OwnedFd::from_raw_fd(number) }));
         }
     }
+    // A FUSE device may be among them.
+    block_device::pin_mount_namespace();
     let length_bytes = received.bytes;
     bytes.truncate(length_bytes);
     if bytes.is_empty() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok((bytes, attached)) }

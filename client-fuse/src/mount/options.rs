@@ -20,8 +20,8 @@ const NO_SYMFOLLOW: MsFlags = MsFlags::from_bits_retain(libc::MS_NOSYMFOLLOW);
 pub struct MountOptions {
     pub(super) flags: MsFlags,
     sync_writes: bool,
-    /// `syncfs`.
-    pub(super) passes_syncs: bool,
+    /// `syncfs`. `None`: where it is possible.
+    pub(super) passes_syncs: Option<bool>,
     id_mapping: Option<bool>,
     sync_directories: bool,
     /// `None`: the volume's setting.
@@ -59,7 +59,7 @@ impl Default for MountOptions {
         Self {
             flags: MsFlags::empty(),
             sync_writes: false,
-            passes_syncs: false,
+            passes_syncs: None,
             id_mapping: None,
             sync_directories: false,
             async_directories: None,
@@ -132,7 +132,7 @@ impl MountOptions {
             "dirsync" => self.sync_directories = true,
             "asyncdirs" => self.async_directories = Some(true),
             "noasyncdirs" => self.async_directories = Some(false),
-            "syncfs" | "nosyncfs" => self.passes_syncs = option == "syncfs",
+            "syncfs" | "nosyncfs" => self.passes_syncs = Some(option == "syncfs"),
             "idmap" | "noidmap" => self.id_mapping = Some(option == "idmap"),
             "allow_other" => self.allow_other = Some(true),
             "noallow_other" => self.allow_other = Some(false),
@@ -217,10 +217,7 @@ impl MountOptions {
     pub(super) fn data(&self, device: RawFd) -> String {
         let max_read = self.max_read_bytes;
         let allow_other = if self.allow_other.unwrap_or(true) { ",allow_other" } else { "" };
-        let block = if self.passes_syncs { ",blksize=4096" } else { "" };
-        format!(
-            "fd={device},rootmode=40000,user_id=0,group_id=0,default_permissions,max_read={max_read}{allow_other}{block}"
-        )
+        format!("fd={device},rootmode=40000,user_id=0,group_id=0,default_permissions,max_read={max_read}{allow_other}")
     }
 }
 

@@ -13,7 +13,7 @@ const LOGS_SHOWN: usize = 24;
 /// Prints threads that wait in the kernel, and what is mounted.
 pub fn print_stuck_threads() {
     for line in namespace::mounts().iter().filter(|m| m.kind.starts_with("fuse")) {
-        eprintln!("mounted: {} {} connection {}", line.point.display(), line.kind, line.minor);
+        eprintln!("mounted: {} {} connection {}", line.point.display(), line.kind, line.connection());
     }
     for report in processes::stuck_threads() {
         eprintln!("stuck: {report}");

@@ -56,7 +56,9 @@ fn let_go_of_inherited() {
 /// One line of the kernel's table of mounts.
 #[derive(Clone, Debug)]
 pub struct MountLine {
-    /// Minor number of its device: the name of its FUSE connection.
+    /// Major number of its device: that of loop devices for the type `fuseblk`, and otherwise 0.
+    pub major: u32,
+    /// Minor number of its device.
     pub minor: u32,
     /// Where.
     pub point: PathBuf,
@@ -64,6 +66,14 @@ pub struct MountLine {
     pub kind: String,
     /// Options of the mount point.
     pub options: String,
+}
+
+impl MountLine {
+    /// The name of its FUSE connection.
+    #[must_use]
+    pub fn connection(&self) -> u32 {
+        self.major << 20 | self.minor
+    }
 }
 
 /// What is mounted in this namespace.
@@ -77,10 +87,11 @@ pub fn mounts() -> Vec<MountLine> {
 fn parse(line: &str) -> Option<MountLine> {
     let (left, right) = line.split_once(" - ")?;
     let mut fields = left.split(' ');
-    let minor = fields.nth(2)?.split_once(':')?.1.parse().ok()?;
+    let (major, minor) = fields.nth(2)?.split_once(':')?;
+    let (major, minor) = (major.parse().ok()?, minor.parse().ok()?);
     let point = PathBuf::from(fields.nth(1)?);
     let options = fields.next()?.to_owned();
-    Some(MountLine { minor, point, kind: right.split(' ').next()?.to_owned(), options })
+    Some(MountLine { major, minor, point, kind: right.split(' ').next()?.to_owned(), options })
 }
 
 /// The FUSE mounts at or below a directory, the innermost last.
@@ -102,23 +113,23 @@ pub fn is_mounted(point: &Path) -> bool {
 ///
 /// The control files show the connections of the whole machine, and the number of one that is gone is given to the next
 /// mount of anybody: so only a number that the table of mounts gives for one of ours *now*, which that mount holds.
-fn abort(minor: u32) {
-    if let Err(error) = std::fs::write(format!("{CONTROL}/{minor}/abort"), "1")
+fn abort(connection: u32) {
+    if let Err(error) = std::fs::write(format!("{CONTROL}/{connection}/abort"), "1")
         && error.kind() != io::ErrorKind::NotFound
     {
-        eprintln!("harness: cannot abort FUSE connection {minor}: {error}");
+        eprintln!("harness: cannot abort FUSE connection {connection}: {error}");
     }
 }
 
 /// Aborts the FUSE connections at or below a directory, and leaves them mounted.
 pub fn abort_below(directory: &Path) {
-    fuse_mounts_below(directory).iter().for_each(|line| abort(line.minor));
+    fuse_mounts_below(directory).iter().for_each(|line| abort(line.connection()));
 }
 
 /// Aborts and lazily unmounts everything of FUSE at or below a directory.
 pub fn abort_and_detach_below(directory: &Path) {
     let ours = fuse_mounts_below(directory);
-    ours.iter().for_each(|line| abort(line.minor));
+    ours.iter().for_each(|line| abort(line.connection()));
     ours.iter().rev().for_each(|line| detach(&line.point));
 }
 

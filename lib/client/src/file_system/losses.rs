@@ -66,6 +66,18 @@ impl FileSystem {
         self.with_sync_deadline(Box::pin(self.sync_all())).await
     }
 
+    /// As [`Self::sync_or_time_out`], and returns whether a loss is unreported. It stays so, because sync(2) discards its result.
+    pub async fn sync_and_peek(&self) -> Result<bool, Error> {
+        match self.sync_or_time_out().await {
+            Err(Error::SessionLost) => {
+                self.mounted.shell.with(|core, _| core.asyncdirs.lost.report_again());
+                self.mounted.shell.put_in(Input::Tick);
+                Ok(true)
+            }
+            synced => synced.map(|()| !self.untold_losses().is_empty()),
+        }
+    }
+
     /// As [`Self::sync_or_time_out`]. A file that is gone is returned only once, because no fsync can clear its loss.
     /// For `is_repeated`, see [`Self::check_repeated_sync`].
     pub async fn sync_and_report(&self, is_repeated: bool) -> Result<Losses, Error> {

@@ -127,8 +127,8 @@ fn umount_fails_if_the_mount_process_dies_during_its_last_flush(room: &mut Room)
     let cluster = room.cluster();
     let mounted = cluster.mount_with("demo", &["-o", "asyncdirs"]);
     write_and_stall(cluster, &mounted.point().join("lost"));
-    let minor = namespace::fuse_mounts_below(mounted.point())[0].minor;
-    let lock = fs::File::open(format!("/run/holdfast/mount-0:{minor}")).unwrap();
+    let namespace::MountLine { major, minor, .. } = namespace::fuse_mounts_below(mounted.point())[0];
+    let lock = fs::File::open(format!("/run/holdfast/mount-{major}:{minor}")).unwrap();
     let command = umount(mounted.point());
     let unmounting = std::thread::spawn(move || command.end());
     let has_begun = wait::until(seconds(10), || (lock.metadata().unwrap().len() > 0).then_some(())).is_some();
@@ -249,7 +249,7 @@ fn an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster(room: &
         wait $mounting"
     ));
     // `mount -a` recognizes what is mounted by its source.
-    assert_eq!(host.ok("mount -a; findmnt -rno SOURCE,FSTYPE /mnt/a"), "localhost:/demo fuse.holdfast\n");
+    assert_eq!(host.ok("mount -a; findmnt -rno SOURCE,FSTYPE /mnt/a").replace("fuseblk", "fuse"), "localhost:/demo fuse.holdfast\n");
     host.ok("echo text > /mnt/a/file; holdfast info /mnt/a/file; mount -o remount,ro /mnt/a; umount /mnt/a");
     host.refuses("mount -t holdfast localhost:/missing /mnt/a -o retry=1h", "no volume named missing");
 }
@@ -257,7 +257,7 @@ fn an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster(room: &
 fn the_type_fuse_mounts_like_the_others(room: &mut Room) {
     let mut hosts = machine(room);
     let host = hosts.host(1);
-    let listed = || host.ok("findmnt -rno SOURCE,FSTYPE,VFS-OPTIONS /mnt/a");
+    let listed = || host.ok("findmnt -rno SOURCE,FSTYPE,VFS-OPTIONS /mnt/a").replace("fuseblk", "fuse");
     host.ok(UP);
     host.ok("mount -t fuse holdfast#localhost/demo /mnt/a -o nosymfollow,noexec,silent,memory=64M,retry=1min
         mkdir -m 777 /mnt/a/part; echo text > /mnt/a/part/file; holdfast info /mnt/a/part/file; holdfast upgrade-mount /mnt/a");

@@ -14,9 +14,10 @@ const CLAIMS: &[Claim] = &claims![
     60 => removed_fifos_and_directories_keep_their_attributes,
     60 => a_copy_up_keeps_privileges_and_a_chown_clears_them,
     90 => a_store_through_a_mapping_moves_the_modification_time,
+    120 => holdfast_sync_includes_the_pages_of_mappings,
     90 => a_running_program_and_a_writer_on_another_mount_exclude_each_other,
 ];
-const SYNCS: &[Claim] = &claims![90 => with_syncfs_what_sync_has_flushed_survives_a_crash];
+const SYNCS: &[Claim] = &claims![90 => what_sync_has_flushed_survives_a_crash];
 
 pub(crate) fn claims() -> Vec<Claim> {
     let syncs =
@@ -54,7 +55,7 @@ fn a_running_program_and_a_writer_on_another_mount_exclude_each_other(room: &mut
     run(room, "running.sh");
 }
 
-fn with_syncfs_what_sync_has_flushed_survives_a_crash(room: &mut Room) {
+fn what_sync_has_flushed_survives_a_crash(room: &mut Room) {
     run(room, "syncfs.sh");
 }
 
@@ -70,5 +71,22 @@ fn a_store_through_a_mapping_moves_the_modification_time(room: &mut Room) {
         // The kernel by itself would wait for 30 s.
         for_state("the time moves", seconds(25), || modified(&one) > before);
         assert_eq!(fs::read(two.join("file")).unwrap()[5000], byte);
+    }
+}
+
+fn holdfast_sync_includes_the_pages_of_mappings(room: &mut Room) {
+    const BYTES: usize = 16 << 20;
+    for options in ["defaults", "nosyncfs"] {
+        let (one, two, second) = room.directory_twice_with(&["-o", options]);
+        fs::write(two.join("file"), vec![1; BYTES]).unwrap();
+        let file = File::options().read(true).write(true).open(two.join("file")).unwrap();
+        let mut mapping = Mapping::new(&file, BYTES, true).unwrap();
+        // The command's process would close its copy of the descriptor, which writes the pages back.
+        drop(file);
+        mapping.bytes().fill(2);
+        let written = || holdfast_tests::sharing::bytes(second.point(), r#"layer="fuse",operation="write""#);
+        Run::holdfast().arg("sync").arg(&two).ok();
+        assert!(written() >= 2 * BYTES as u64, "with {options}, the mount has got {} bytes", written());
+        assert!(fs::read(one.join("file")).unwrap() == vec![2; BYTES]);
     }
 }

@@ -357,7 +357,6 @@ def test_listings_end_in_spite_of_duplicate_ids_and_fsck_repairs_them(cluster, d
         demo.delete_object(Key=key)
     os.rename(cluster.mount / "damaged/b", cluster.mount / "damaged/a")
     os.rename(cluster.mount / "link", cluster.mount / "damaged/c")
-    os.sync()
     pages = demo.listed("list_object_versions", "Versions", Prefix="damaged/a", PaginationConfig={"PageSize": 1})
     assert [it["VersionId"] == "null" for it in pages] == [True, False, True]
     ended = cluster.run("fsck", "demo")

@@ -33,7 +33,7 @@ pub(super) fn claims() -> Vec<Claim> {
         120 => a_late_successor_leaves_the_next_mount_at_its_place_alone,
     ];
     let has_syncfs = is_linux(6, 18) && std::path::Path::new("/dev/loop-control").exists();
-    let syncing = claims![120 => with_syncfs_sync_fails_after_a_loss];
+    let syncing = claims![120 => syncfs_fails_after_a_loss];
     let syncing = needing("Linux 6.18 and loop devices", has_syncfs, &syncing);
     [&always[..], &needing("Linux 6.9", can_resend(), &resending), &syncing].concat()
 }
@@ -76,14 +76,16 @@ fn the_loss_of_a_closed_file_is_reported_after_mounting_again(room: &mut Room) {
     assert_eq!(errno(open(&kept.point.join("closed")).sync_all()), libc::EIO);
 }
 
-fn with_syncfs_sync_fails_after_a_loss(room: &mut Room) {
-    let kept = Kept::new(room, "noinline,asyncdirs,syncfs");
+fn syncfs_fails_after_a_loss(room: &mut Room) {
+    let kept = Kept::new(room, "noinline,asyncdirs");
     write_synced(&kept.point.join("reserves space"), b"x").unwrap();
     without_datanodes(room.cluster(), || {
         write_deferred(&kept.point.join("closed"), b"lost");
         kept.crash();
     });
     kept.site.fails("LC_ALL=C sync -f m", "Input/output error");
+    // sync(2) discards the error, so it must not consume the report.
+    kept.site.fails("holdfast sync m", "'closed'");
     kept.site.ok("echo again > m/closed; sync -f m");
 }
 
@@ -266,12 +268,12 @@ fn umount_of_a_bind_mount_fails_until_a_crashed_mount_is_replaced(room: &mut Roo
     kept.unmount();
 }
 
-/// The kernel usually gives the next mount the same id and device number.
+/// The kernel usually gives the next mount the same id and device number. With `syncfs`, the unmount would wait for the successor.
 fn a_late_successor_leaves_the_next_mount_at_its_place_alone(room: &mut Room) {
-    let mut kept = Kept::new(room, "client_key=former");
+    let mut kept = Kept::new(room, "client_key=former,nosyncfs");
     let (gate, source) = (delay_successors(&kept), kept.site.ok("findmnt -no SOURCE $PWD/m"));
     processes::signal(kept.worker(), Signal::SIGKILL);
-    kept.site.ok(&format!("holdfast umount -l m; holdfast mount {} m; echo text > m/file", source.trim()));
+    kept.site.ok(&format!("holdfast umount -l m; holdfast mount {} m -o nosyncfs; echo text > m/file", source.trim()));
     drop(gate);
     assert_eq!(kept.keeper.exit_code(), Some(0));
     // This one runs in the background.

@@ -276,7 +276,7 @@ fn a_program_runs_from_the_mount_with_its_set_user_bit(room: &mut Room) {
 fn the_mount_shows_its_kind_and_allows_devices_and_set_user_bits(room: &mut Room) {
     let mount = room.cluster().mount();
     let line = namespace::mounts().into_iter().find(|m| m.point == mount).expect("it is mounted");
-    assert_eq!(line.kind, "fuse.holdfast");
+    assert_eq!(line.kind.replace("fuseblk", "fuse"), "fuse.holdfast");
     assert!(!line.options.contains("nodev") && !line.options.contains("nosuid"), "{}", line.options);
     let source = Run::new("findmnt").args(["-n", "-o", "SOURCE"]).arg(&mount).ok();
     assert!(source.contains("demo"), "the source names the volume: {source}");

@@ -309,11 +309,25 @@ fn words_by_name(mut words: Vec<OsString>) -> Vec<OsString> {
             let is_in_source = called.is_absolute() && called.ends_with("holdfast");
             let program = if is_in_source { called.with_file_name(FUSE_PREFIX) } else { FUSE_PREFIX.into() };
             words[1] = [program.as_os_str(), &words[1]].into_iter().collect();
+            if let Some(options) = words[4].to_str() {
+                words[4] = options_before_mount_fuse(options).into();
+            }
             "mount"
         }
         _ => return words,
     };
     ["holdfast", role].into_iter().map(Into::into).chain(words.into_iter().skip(1)).collect()
+}
+
+/// mount.fuse appends `dev` and then `suid`, each unless the options have its opposite. Nobody has asked for those.
+fn options_before_mount_fuse(options: &str) -> String {
+    let mut list = Vec::from_iter(options.split(','));
+    for (added, opposite) in [("suid", "nosuid"), ("dev", "nodev")] {
+        if list.last() == Some(&added) && !list.contains(&opposite) {
+            list.pop();
+        }
+    }
+    list.join(",")
 }
 
 /// For `mount -t fuse holdfast#SOURCE DIR`, mount.fuse of libfuse 2 and 3 runs `holdfast SOURCE DIR -o OPTIONS`.

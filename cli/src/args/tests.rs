@@ -32,7 +32,12 @@ fn the_arguments_of_mount_fuse_are_a_mount() {
         ("holdfast no-slash /mnt -o rw,dev,suid", "holdfast#no-slash"),
     ] {
         let Command::Mount(mount) = parse(line).command else { panic!("no mount") };
-        assert_eq!((mount.source.as_str(), mount.options.len()), (source, 3));
+        assert_eq!((mount.source.as_str(), mount.options.len()), (source, 1));
+    }
+    for (passed, asked) in
+        [("rw,suid,dev,suid", "rw,suid"), ("nosuid,dev,dev", "nosuid,dev"), ("nodev,nosuid,suid", "nodev,nosuid,suid")]
+    {
+        assert_eq!(options_before_mount_fuse(passed), asked);
     }
     for line in ["holdfast mount h/v -o rw", "holdfast --credential a/b -o rw", "holdfast h/v /mnt"] {
         let words: Vec<OsString> = line.split(' ').map(Into::into).collect();

@@ -48,6 +48,7 @@ Mount options:
                      When to update access times; see mount(8) [default: relatime]
   [no]dev, [no]suid, [no]exec
                      Allow device files, set-user-ID bits and execution; see mount(8)
+                     [default: nodev, nosuid, exec]
   [no]symfollow      Follow symbolic links; see mount(8) [default: symfollow]
   [no]allow_other    Let other users access the mount [default: on for root only]
   max_read=SIZE      Maximum size of a read request from the kernel
@@ -228,10 +229,11 @@ fn full_source(source: &str, credential: Option<&str>) -> Result<String> {
 fn remount(args: &MountArgs) -> Result<()> {
     // mount(8) repeats all that the kernel shows of the mount, which is more than can be given.
     let known = args.options.iter().filter(|option| *option != REMOUNT && MountOptions::parse(option).is_ok());
-    let options = MountOptions::parse(&known.map(String::as_str).collect::<Vec<_>>().join(","))?;
-    if mounted_at(&args.target)?.is_none() {
-        bail!("no volume is mounted at {}", args.target.display());
-    }
+    let mount = mounted_at(&args.target)?;
+    let mount = mount.with_context(|| format!("no volume is mounted at {}", args.target.display()))?;
+    // The kernel shows suid and dev only as the absence of their opposites.
+    let kept = ["suid", "dev"].into_iter().filter(|flag| !mount.flags.contains(&format!("no{flag}")));
+    let options = MountOptions::parse(&kept.chain(known.map(String::as_str)).collect::<Vec<_>>().join(","))?;
     if args.fake {
         return Ok(());
     }

@@ -54,10 +54,10 @@ pub enum OptionError {
 }
 
 impl Default for MountOptions {
-    /// As root mounts a local file system: writable, with devices and suid, for everybody.
+    /// Writable, and for everybody. Any host that writes to the volume can create set-user-ID programs and devices, so those are off.
     fn default() -> Self {
         Self {
-            flags: MsFlags::empty(),
+            flags: MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
             sync_writes: false,
             passes_syncs: None,
             id_mapping: None,
@@ -235,8 +235,9 @@ mod tests {
     }
 
     #[test]
-    fn devices_and_suid_work_unless_asked_otherwise() {
-        assert_eq!(MountOptions::parse("").unwrap().flags, MsFlags::empty());
+    fn devices_and_suid_work_only_if_asked_for() {
+        assert_eq!(MountOptions::parse("").unwrap().flags, MsFlags::MS_NODEV | MsFlags::MS_NOSUID);
+        assert_eq!(MountOptions::parse("suid,dev").unwrap().flags, MsFlags::empty());
         assert_eq!(
             MountOptions::parse("nodev,nosuid,noexec").unwrap().flags,
             MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC
@@ -247,7 +248,7 @@ mod tests {
     fn of_two_that_contradict_the_last_one_counts() {
         assert!(!MountOptions::parse("ro,rw").unwrap().is_read_only());
         assert!(MountOptions::parse("rw,ro").unwrap().is_read_only());
-        assert_eq!(MountOptions::parse("noatime,relatime").unwrap().flags, MsFlags::MS_RELATIME);
+        assert_eq!(MountOptions::parse("suid,dev,noatime,relatime").unwrap().flags, MsFlags::MS_RELATIME);
         assert_eq!(MountOptions::parse("ro,nodev,defaults"), Ok(MountOptions::default()));
     }
 
@@ -263,7 +264,7 @@ mod tests {
         for list in [list, "relatime,norelatime", "strictatime,nostrictatime"] {
             assert_eq!(MountOptions::parse(list), Ok(MountOptions::default()));
         }
-        assert_eq!(MountOptions::parse("nosymfollow,rw,noatime,atime").unwrap().flags, NO_SYMFOLLOW);
+        assert_eq!(MountOptions::parse("suid,dev,nosymfollow,rw,noatime,atime").unwrap().flags, NO_SYMFOLLOW);
     }
 
     #[test]

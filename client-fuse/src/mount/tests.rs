@@ -102,7 +102,7 @@ fn a_mount_is_shown_as_ours_works_and_ends_by_unmount() {
     let shown = std::fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
     let line = shown.lines().find(|line| line.contains(FILE_SYSTEM_TYPE)).unwrap();
     assert!(line.contains("default_permissions") && line.contains("allow_other"), "{line}");
-    assert!(!line.contains("nodev") && !line.contains("nosuid"), "{line}");
+    assert!(line.contains("nosuid,nodev"), "{line}");
     assert_eq!(std::fs::read(point.path().join("file")).unwrap(), tiny::CONTENT);
     let read_ahead = std::fs::read_to_string(format!("/sys/class/bdi/0:{}/read_ahead_kb", mount.place.device.minor));
     assert_eq!(read_ahead.unwrap().trim(), "256");

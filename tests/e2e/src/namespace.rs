@@ -143,6 +143,32 @@ pub fn detach(point: &Path) {
     }
 }
 
+/// Gives a mount the options `suid` and `dev`, until it is dropped.
+#[must_use]
+pub struct SuidAndDev(PathBuf);
+
+impl SuidAndDev {
+    /// Changes the FUSE mount that contains `path`, if there is one.
+    pub fn allow(path: &Path) -> Option<Self> {
+        let line = fuse_mounts_below(Path::new("/")).into_iter().rfind(|line| path.starts_with(&line.point))?;
+        let allowed = Self(line.point);
+        allowed.remount("suid,dev").ok();
+        Some(allowed)
+    }
+
+    fn remount(&self, options: &str) -> crate::Run {
+        crate::Run::holdfast().args(["mount", "host/volume", "-o", &format!("remount,{options}")]).arg(&self.0)
+    }
+}
+
+impl Drop for SuidAndDev {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.remount("nosuid,nodev").ok();
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -261,7 +261,7 @@ fn the_type_fuse_mounts_like_the_others(room: &mut Room) {
     host.ok(UP);
     host.ok("mount -t fuse holdfast#localhost/demo /mnt/a -o nosymfollow,noexec,silent,memory=64M,retry=1min
         mkdir -m 777 /mnt/a/part; echo text > /mnt/a/part/file; holdfast info /mnt/a/part/file; holdfast upgrade-mount /mnt/a");
-    assert_eq!(listed(), "holdfast#localhost/demo fuse.holdfast rw,noexec,relatime,nosymfollow\n");
+    assert_eq!(listed(), "holdfast#localhost/demo fuse.holdfast rw,nosuid,nodev,noexec,relatime,nosymfollow\n");
     host.refuses("mount -t fuse holdfast#localhost/demo /mnt/a", "already mounted");
     host.ok("mount -o remount,ro /mnt/a; umount holdfast#localhost/demo");
     host.refuses("mount -t fuse holdfast#localhost/demo /mnt/a -o odd", "unknown mount option 'odd'");
@@ -274,10 +274,10 @@ fn the_type_fuse_mounts_like_the_others(room: &mut Room) {
         mount -a; mount -a; grep text /mnt/a/file; mount -o remount,ro /mnt/a",
     );
     assert_eq!(host.ok("cd units; ls -d *.d"), "mnt-a.mount.d\n");
-    assert_eq!(listed(), "holdfast#localhost,127.0.0.1:/demo/part fuse.holdfast ro,nodev,relatime\n");
+    assert_eq!(listed(), "holdfast#localhost,127.0.0.1:/demo/part fuse.holdfast ro,nosuid,nodev,relatime\n");
 
     host.ok(r"umount /mnt/a; mkdir /run/bin; cp $(type -P holdfast) /run/bin
-        echo '/run/bin/holdfast#localhost/demo/part /mnt/a fuse nodev 0 0' > /etc/fstab
+        echo '/run/bin/holdfast#localhost/demo/part /mnt/a fuse suid 0 0' > /etc/fstab
         mount -a; mount -a; holdfast info /mnt/a/file; mount -o remount,ro /mnt/a");
     assert_eq!(listed(), "/run/bin/holdfast#localhost/demo/part fuse.holdfast ro,nodev,relatime\n");
     host.refuses(r"mount -t fuse holdfast#localhost/demo/$'\xe9' /mnt/a", "must be UTF-8");

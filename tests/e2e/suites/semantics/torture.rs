@@ -35,6 +35,7 @@ fn limit_s() -> u64 {
 }
 
 pub(crate) fn run(room: &mut Room, script: &str) {
+    let _allowed = holdfast_tests::namespace::SuidAndDev::allow(&room.directory());
     let script = suite_folder!().join(script);
     // `cargo install` puts programs there, on the path or not.
     let line = format!("PATH=$PATH:${{CARGO_HOME:-~/.cargo}}/bin; . '{}'", script.display());

@@ -61,7 +61,7 @@ fn on_any_kernel_a_mount_that_cannot_resend_is_mounted_again(room: &mut Room) {
     assert_eq!(errno(file.sync_all()), libc::ENOTCONN);
     drop(locked(&kept.other.join("file")));
     assert_eq!(text(&kept.point.join("file")), "synced");
-    assert_eq!(kept.site.ok("findmnt -no VFS-OPTIONS $PWD/m"), "ro,noexec,relatime\n");
+    assert_eq!(kept.site.ok("findmnt -no VFS-OPTIONS $PWD/m"), "ro,nosuid,nodev,noexec,relatime\n");
     kept.upgrade();
     kept.unmount();
 }

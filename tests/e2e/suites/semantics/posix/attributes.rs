@@ -22,7 +22,7 @@ pub(crate) const CLAIMS: &[Claim] = &claims![
     30 => a_set_group_directory_passes_its_group_on,
     30 => the_umask_is_taken_off_new_files,
     30 => a_program_runs_from_the_mount_with_its_set_user_bit,
-    30 => the_mount_shows_its_kind_and_allows_devices_and_set_user_bits,
+    30 => the_mount_shows_its_kind_and_is_nosuid_and_nodev,
     30 => statfs_promises_space_that_is_there,
 ];
 
@@ -270,14 +270,19 @@ fn a_program_runs_from_the_mount_with_its_set_user_bit(room: &mut Room) {
     fs::copy("/usr/bin/id", d.join("id")).unwrap();
     set_mode(&d.join("id"), 0o4755);
     let program = ["--reuid", "65534", "--regid", "65534", "--clear-groups", "./id", "-u"];
-    assert_eq!(Run::new("setpriv").args(program).within(&d).ok().trim(), "0");
+    let user = || Run::new("setpriv").args(program).within(&d).ok();
+    let allowed = namespace::SuidAndDev::allow(&d);
+    assert_eq!(user(), "0\n");
+    if allowed.map(drop).is_some() {
+        assert_eq!(user(), "65534\n", "the mount is nosuid again");
+    }
 }
 
-fn the_mount_shows_its_kind_and_allows_devices_and_set_user_bits(room: &mut Room) {
+fn the_mount_shows_its_kind_and_is_nosuid_and_nodev(room: &mut Room) {
     let mount = room.cluster().mount();
     let line = namespace::mounts().into_iter().find(|m| m.point == mount).expect("it is mounted");
     assert_eq!(line.kind.replace("fuseblk", "fuse"), "fuse.holdfast");
-    assert!(!line.options.contains("nodev") && !line.options.contains("nosuid"), "{}", line.options);
+    assert!(line.options.contains("nosuid,nodev"), "{}", line.options);
     let source = Run::new("findmnt").args(["-n", "-o", "SOURCE"]).arg(&mount).ok();
     assert!(source.contains("demo"), "the source names the volume: {source}");
 }

@@ -221,7 +221,7 @@ fn nodes_keep_their_kind_and_device(room: &mut Room) {
     assert!(kind("null").file_type().is_char_device() && kind("null").rdev() == null);
     assert!(kind("block").file_type().is_block_device() && kind("block").rdev() == libc::makedev(259, 70_000));
     assert!(kind("plain").is_file() && kind("plain").len() == 0);
-    // As root the volume is mounted with devices.
+    let _allowed = holdfast_tests::namespace::SuidAndDev::allow(&d);
     fs::write(d.join("null"), "into the void").unwrap();
     assert_eq!(fs::read(d.join("null")).unwrap(), b"");
     Run::shell("echo through > fifo & cat fifo").within(&d).ok();

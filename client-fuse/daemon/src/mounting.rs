@@ -1,14 +1,10 @@
 //! A volume as a client's file system and a FUSE mount together, for `mount` and for `up`.
 
 mod descriptors;
+mod keys;
 mod pinning;
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram, UnixListener};
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -71,6 +67,8 @@ pub struct MountRequest {
     pub identity: MountIdentity,
     /// By default it is derived from the mount point.
     pub client_key: Option<String>,
+    /// Selects one of the mount point's default keys. [`Self::open`] chooses it.
+    pub key_slot: u32,
     /// The token of a tenure that the CSI driver has begun.
     pub tenure: Option<u64>,
     /// The process that lists of clients name. `None` if the session, whose description is fixed, can outlive it.
@@ -95,13 +93,14 @@ impl MountRequest {
             timeout: Some(Duration::MAX),
             identity,
             client_key: None,
+            key_slot: 0,
             tenure: None,
             pid: Some(std::process::id()),
         }
     }
 
     fn key(&self, point: &MountPoint) -> Result<Vec<u8>> {
-        self.client_key.as_deref().map_or_else(|| client_key(point.path()), |key| Ok(key.into()))
+        self.client_key.as_deref().map_or_else(|| keys::derive(point.path(), self.key_slot), |key| Ok(key.into()))
     }
 
     /// The session is writable even for a read-only mount, which the kernel enforces and may lift later.
@@ -161,8 +160,13 @@ impl MountRequest {
     }
 
     /// Does everything that waits for the cluster. May be cancelled.
-    pub async fn open(self, point: &MountPoint, opening: Opening) -> Result<Opened> {
-        let ((key, listener), mut sockets) = (reserve(&self.key(point)?).await.unzip(), Descriptors::default());
+    pub async fn open(mut self, point: &MountPoint, opening: Opening) -> Result<Opened> {
+        let (key_slot, reservation) = match &self.client_key {
+            Some(key) => (0, keys::reserve_given(&self.volume, key).await?),
+            None => keys::reserve_derived(point.path()).await?,
+        };
+        self.key_slot = key_slot;
+        let ((key, listener), mut sockets) = (reservation.unzip(), Descriptors::default());
         sockets.add(Descriptors::KEY, key)?;
         sockets.add(Descriptors::FLUSH, listener)?;
         let former_root = if let Opening::AfterCrash(_, root) = opening { Some(root) } else { None };
@@ -177,7 +181,7 @@ impl MountRequest {
         if file_system.is_read_only() {
             options.set_read_only();
         }
-        Ok(Opened { file_system, root, source, point: point.clone(), options, sockets })
+        Ok(Opened { file_system, root, source, point: point.clone(), options, sockets, key_slot })
     }
 }
 
@@ -189,12 +193,13 @@ pub struct Opened {
     point: MountPoint,
     options: MountOptions,
     sockets: Descriptors,
+    pub(crate) key_slot: u32,
 }
 
 impl Opened {
     /// A signal must not cancel this: programs can write before it returns, and nobody would flush their data.
     pub async fn mount(self) -> Result<Mounted> {
-        let Self { file_system, root, source, point, options, mut sockets } = self;
+        let Self { file_system, root, source, point, options, mut sockets, .. } = self;
         let (directory, runtime) = ((file_system.clone(), root), tokio::runtime::Handle::current());
         // mount(2) and the first request block.
         let mount =
@@ -274,28 +279,6 @@ pub struct Mounted {
     sockets: Descriptors,
     /// Dropped last, because `umount` returns then.
     lock: Option<Lock>,
-}
-
-/// A later mount with the same key fences the former one, so the key names one place in the world. Names of hosts do not: clones and containers
-/// share them.
-fn client_key(path: &Path) -> Result<Vec<u8>> {
-    let boot = std::fs::read("/proc/sys/kernel/random/boot_id").context("/proc must be mounted")?;
-    let namespace = std::fs::read_link("/proc/self/ns/mnt").context("/proc must be mounted")?;
-    Ok([boot.trim_ascii(), namespace.as_os_str().as_bytes(), path.as_os_str().as_bytes()].join(&b':'))
-}
-
-/// Waits for the former mount of this key to end. A plain umount(2) returns before its last flush, which a new session would fence.
-/// An abstract socket goes with its process, however that ends. The datagram socket is the reservation, which older releases
-/// know too; on the stream socket of the same name, the next mount asks this one to flush.
-async fn reserve(key: &[u8]) -> Option<(UnixDatagram, UnixListener)> {
-    let name = format!("holdfast-mount-{:x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(key));
-    let address = SocketAddr::from_abstract_name(name).ok()?;
-    let former = address.clone();
-    // The former mount reports its own failure.
-    let _ = tokio::task::spawn_blocking(move || flush::Client::connect(&former).map(|it| it.flush(flush::FIRST))).await;
-    bind_after_former(|| async { Ok((UnixDatagram::bind_addr(&address)?, UnixListener::bind_addr(&address)?)) })
-        .await
-        .ok()
 }
 
 /// Repeats `bind` while the former mount still has the address.

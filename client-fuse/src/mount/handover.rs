@@ -28,6 +28,9 @@ pub struct Connection {
     /// Release 0.3.0 and earlier mounted with `suid` and `dev`, and without sync(2). Only a new mount changes that.
     #[serde(default)]
     pub has_safe_defaults: bool,
+    /// Which of its mount point's default client keys it has.
+    #[serde(default)]
+    pub key_slot: u32,
     /// Fields of later releases, which a keeper passes on.
     #[serde(flatten)]
     unknown: serde_json::Map<String, serde_json::Value>,
@@ -150,6 +153,7 @@ impl Handover {
             device: mount.place.device,
             point: mount.point().into(),
             source: mount.place.source.clone(),
+            key_slot: 0,
             unknown: serde_json::Map::new(),
             has_safe_defaults: true,
             root: self.adapter.root.0,

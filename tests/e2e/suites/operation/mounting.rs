@@ -17,6 +17,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => umount_of_a_bind_mount_waits_for_a_flush,
     180 => umount_waits_for_a_slow_flush,
     180 => a_new_mount_waits_for_the_flush_of_the_former_one,
+    120 => a_new_mount_leaves_the_session_of_one_that_is_still_in_use,
     120 => umount_fails_if_the_mount_process_dies_during_its_last_flush,
     120 => the_metrics_port_is_free_when_umount_returns,
     120 => the_watchdog_survives_the_kill_of_its_mounts_cgroup,
@@ -226,6 +227,25 @@ fn machine(room: &mut Room) -> Hosts {
 }
 
 const UP: &str = "holdfast up --no-mount --json > ready 2> log & until [ -s ready ]; do kill -0 $!; sleep 0.1; done";
+
+fn a_new_mount_leaves_the_session_of_one_that_is_still_in_use(room: &mut Room) {
+    let mut hosts = machine(room);
+    let host = hosts.host(1);
+    host.ok(UP);
+    // The second mount's replacement session must not have the first key, which the third mount takes.
+    host.ok("mkdir /mnt/{first,second,keyed}; holdfast mount localhost/demo /mnt/a; mount --bind /mnt/a /mnt/first
+        exec 8> /mnt/first/lock; flock 8; holdfast umount /mnt/a
+        holdfast mount localhost/demo /mnt/a 8>&-
+        [ $(flock -nE 9 /mnt/a/lock true; echo $?) = 9 ]; echo kept >&8; sync /mnt/first/lock; exec 8>&-
+        holdfast umount /mnt/first
+        worker=$(holdfast upgrade-mount /mnt/a --json | jq .pid); kill -KILL $worker
+        until [ ! -e /proc/$worker ] && touch /mnt/a/recovered; do sleep 0.1; done
+        mount --bind /mnt/a /mnt/second; exec 8> /mnt/second/lock; flock 8; holdfast umount /mnt/a
+        holdfast mount localhost/demo /mnt/a 8>&-
+        [ $(flock -nE 9 /mnt/a/lock true; echo $?) = 9 ]; echo kept >&8; sync /mnt/second/lock; exec 8>&-
+        holdfast mount localhost/demo /mnt/keyed -o client_key=one");
+    host.refuses("holdfast mount localhost/demo /mnt/first -o client_key=one", "would lose its session");
+}
 
 /// The test does what systemd does: it runs the generator, and then mount(8) with the environment of the drop-in.
 fn an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster(room: &mut Room) {

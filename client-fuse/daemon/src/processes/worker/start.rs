@@ -36,8 +36,11 @@ pub(super) async fn start(
         opened = Box::pin(starting.open(former)) => opened?,
         () = link.stop() => bail!("interrupted"),
     };
+    let key_slot = opened.key_slot;
     let mounted = opened.mount().await?;
-    link.report_with(Report::Mounted(mounted.share(&mut kept)?), &kept);
+    let mut connection = mounted.share(&mut kept)?;
+    connection.key_slot = key_slot;
+    link.report_with(Report::Mounted(connection), &kept);
     Ok(mounted)
 }
 
@@ -68,7 +71,8 @@ impl Starting<'_> {
 
     async fn succeed(mut self, connection: &Connection, generation: u32) -> Result<Mounted> {
         let options = &self.request.mount.options;
-        let standby = self.request.mount.standby(&connection.mount_point(), &self.ledger).await?;
+        let request = MountRequest { key_slot: connection.key_slot, ..self.request.mount.clone() };
+        let standby = request.standby(&connection.mount_point(), &self.ledger).await?;
         self.link.report(Report::Prepared(Build::own()));
         let (Order::TakeOver, mut kept) = self.link.next().await else { bail!("unexpected order") };
         let (file_system, state) = match state::read(&mut kept)? {

@@ -23,6 +23,6 @@ pub use losses::LossReport;
 pub use measured::{Request, inode_of, measured, requests, sync, timeline, volume_id};
 pub use mount::{
     Connection, Device, Handover, Mount, MountEntry, MountError, MountOptions, MountPoint, MountState, OptionError,
-    SessionEnd, Takeover, UnmountError, Watchdog, bind_beneath, bind_mount, is_automounted, is_connected, mount_points,
-    mounted_at, mounted_volumes, read_packet, unmount,
+    Placeholder, SessionEnd, Takeover, UnmountError, Watchdog, bind_beneath, bind_mount, is_automounted, is_connected,
+    mount_points, mounted_at, mounted_volumes, read_packet, unmount,
 };

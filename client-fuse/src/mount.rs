@@ -14,6 +14,7 @@ mod holders;
 mod kernel;
 mod options;
 mod patience;
+mod placeholder;
 mod point;
 mod watchdog;
 mod write_back;
@@ -27,6 +28,7 @@ pub use error::MountError;
 pub use handover::{Connection, Handover, MountState, Takeover};
 pub use kernel::{read_packet, unmount};
 pub use options::{MountOptions, OptionError};
+pub use placeholder::Placeholder;
 pub use point::MountPoint;
 pub use watchdog::Watchdog;
 

@@ -99,6 +99,11 @@ impl MountRequest {
         }
     }
 
+    /// As the kernel lists it.
+    pub(crate) fn source(&self) -> String {
+        [self.volmgr.as_str(), &self.volume, &self.subdirectory].join("/").trim_end_matches('/').to_owned()
+    }
+
     fn key(&self, point: &MountPoint) -> Result<Vec<u8>> {
         self.client_key.as_deref().map_or_else(|| keys::derive(point.path(), self.key_slot), |key| Ok(key.into()))
     }
@@ -175,8 +180,7 @@ impl MountRequest {
         if let Err(error) = Box::pin(snapshot::hold(&file_system, root)).await {
             tracing::warn!(%error, "cannot hold the mounted snapshot");
         }
-        let source =
-            [self.volmgr.as_str(), &self.volume, &self.subdirectory].join("/").trim_end_matches('/').to_owned();
+        let source = self.source();
         let mut options = self.options;
         if file_system.is_read_only() {
             options.set_read_only();

@@ -163,7 +163,7 @@ fn dead_mounts(path: &Path) -> Result<Vec<Device>, MountError> {
 fn detach(path: &Path, dead: &[Device]) -> Result<(), MountError> {
     for _ in dead {
         if devices_at(path)?.iter().any(|device| dead.contains(device)) {
-            tracing::info!(mount_point = %path.display(), "detaching a stale mount left by a crash");
+            tracing::info!(mount_point = %path.display(), "detaching a disconnected mount");
             super::unmount(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)
                 .map_err(|errno| unusable(path)(errno.into()))?;
         }

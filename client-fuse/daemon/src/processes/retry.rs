@@ -13,6 +13,8 @@ use tokio::time::Instant;
 /// Default of the option. The systemd generator sets it for fstab mounts.
 pub const VARIABLE: &str = "HOLDFAST_MOUNT_RETRY";
 const PAUSE: Duration = Duration::from_secs(1);
+/// A cluster that is up answers within this.
+const PROMPT_MAX: Duration = Duration::from_millis(200);
 
 /// Returns when the volume has a leader, or when the cluster denies access or says that it does not exist, which the mount then reports.
 pub(super) async fn wait_for_volume(volmgrs: &Volmgrs, volume: &str, limit: Duration) -> Result<()> {
@@ -27,6 +29,11 @@ pub(super) async fn wait_for_volume(volmgrs: &Volmgrs, volume: &str, limit: Dura
         tokio::time::sleep(PAUSE).await;
     }
     Ok(())
+}
+
+/// Whether the mount need not wait.
+pub(super) async fn is_ready(volmgrs: &Volmgrs, volume: &str) -> bool {
+    matches!(tokio::time::timeout(PROMPT_MAX, probe(volmgrs, volume)).await, Ok(Ok(())))
 }
 
 async fn probe(volmgrs: &Volmgrs, name: &str) -> Result<()> {

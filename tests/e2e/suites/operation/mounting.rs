@@ -259,12 +259,14 @@ fn an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster(room: &
     host.ok("grep -x After=holdfast.service units/mnt-a.mount.d/holdfast.conf");
     host.refuses("mount /mnt/a", "cannot reach a volume manager");
     host.refuses("mount /mnt/a -o retry=1s", "still unavailable after 1 s");
+    assert_eq!(host.ok("ls /mnt/a"), "", "a mount that gives up uncovers its directory");
 
     // The volume must exist when the cluster comes back, as after a reboot.
     host.ok(&format!("{UP}; kill $!; wait $!; rm ready"));
     host.ok(&format!(
         "env $(sed -n 's/^Environment=//p' units/mnt-a.mount.d/holdfast.conf) mount /mnt/a 2> said & mounting=$!
         until grep -q retrying said; do kill -0 $mounting; sleep 0.1; done
+        [[ $(LC_ALL=C touch /mnt/a/early 2>&1) = *'not connected' ]]
         {UP}
         wait $mounting"
     ));

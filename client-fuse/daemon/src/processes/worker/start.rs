@@ -15,7 +15,7 @@ use crate::mounting::{Descriptors, MountRequest, Mounted, Opened, Opening, bind_
 use crate::processes::protocol::{Build, Order, Report, Start, Task};
 use crate::processes::request::Request;
 use crate::processes::retry;
-use holdfast_client_fuse::{Connection, MountPoint, MountState, Takeover};
+use holdfast_client_fuse::{Connection, MountPoint, MountState, Placeholder, Takeover};
 
 /// The metrics endpoint, if there is one, becomes a task of `endpoint`.
 pub(super) async fn start(
@@ -25,8 +25,8 @@ pub(super) async fn start(
     link: &Link,
     endpoint: &mut JoinSet<()>,
 ) -> Result<Mounted> {
-    let mut starting =
-        Starting { request, ledger: Ledger::map(ledger).context("cannot map the ledger")?, link, endpoint };
+    let ledger = Ledger::map(ledger).context("cannot map the ledger")?;
+    let mut starting = Starting { request, ledger, link, endpoint, placeholder: None };
     let former = match start.task {
         Task::Mount => None,
         Task::Replace(former) => Some(former),
@@ -49,6 +49,7 @@ struct Starting<'a> {
     ledger: Ledger,
     link: &'a Link,
     endpoint: &'a mut JoinSet<()>,
+    placeholder: Option<Placeholder>,
 }
 
 impl Starting<'_> {
@@ -94,7 +95,7 @@ impl Starting<'_> {
         Ok(mounted)
     }
 
-    async fn wait_for_point(&self) -> Result<MountPoint> {
+    async fn wait_for_point(&mut self) -> Result<MountPoint> {
         let Request { target, mount: MountRequest { volmgr, volume, identity, .. }, retry, .. } = self.request;
         let prepare = async || {
             let target = target.clone();
@@ -106,6 +107,11 @@ impl Starting<'_> {
         }
         let volmgrs =
             holdfast_client_fuse::source::volmgrs_of(volmgr).parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
+        if retry::is_ready(&volmgrs, volume).await {
+            return Ok(point);
+        }
+        let source = self.request.mount.source();
+        self.placeholder = tokio::task::spawn_blocking(move || Placeholder::cover(&point, &source)).await??;
         retry::wait_for_volume(&volmgrs, volume, *retry).await?;
         // Something may have been mounted there meanwhile.
         prepare().await

@@ -17,6 +17,7 @@ mod directory;
 mod entries;
 mod handover;
 mod lock_wait;
+mod lost_locks;
 mod nodes;
 mod ownership;
 mod page_cache;
@@ -87,6 +88,7 @@ pub(crate) struct Adapter {
     pub(crate) caches: Arc<Caches>,
     /// Inodes whose ACL the kernel may have. It keeps that until it finds the attributes run out, which a stat(2) may hide.
     with_acl: Mutex<HashSet<InodeId>>,
+    pub(crate) lost_locks: Arc<lost_locks::LostLocks>,
     resizing: Resizing,
     removers: removing::Removers,
     tickets: questions::Tickets,
@@ -106,6 +108,7 @@ impl Adapter {
         Self {
             allows_id_mapping: policy.id_mapping.unwrap_or(!file_system.squashes_root()),
             longest_call: file_system.longest_call(),
+            lost_locks: lost_locks::LostLocks::new(file_system.clone(), root),
             file_system,
             root,
             runtime,
@@ -178,6 +181,7 @@ impl Operations for Adapter {
     }
 
     fn spawn(&self, call: Call, work: Work) {
+        let work = self.lost_locks.guard_work(&call, work);
         if call.is_resent() {
             self.release_unanswered(&call);
         }
@@ -346,6 +350,7 @@ impl Operations for Adapter {
 
     async fn release(&self, call: &Call, file: Handle) -> Result<()> {
         self.caches.pages.release(call.node(), file);
+        self.lost_locks.openers.lock().remove(&file.0);
         self.file_system.release(handle(file)).await.map_err(errno)
     }
 

@@ -126,6 +126,7 @@ impl Mount {
     ) -> Result<(Self, Handover), MountError> {
         let adapter = Adapter::new(directory, runtime, options.policy());
         let (mount, handover) = Self::start_serving(adapter, Handover::of, source, point, options)?;
+        handover.set_device(mount.device());
         handover.start_write_back(&mount.place);
         Ok((mount, handover))
     }

@@ -33,7 +33,8 @@ Mount options:
   hard, soft         While the cluster is unreachable, calls wait until it returns, or fail after
                      a timeout [default: hard]
   timeout=DURATION   Implies soft, with this timeout instead of 60s
-  [no]strictlocks    After a lock was lost, refuse all changes until the next mount [default: off]
+  [no]strictlocks    After a lock was lost, refuse the changes of all programs until the next mount,
+                     not only those of its holder and the holder's descendants [default: off]
   client_key=TEXT    Identify this mount; a later mount with the same key ends its session
                      [default: derived from the boot, the mount namespace and DIR]
   zone=ZONE          Read from this availability zone where possible, or 'none'

@@ -48,6 +48,7 @@ impl Adapter {
         };
         let (node, keeps_pages) = (self.caches.node(known.inode), opened.flags.contains(OpenFlags::KEEP_CACHE));
         self.caches.pages.open(node, opened.handle, access, known.size_bytes, keeps_pages);
+        self.lost_locks.openers.lock().insert(file.0, (known.inode.0, call.thread()));
         self.file_system.label_handle(file, Label::new(call.number(), access).opened_with(flags).0);
         Ok(opened)
     }
@@ -114,13 +115,15 @@ impl Adapter {
     }
 
     pub(super) async fn write_data(&self, call: &Call, write: Write) -> Result<u64> {
+        // The kernel writes a mapping back by itself, for whoever opened the file.
+        let thread = if write.is_cached { self.lost_locks.opener(handle(write.handle)) } else { call.thread() };
         if write.owner.is_some() {
-            return self.store(call, write).await;
+            return self.lost_locks.guard(thread, self.store(call, write)).await.flatten();
         }
         let (file, offset, is_mapped) = (handle(write.handle), write.offset, write.is_cached);
         let end = offset.saturating_add(write.data.len() as u64);
         let cached = self.caches.pages.begin_cached_write(&self.runtime, call.node(), offset..end);
-        let written = self.store(call, write).await;
+        let written = self.lost_locks.guard(thread, self.store(call, write)).await.flatten();
         if written.is_ok() {
             cached.keep();
         } else if !is_mapped && self.file_system.open_file(file).is_ok_and(|(_, known)| offset < known.size_bytes) {

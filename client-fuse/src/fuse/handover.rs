@@ -29,6 +29,8 @@ pub(crate) struct AdapterState {
     /// Deleted files to which the kernel refers.
     #[serde(default)]
     orphans: Vec<u64>,
+    #[serde(default)]
+    openers: super::lost_locks::Openers,
 }
 
 impl Adapter {
@@ -87,12 +89,14 @@ impl Adapter {
             pages: self.caches.pages.save(),
             with_acl: self.with_acl.lock().iter().map(|inode| inode.0).collect(),
             orphans: self.caches.nodes.lock().orphans(),
+            openers: self.lost_locks.openers.lock().clone(),
         }
     }
 
     /// Adopts the client's open files. After a crash the state is the default one. `generation` differs for each process of a mount.
     pub(crate) fn restore(&self, state: AdapterState, generation: u32) {
         self.directories.restore(state.listing_ends, generation);
+        *self.lost_locks.openers.lock() = state.openers;
         self.with_acl.lock().extend(state.with_acl.into_iter().map(InodeId));
         state.orphans.into_iter().for_each(|node| self.caches.nodes.lock().adopt_orphan(NodeId(node)));
         // A path walk renews the ACLs of all other inodes.

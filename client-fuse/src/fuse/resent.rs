@@ -69,6 +69,7 @@ impl Adapter {
     }
 
     pub(super) fn discard(&self, file: FileHandle) {
+        self.lost_locks.openers.lock().remove(&file.0);
         if let Ok((_, known)) = self.file_system.open_file(file) {
             self.caches.pages.release(self.caches.node(known.inode), holdfast_fuse::Handle(file.0));
         }

@@ -48,7 +48,9 @@ impl Adapter {
 
     /// Whether the caller may change the flags of chattr(1). The kernel checks that from Linux 5.13 on, long before it omitted ids.
     pub(super) fn may_protect(&self, call: &Call) -> bool {
-        !self.file_system.squashes_root() && call.ids().is_none_or(|(uid, _)| uid == 0)
+        !self.file_system.squashes_root()
+            && call.ids().is_none_or(|(uid, _)| uid == 0)
+            && !self.lost_locks.refuses(call.thread())
     }
 
     /// The owner of what a call creates. Such calls always have ids.

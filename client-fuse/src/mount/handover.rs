@@ -132,6 +132,10 @@ impl Handover {
         Ok(Self { adapter, intake: session.intake(), settings: session.settings() })
     }
 
+    pub(super) fn set_device(&self, device: Device) {
+        self.adapter.lost_locks.device.get_or_init(|| device);
+    }
+
     pub(super) fn start_write_back(&self, place: &Place) {
         if let Err(error) = super::write_back::start(Arc::downgrade(&self.adapter), place.clone()) {
             tracing::warn!(%error, "shared mappings are written back only when the kernel decides to");
@@ -222,6 +226,7 @@ impl Takeover {
         let device = devices.first().ok_or(io::ErrorKind::InvalidInput)?.try_clone()?;
         let session = Session::resume(adapter, devices, connection.settings(), unanswered)?;
         let handover = Handover::of(&session)?;
+        handover.set_device(connection.device);
         handover.adapter.restore(saved.unwrap_or_default(), generation);
         Ok(Self { session, handover, place: connection.place(), device })
     }

@@ -15,7 +15,7 @@ use super::reading::readahead::Readahead;
 use super::{Key, Sabotage};
 use crate::{Error, FileHandle, OpenMode};
 use changes::Changes;
-use holdfast_common::{InodeId, OrderedMap, Rights};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet, Rights};
 use holdfast_proto::meta::{Attr, MutateResponse, ReadResponse};
 use inode::{Frozen, Inode};
 use loss::Guard;
@@ -59,6 +59,8 @@ pub(crate) struct Files {
     next_handle: u64,
     /// The handles whose files the kernel executes.
     pub(crate) programs: OrderedMap<u64, InodeId>,
+    /// The handles that have lost a lock.
+    lost_locks: OrderedSet<u64>,
     pub(crate) looked_up: LookedUp,
     inodes: OrderedMap<InodeId, Inode>,
     maps: MapBudget,
@@ -185,6 +187,7 @@ impl Files {
     pub(crate) fn close(&mut self, handle: FileHandle) -> Result<InodeId, Error> {
         let file = self.handles.remove(&handle.0).ok_or(Error::BadHandle)?;
         self.touched.push(Key::Handle(handle.0));
+        self.lost_locks.remove(&handle.0);
         if let Some(inode) = self.inodes.get_mut(&file.inode) {
             inode.handles.remove(&handle.0);
         }
@@ -257,10 +260,18 @@ impl Files {
 
     /// The loss of the file outranks that of a lock, because it also fails every fsync.
     pub(crate) fn revoke(&mut self, handle: u64, error: Error) {
+        if error == Error::LockLost && self.handles.contains_key(&handle) {
+            self.lost_locks.insert(handle);
+        }
         if let Some(file) = self.handles.get_mut(&handle).filter(|file| file.revoked != Some(Error::SessionLost)) {
             file.revoked = Some(error);
         }
         self.touched.push(Key::Handle(handle));
+    }
+
+    /// The open handles that have lost a lock, with their inodes.
+    pub(crate) fn lost_locks(&self) -> Vec<(FileHandle, InodeId)> {
+        self.lost_locks.iter().map(|handle| (FileHandle(*handle), self.handles[handle].inode)).collect()
     }
 
     /// Inodes with data that is not committed.

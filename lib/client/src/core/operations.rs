@@ -175,6 +175,11 @@ impl Core {
         }
     }
 
+    pub(super) fn abort_where(&mut self, is_meant: impl Fn(&State) -> bool, error: &Error) {
+        let meant = self.operations.0.iter().filter(|(_, it)| is_meant(&it.state)).map(|(op, _)| *op);
+        Vec::from_iter(meant).into_iter().for_each(|op| self.abort(op, error.clone()));
+    }
+
     pub(super) fn abort_all_but_reads(&mut self, error: &Error) {
         let others = self.operations.0.iter().filter(|(_, it)| !it.is_read).map(|(op, _)| *op);
         Vec::from_iter(others).into_iter().for_each(|op| self.abort(op, error.clone()));

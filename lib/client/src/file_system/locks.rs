@@ -59,6 +59,13 @@ impl FileSystem {
         self.tell_of_handle(LockAction::Closed, inode, handle).await
     }
 
+    /// The open handles that have lost a lock, with their inodes. Asks nobody. It is not part of the stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lost_locks(&self) -> Vec<(FileHandle, InodeId)> {
+        self.mounted.shell.with(|core, _| core.files.lost_locks())
+    }
+
     pub(super) async fn tell_of_handle(
         &self,
         action: LockAction,

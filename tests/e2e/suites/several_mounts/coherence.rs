@@ -1,6 +1,7 @@
 //! Mounts that use the same names, files and locks at the same time: a call sees all that had returned before it began.
 
 pub(crate) mod histories;
+mod lost_locks;
 mod mappings;
 mod owners;
 
@@ -35,7 +36,7 @@ const CLAIMS: &[Claim] = &claims![
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    [CLAIMS, mappings::CLAIMS, owners::CLAIMS, &[histories::claim()]].concat()
+    [CLAIMS, lost_locks::CLAIMS, mappings::CLAIMS, owners::CLAIMS, &[histories::claim()]].concat()
 }
 
 /// Ways to keep a rising number under a name: to write it, and to read it.

@@ -23,11 +23,8 @@ impl Files {
 
     pub(crate) fn handle_record(&self, handle: u64) -> Option<Record> {
         let file = self.handles.get(&handle)?;
-        let revoked = match file.revoked {
-            None => Flags::empty(),
-            Some(Error::LockLost) => Flags::LOCK_LOST,
-            Some(_) => Flags::FILE_LOST,
-        };
+        let revoked = Flags::LOCK_LOST.when(self.lost_locks.contains(&handle))
+            | Flags::FILE_LOST.when(file.revoked.as_ref().is_some_and(|error| *error != Error::LockLost));
         let flags = Flags::READ.when(file.mode.read)
             | Flags::WRITE.when(file.mode.write)
             | Flags::APPEND.when(file.mode.append)
@@ -67,6 +64,7 @@ impl Files {
         };
         self.restored(file.inode).handles.insert(handle);
         self.handles.insert(handle, file);
+        self.lost_locks.extend(flags.contains(Flags::LOCK_LOST).then_some(handle));
     }
 
     /// Follows the handles. Whatever was not durable is lost.

@@ -198,3 +198,24 @@ fn a_lost_strict_lock_fails_the_changes_in_progress_and_not_the_reads() {
     bench.step(Input::Tick);
     assert_eq!([lookup, open, change].map(|op| bench.done(op)), [None, None, Some(Err(crate::Error::SessionLost))]);
 }
+
+#[test]
+fn a_lost_lock_is_listed_until_its_handle_is_closed_and_fails_the_changes_that_wait() {
+    use crate::core::handover::tests::recovered;
+    use holdfast_proto::meta::{SessionKind, SetAttr, mutation};
+    let (mut bench, handle) = attached(Sabotage::None);
+    let lock = holdfast_proto::lease::Lock { inode: FILE.0, handle: handle.0, ..Default::default() };
+    bench.core.settings.kind = SessionKind::Mount;
+    bench.core.locks.restore(&[lock], 0);
+    bench.core.files.touched.push(crate::core::Key::Handle(handle.0));
+    let truncation = mutation::Op::SetAttr(SetAttr { inode: 6, size_bytes: Some(0), ..SetAttr::default() });
+    let changes = [(); 2].map(|()| bench.begin(Call::Barrier { inode: InodeId(6), op: truncation.clone() }));
+    assert_eq!(bench.core.files.lost_locks(), []);
+    assert_eq!(recovered(&bench.ledger).core.files.lost_locks(), [(handle, FILE)], "a crash loses it too");
+    bench.core.session_lost(bench.session.into());
+    bench.step(Input::Tick);
+    assert_eq!(changes.map(|op| bench.done(op)), [const { Some(Err(crate::Error::SessionLost)) }; 2]);
+    assert_eq!([&bench, &recovered(&bench.ledger)].map(|it| it.core.files.lost_locks()), [[(handle, FILE)]; 2]);
+    bench.begin(Call::Release { handle });
+    assert_eq!(bench.core.files.lost_locks(), []);
+}

@@ -3,9 +3,9 @@
 use super::Phase;
 use super::keys::replacement_key;
 use crate::Error;
-use crate::core::{Asker, Core, Key, Moment, MutateResult, Note};
+use crate::core::{Asker, Core, Key, Moment, MutateResult, Note, State, Then};
 use holdfast_common::{SessionId, Term};
-use holdfast_proto::meta::{Code, OpenSession, Tenure, mutation};
+use holdfast_proto::meta::{Code, OpenSession, SessionKind, Tenure, mutation};
 use std::time::Duration;
 
 /// Pause before a session is requested again, after a refusal.
@@ -119,8 +119,12 @@ impl Core {
         self.session_lost(self.session_id());
     }
 
-    /// With strict locks, no change is made from here on, not even one that is already waiting.
+    /// A mount refuses the changes of the lock's holder, so none that it has let through may continue in the next session. With strict
+    /// locks, no change at all is made from here on.
     pub(in crate::core) fn lock_lost(&mut self) {
+        if self.settings.kind == SessionKind::Mount {
+            self.abort_where(is_unsent_change, &Error::SessionLost);
+        }
         if self.settings.has_strict_locks && !std::mem::replace(&mut self.session.refuses_changes, true) {
             self.files.touched.push(Key::Mount);
             self.out.notes.push(Note::ChangesRefused);
@@ -139,5 +143,14 @@ impl Core {
     fn stop(&mut self, error: &Error) {
         self.session.failure = Some(error.clone());
         self.abort_all(error);
+    }
+}
+
+fn is_unsent_change(state: &State) -> bool {
+    match state {
+        State::Flushing { then, .. } | State::Draining(then) => {
+            matches!(then, Then::Change(..) | Then::Secured(_, Some(_)))
+        }
+        state => matches!(state, State::Writing(_) | State::Changing(_, Some(_))),
     }
 }

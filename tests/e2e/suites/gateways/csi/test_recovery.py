@@ -106,7 +106,9 @@ def test_a_mounter_that_returns_after_the_lease_loses_only_locks(cluster, contro
     node.mounter.stop(signal.SIGTERM)
     wait_for(lambda: all(it["suspended_ms"] for it in cluster.admin("client", "list", volume.split(":")[0])))
     node.mounter.start()
-    assert [pod("file.write(b', later'); os.fsync(file)"), pod("lock.write(b'x')")] == ["ok", "EIO"]
+    assert [pod("file.write(b', too early')"), pod("lock.write(b'x')")] == ["EIO", "EIO"]
+    pod("lock.close()")
+    wait_for(lambda: pod("file.write(b', later'); os.fsync(file)") == "ok")
     assert (target / "file").read_text() == "synced, unsynced, later"
 
 

@@ -1,0 +1,82 @@
+//! Reads processes and their descriptors from `/proc`. Nothing here sends a request to a mount.
+
+use super::jobs::Processes;
+use crate::mountinfo::Device;
+use std::fs;
+use std::path::Path;
+
+/// The view of the mount with this device number.
+pub(super) struct Proc(pub(super) Device);
+
+fn number_in<T: std::str::FromStr>(text: &[u8], key: &str) -> Option<T> {
+    String::from_utf8_lossy(text).lines().find_map(|line| line.strip_prefix(key))?.trim().parse().ok()
+}
+
+impl Processes for Proc {
+    fn ids(&self, thread: u32) -> Option<(u32, u32)> {
+        let status = fs::read(format!("/proc/{thread}/status")).ok()?;
+        // A kernel thread, such as the NFS server's, acts for others. It has no address space, and neither has an exiting process.
+        let is_kernel = number_in::<u8>(&status, "Kthread:").map_or_else(
+            || String::from_utf8_lossy(&status).lines().all(|line| !line.starts_with("VmSize:")),
+            |flag| flag == 1,
+        );
+        (!is_kernel).then_some((number_in(&status, "Tgid:")?, number_in(&status, "PPid:")?))
+    }
+
+    fn descriptors_count(&self, process: u32, inode: u64) -> Option<usize> {
+        let (base, mut count) = (Path::new("/proc").join(process.to_string()), 0);
+        for number in fs::read_dir(base.join("fd")).ok()?.flatten().map(|entry| entry.file_name()) {
+            let info = match fs::read(base.join("fdinfo").join(&number)) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                info => info.ok()?,
+            };
+            let is_same = number_in(&info, "ino:").is_none_or(|shown: u64| shown == inode)
+                && cached_identity(&base.join("fd").join(number)) == Some((self.0, inode));
+            count += usize::from(is_same);
+        }
+        Some(count)
+    }
+}
+
+/// The device and inode number of a file, as the kernel has them.
+fn cached_identity(path: &Path) -> Option<(Device, u64)> {
+    use nix::NixPath as _;
+    const AT_STATX_DONT_SYNC: i32 = 0x4000;
+    const STATX_INO: u32 = 0x100;
+    // `struct statx`, which the C library may lack. The inode's number is at byte 32, and the device's numbers are at 136.
+    let mut found = [0u8; 256];
+    // SAFETY: the path is a C string that outlives the call, and `found` has the size that statx(2) fills.
+    let outcome = path.with_nix_path(|path| unsafe {
+        libc::syscall(libc::SYS_statx, libc::AT_FDCWD, path.as_ptr(), AT_STATX_DONT_SYNC, STATX_INO, found.as_mut_ptr())
+    });
+    let word = |at: usize| found[at..].first_chunk().copied().map(u32::from_ne_bytes);
+    let inode = u64::from_ne_bytes(*found[32..].first_chunk()?);
+    (outcome == Ok(0)).then_some((Device { major: word(136)?, minor: word(140)? }, inode))
+}
+
+pub(super) fn all() -> impl Iterator<Item = u32> {
+    fs::read_dir("/proc").into_iter().flatten().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+}
+
+/// Its command and ID.
+pub(super) fn describe(process: u32) -> String {
+    let command = fs::read(format!("/proc/{process}/comm")).unwrap_or_default();
+    format!("{} ({process})", command.trim_ascii_end().escape_ascii())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::MetadataExt as _;
+
+    #[test]
+    fn descriptors_are_counted_by_device_and_inode() {
+        let file = tempfile::tempfile().unwrap();
+        let (_copy, found, own) = (file.try_clone().unwrap(), file.metadata().unwrap(), std::process::id());
+        let count = |device: u64| Proc(device.into()).descriptors_count(own, found.ino());
+        assert_eq!([found.dev(), found.dev() + 1].map(count), [Some(2), Some(0)]);
+        let ids = |thread| Proc(found.dev().into()).ids(thread);
+        let thread = nix::unistd::gettid().as_raw().cast_unsigned();
+        assert_eq!([thread, 0].map(ids), [Some((own, std::os::unix::process::parent_id())), None]);
+    }
+}

@@ -69,6 +69,8 @@ pub(crate) struct Policy {
     /// `None`: allowed unless root is squashed.
     pub(crate) id_mapping: Option<bool>,
     pub(crate) access: AccessPolicy,
+    /// `sharedmaps`.
+    pub(crate) shares_mappings: bool,
 }
 
 /// A volume as the file system of a FUSE session.
@@ -81,6 +83,7 @@ pub(crate) struct Adapter {
     /// Every file is as if opened with O_SYNC.
     sync_writes: bool,
     allows_id_mapping: bool,
+    shares_mappings: bool,
     /// Those that the kernel offers.
     capabilities: Capabilities,
     access_times: Arc<AccessTimes>,
@@ -113,6 +116,7 @@ impl Adapter {
             root,
             runtime,
             sync_writes: policy.sync_writes,
+            shares_mappings: policy.shares_mappings,
             capabilities: Capabilities::empty(),
             access_times,
             directories,
@@ -169,8 +173,7 @@ impl Adapter {
 
 impl Operations for Adapter {
     fn init(&mut self, offered: Capabilities) -> io::Result<Settings> {
-        self.capabilities = offered - capabilities::disabled()?;
-        capabilities::warn_of_limitations(self.capabilities);
+        self.capabilities = capabilities::usable(offered, self.shares_mappings)?;
         self.caches.agree(self.capabilities);
         let wanted = capabilities::settings();
         let mut capabilities = wanted.capabilities & self.capabilities;

@@ -50,6 +50,8 @@ Mount options:
   [no]dev, [no]suid, [no]exec
                      Allow device files, set-user-ID bits and execution; see mount(8)
                      [default: nodev, nosuid, exec]
+  [no]sharedmaps     Allow shared mappings of files that another mount has open for writing; the
+                     programs must then keep to their own pages, or take turns [default: off]
   [no]symfollow      Follow symbolic links; see mount(8) [default: symfollow]
   [no]allow_other    Let other users access the mount [default: on for root only]
   max_read=SIZE      Maximum size of a read request from the kernel

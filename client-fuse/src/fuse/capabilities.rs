@@ -19,8 +19,8 @@ const LIMITATIONS: [(Capabilities, &str); 2] = [
     ),
     (
         Capabilities::DIRECT_IO_ALLOW_MMAP,
-        "on this kernel, mmap(MAP_SHARED) fails with ENODEV on a read-write descriptor that has O_APPEND or O_DIRECT, or whose file \
-         another mount is writing; Linux 6.6 and later have no such limit",
+        "on this kernel, the option sharedmaps has no effect: mmap(MAP_SHARED) fails with ENODEV on a read-write descriptor that has \
+         O_APPEND or O_DIRECT, or whose file another mount is writing; it needs Linux 6.6",
     ),
 ];
 
@@ -44,10 +44,16 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
-pub(super) fn warn_of_limitations(offered: Capabilities) {
-    for (_, warning) in LIMITATIONS.iter().filter(|(needed, _)| !offered.contains(*needed)) {
+/// The offered capabilities that the mount may use. Warns of missing ones.
+///
+/// `DIRECT_IO_ALLOW_MMAP` applies to all handles of a connection. Only without it can the mount open one that cannot be mapped.
+pub(super) fn usable(offered: Capabilities, shares_mappings: bool) -> io::Result<Capabilities> {
+    let offered = offered - disabled()?;
+    let unwanted = if shares_mappings { Capabilities::empty() } else { Capabilities::DIRECT_IO_ALLOW_MMAP };
+    for (_, warning) in LIMITATIONS.iter().filter(|(needed, _)| !(offered | unwanted).contains(*needed)) {
         tracing::warn!("{warning}");
     }
+    Ok(offered - unwanted)
 }
 
 /// Whether the environment allows [`holdfast_fuse::Notification::Prune`].
@@ -56,7 +62,7 @@ pub(super) fn may_prune() -> bool {
 }
 
 /// Capabilities that the environment disables.
-pub(super) fn disabled() -> io::Result<Capabilities> {
+fn disabled() -> io::Result<Capabilities> {
     let names = FUSE_DISABLE.value().unwrap_or_default();
     let unknown = |name: &str| io::Error::other(format!("{}: unknown FUSE capability '{name}'", FUSE_DISABLE.name));
     let names = names.split(',').map(str::trim).filter(|name| !name.is_empty() && *name != PRUNE);

@@ -143,7 +143,6 @@ pub(super) fn write_at(offset: u64, flags: i32, cached: bool) -> WriteAt {
 pub(crate) fn opened(file: FileHandle, flags: i32) -> Opened {
     let writes = flags & libc::O_ACCMODE != libc::O_RDONLY;
     let mut opened = Opened { handle: Handle(file.0), flags: OpenFlags::empty() };
-    // The page cache is for the rest: mappings of these files work all the same (`DIRECT_IO_ALLOW_MMAP`).
     if flags & libc::O_DIRECT != 0 {
         opened.flags |= OpenFlags::DIRECT_IO | OpenFlags::PARALLEL_DIRECT_WRITES;
     }

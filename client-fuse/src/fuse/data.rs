@@ -11,7 +11,7 @@ use super::resizing::Resize;
 use bytes::Bytes;
 use holdfast_client::kernel::Paging;
 use holdfast_client::{Attributes, FileHandle, OpenMode, WriteAt};
-use holdfast_common::InodeFlags;
+use holdfast_common::{InodeFlags, InodeId};
 use holdfast_fuse::answer::{OpenFlags, Opened};
 use holdfast_fuse::request::{Allocate, CopyRange, Read, Write};
 use holdfast_fuse::{Call, Capabilities, Errno, Handle, NodeId, Result};
@@ -30,10 +30,12 @@ impl Adapter {
     pub(super) fn opened(&self, call: &Call, file: FileHandle, flags: i32) -> Result<Opened> {
         let (mode, known) = self.file_system.open_file(file).map_err(errno)?;
         let mut opened = convert::opened(file, flags);
+        let lacks_right = mode.write && !self.file_system.take_mapping_right(file);
         match self.file_system.paging(file) {
-            Paging::Bypass if self.maps_direct_handles() || !self.may_cache_shared(file, mode) => {
-                opened.flags |= OpenFlags::DIRECT_IO;
-            }
+            // The kernel refuses a shared mapping of it. And only one mount has cached writes, which hold the locks of pages.
+            _ if lacks_right => opened.flags |= OpenFlags::DIRECT_IO,
+            // The others use the page cache, so that they can be mapped.
+            Paging::Bypass if self.maps_direct_handles() || !mode.read => opened.flags |= OpenFlags::DIRECT_IO,
             Paging::Keep if self.keeps_pages(mode, &known, flags) => opened.flags |= OpenFlags::KEEP_CACHE,
             Paging::Bypass | Paging::Keep | Paging::Drop => {}
         }
@@ -53,10 +55,17 @@ impl Adapter {
         Ok(opened)
     }
 
-    /// Whether a handle of a file that other mounts use goes through the page cache, so that it can be mapped. Cached writes hold the
-    /// locks of pages, and those of two mounts would wait for each other.
-    fn may_cache_shared(&self, file: FileHandle, mode: OpenMode) -> bool {
-        !mode.write || (mode.read && self.file_system.is_only_writer(file))
+    /// A mapping outlives its session, and so its right. It may go on unless another mount has opened the file for writing.
+    async fn check_mapping_right(&self, file: FileHandle, inode: InodeId) -> Result<()> {
+        if self.maps_direct_handles() || self.file_system.take_mapping_right(file) {
+            return Ok(());
+        }
+        self.file_system.get_attributes(inode).await.map_err(errno)?;
+        if self.file_system.take_mapping_right(file) {
+            return Ok(());
+        }
+        tracing::warn!(inode = inode.0, "refusing stores through a mapping: another mount has taken the file over");
+        Err(Errno::EIO)
     }
 
     /// The mount hears of no read from kept pages. If a read would set the access time, those of a small file go. Of a large one the open
@@ -142,6 +151,9 @@ impl Adapter {
         let (file, length_bytes) = (handle(write.handle), write.data.len());
         let at = convert::write_at(write.offset, write.flags, write.is_cached);
         let (mode, known) = self.file_system.open_file(file).map_err(errno)?;
+        if write.is_cached {
+            Box::pin(self.check_mapping_right(file, known.inode)).await?;
+        }
         // Pages may have been dirty before the file was protected. Only an appending handle can be from after it.
         let flags = if write.is_cached && !mode.append { InodeFlags::empty() } else { known.flags };
         let appends = matches!(at, WriteAt::End { .. });

@@ -23,6 +23,8 @@ pub struct MountOptions {
     /// `syncfs`. `None`: where it is possible.
     pub(super) passes_syncs: Option<bool>,
     id_mapping: Option<bool>,
+    /// `sharedmaps`.
+    shares_mappings: bool,
     sync_directories: bool,
     /// `None`: the volume's setting.
     async_directories: Option<bool>,
@@ -39,7 +41,7 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]symfollow, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]syncfs, [no]asyncdirs, [no]idmap, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]symfollow, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]syncfs, [no]asyncdirs, [no]idmap, [no]sharedmaps, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
     )]
     Unknown(String),
     /// The number of threads is out of range.
@@ -61,6 +63,7 @@ impl Default for MountOptions {
             sync_writes: false,
             passes_syncs: None,
             id_mapping: None,
+            shares_mappings: false,
             sync_directories: false,
             async_directories: None,
             allow_other: None,
@@ -134,6 +137,7 @@ impl MountOptions {
             "noasyncdirs" => self.async_directories = Some(false),
             "syncfs" | "nosyncfs" => self.passes_syncs = Some(option == "syncfs"),
             "idmap" | "noidmap" => self.id_mapping = Some(option == "idmap"),
+            "sharedmaps" | "nosharedmaps" => self.shares_mappings = option == "sharedmaps",
             "allow_other" => self.allow_other = Some(true),
             "noallow_other" => self.allow_other = Some(false),
             "transport=auto" => self.transport = Transport::Auto,
@@ -195,7 +199,12 @@ impl MountOptions {
         let of_files = !self.flags.intersects(MsFlags::MS_NOATIME | MsFlags::MS_RDONLY);
         let of_directories = of_files && !self.flags.contains(MsFlags::MS_NODIRATIME);
         let access = AccessPolicy { of_files, of_directories, is_strict: self.flags.contains(MsFlags::MS_STRICTATIME) };
-        Policy { sync_writes: self.sync_writes, id_mapping: self.id_mapping, access }
+        Policy {
+            sync_writes: self.sync_writes,
+            id_mapping: self.id_mapping,
+            access,
+            shares_mappings: self.shares_mappings,
+        }
     }
 
     /// Options for fusermount3, which always adds nosuid and nodev.

@@ -6,6 +6,7 @@ mod handles;
 mod handover;
 pub(crate) mod inode;
 mod loss;
+mod mapping;
 pub(crate) mod names;
 pub(crate) mod questions;
 mod rhythm;
@@ -61,6 +62,8 @@ pub(crate) struct Files {
     pub(crate) programs: OrderedMap<u64, InodeId>,
     /// The handles that have lost a lock.
     lost_locks: OrderedSet<u64>,
+    /// The files that this mount may map for writing.
+    mappable: OrderedSet<InodeId>,
     pub(crate) looked_up: LookedUp,
     inodes: OrderedMap<InodeId, Inode>,
     maps: MapBudget,
@@ -191,6 +194,7 @@ impl Files {
         if let Some(inode) = self.inodes.get_mut(&file.inode) {
             inode.handles.remove(&handle.0);
         }
+        self.release_mapping_right(file.inode);
         Ok(file.inode)
     }
 

@@ -66,6 +66,8 @@ struct Lease {
     is_shared: bool,
     /// The others only read it. Older leaders never say so.
     is_only_writer: bool,
+    /// The last grant included WRITE, which no other mount had. False until a grant of this term has come.
+    has_no_other_writer: bool,
     /// The kernel has no pages from before this lease.
     has_right_pages: bool,
     /// Held data is being committed for a recall: no more is held.
@@ -166,6 +168,12 @@ impl Cache {
         self.leases.get(&inode).is_some_and(|lease| lease.rights.contains(Rights::HOLD_BACK) && !lease.is_yielding)
     }
 
+    /// Whether there was a moment, since this mount has had the right WRITE, at which no other had it.
+    pub(super) fn has_no_other_writer(&self, inode: InodeId) -> bool {
+        let is_exclusive = |lease: &Lease| lease.rights.intersects(Rights::HOLD_BACK | Rights::DEFER);
+        self.leases.get(&inode).is_some_and(|lease| lease.has_no_other_writer || is_exclusive(lease))
+    }
+
     /// The leased range of a shared file, also while it is being recalled.
     pub(super) fn range(&self, inode: InodeId) -> Option<ByteRange> {
         self.ranges.get(&inode).copied()
@@ -228,6 +236,8 @@ impl Cache {
             lease.rights |= Rights::from_bits_truncate(grant.rights);
             if stamp >= lease.stamp {
                 (lease.stamp, lease.is_shared, lease.is_only_writer) = (stamp, grant.is_shared, grant.is_only_writer);
+                let writes = Rights::from_bits_truncate(grant.rights).contains(Rights::WRITE);
+                lease.has_no_other_writer = writes && (!grant.is_shared || grant.is_only_writer);
                 // Else a removed directory would stay.
                 lease.rights.set(Rights::CACHE, grant.rights != 0 && lease.rights.contains(Rights::CACHE));
             }
@@ -260,6 +270,7 @@ impl Cache {
             lease.void_through = lease.stamp;
             lease.facts.take_if(|_| !rights.contains(Rights::CACHE));
             lease.is_changed_here &= rights.contains(Rights::CACHE);
+            lease.has_no_other_writer &= rights.contains(Rights::WRITE);
             lease.has_right_pages &= rights.contains(Rights::READ);
             lease.is_yielding &= rights.contains(Rights::HOLD_BACK);
             lease.is_yielding_range &= rights.contains(Rights::HOLD_RANGE);

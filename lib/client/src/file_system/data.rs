@@ -92,6 +92,14 @@ impl FileSystem {
         Ok((mode, attributes_of(&attr)?))
     }
 
+    /// Whether this mount is the one that may map the file of a writable handle. It becomes so if no other has the file open for
+    /// writing, as of the last open or request for attributes. Asks nobody. It is not part of the stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_mapping_right(&self, handle: FileHandle) -> bool {
+        self.mounted.shell.with(|core, _| core.take_mapping_right(handle))
+    }
+
     /// At most `length_bytes`, less only at the end of the file. Pieces in order.
     pub async fn read(&self, handle: FileHandle, offset: u64, length_bytes: u32) -> Result<Vec<Bytes>, Error> {
         self.read_as(Reading::Wanted, handle, offset, length_bytes).await

@@ -61,7 +61,9 @@ fn an_unsupported_kernel_is_named_at_mount_time(room: &mut Room) {
     let point = room.cluster().root().join("second");
     let source = format!("{}/demo", room.cluster().ready().volmgr);
     std::fs::create_dir(&point).unwrap();
-    let mount = |disabled: &str| Run::holdfast().args(["mount", &source]).arg(&point).env(DISABLE, disabled).end();
+    let mount = |disabled: &str| {
+        Run::holdfast().args(["mount", "-o", "sharedmaps", &source]).arg(&point).env(DISABLE, disabled).end()
+    };
     assert!(mount("NOTHING").stderr.contains("unknown FUSE capability 'NOTHING'"));
     let ended = mount(&format!("{AFTER_5_14},SETXATTR_EXT"));
     assert!(ended.stderr.contains("older than Linux 5.14") && ended.stderr.contains("ENODEV"), "{}", ended.describe());

@@ -19,7 +19,7 @@ const CLAIMS: &[Claim] = &claims![
     180 => appended_bytes_replace_the_zeros_of_a_cached_page,
     60 => a_direct_overwrite_replaces_cached_and_mapped_pages,
     60 => direct_transfers_follow_stores_through_a_mapping,
-    120 => shared_mappings_work_except_where_the_mount_has_warned,
+    120 => read_only_descriptors_and_those_of_the_first_writing_mount_can_be_mapped,
     120 => a_wide_stripe_is_written_and_read_back,
     120 => tail_follows_a_log_and_cp_copies_a_tree,
     180 => a_short_fsx_reads_what_it_wrote,
@@ -103,10 +103,9 @@ fn mapped_byte(file: &File) -> Result<u8, i32> {
     }
 }
 
-fn shared_mappings_work_except_where_the_mount_has_warned(room: &mut Room) {
-    let (one, two, second) = room.directory_twice();
-    let (here, there) = (one.join("file"), two.join("file"));
-    let limited = if second.said().contains("ENODEV") { Err(libc::ENODEV) } else { Ok(7) };
+fn read_only_descriptors_and_those_of_the_first_writing_mount_can_be_mapped(room: &mut Room) {
+    let (one, two, _second) = room.directory_twice();
+    let (here, there, limited) = (one.join("file"), two.join("file"), Err(libc::ENODEV));
     let writer = open(&here);
     write_page(&writer, 7);
     for flags in [libc::O_APPEND, libc::O_DIRECT] {

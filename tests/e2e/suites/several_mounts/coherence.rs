@@ -113,7 +113,7 @@ fn readers_of_three_mounts_see_every_change_that_has_returned(room: &mut Room) {
 }
 
 fn pages_that_are_cached_or_mapped_follow_another_mounts_write(room: &mut Room) {
-    let (one, two, _second) = room.directory_twice();
+    let (one, two, _second) = room.directory_twice_with(&["-o", "sharedmaps"]);
     fs::write(one.join("file"), [0; 4096]).unwrap();
     let files = [open(&one.join("file")), open(&two.join("file"))];
     let mut maps = files.each_ref().map(|file| Mapping::new(file, 4096, true).unwrap());

@@ -244,9 +244,11 @@ fn three_hundred_calls_that_wait_for_each_other_from_both_sides_all_end(room: &m
 }
 
 fn a_storm_on_two_mounts_ends_and_leaves_them_equal(room: &mut Room) {
-    let (one, two, _second) = room.directory_twice();
+    let (one, two, _second) = room.directory_twice_with(&["-o", "sharedmaps"]);
     let ends = Instant::now() + storm_time();
-    fs::write(one.join("file"), [0; 8192]).unwrap();
+    // The first mount has no such option, and must be the first writer.
+    let first = open(&one.join("file"));
+    first.write_all_at(&[0; 8192], 0).unwrap();
     let seed = random::fresh("storm").bits();
     on_all(&[&one, &two], 6, |thread, mount| {
         let (mut random, file) = (Random::new(seed ^ thread as u64), open(&mount.join("file")));

@@ -49,6 +49,8 @@ pub(crate) struct SavedFile {
     pub(crate) is_doubtful: bool,
     #[prost(bool, tag = "3")]
     pub(crate) was_truncated: bool,
+    #[prost(bool, tag = "10")]
+    pub(crate) is_mappable: bool,
 }
 
 /// Rights and loans. Cached names, attributes and maps are fetched again.

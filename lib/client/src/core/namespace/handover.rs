@@ -40,6 +40,7 @@ impl Cache {
                 is_yielding: saved.is_yielding,
                 is_yielding_range: saved.is_yielding_range,
                 has_lost_pages: saved.has_lost_pages,
+                has_no_other_writer: false,
                 is_changed_here: false,
                 facts: None,
             };

@@ -2,8 +2,8 @@
 
 use super::Phase;
 use super::keys::replacement_key;
-use crate::Error;
 use crate::core::{Asker, Core, Key, Moment, MutateResult, Note, State, Then};
+use crate::{Error, WriteAt};
 use holdfast_common::{SessionId, Term};
 use holdfast_proto::meta::{Code, OpenSession, SessionKind, Tenure, mutation};
 use std::time::Duration;
@@ -85,6 +85,7 @@ impl Core {
         if self.recalls.has_leases() && !self.locks.all().is_empty() {
             self.lock_lost();
         }
+        self.lose_mappings();
         self.cancel_keep_alive();
         self.session.losses_count += 1;
         self.files.touched.push(Key::Session(id));
@@ -129,6 +130,15 @@ impl Core {
             self.files.touched.push(Key::Mount);
             self.out.notes.push(Note::ChangesRefused);
             self.abort_all_but_reads(&Error::SessionLost);
+        }
+    }
+
+    /// Another mount may have mapped the files since, and a page that waits here would undo its stores.
+    fn lose_mappings(&mut self) {
+        self.files.lose_mapping_rights();
+        if self.settings.kind == SessionKind::Mount {
+            let is_mapped = |state: &State| matches!(state, State::Writing(it) if matches!(it.at, WriteAt::Mapped(_)));
+            self.abort_where(is_mapped, &Error::SessionLost);
         }
     }
 

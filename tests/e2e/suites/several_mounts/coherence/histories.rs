@@ -153,8 +153,8 @@ impl Call {
 }
 
 fn histories_of_three_mounts_are_linearizable(room: &mut Room) {
-    let (one, two, second) = room.directory_twice();
-    let third = room.cluster().mount_again("demo");
+    let (one, two, second) = room.directory_twice_with(&["-o", "sharedmaps"]);
+    let third = room.cluster().mount_with("demo", &["-o", "sharedmaps"]);
     let three = third.point().join(two.strip_prefix(second.point()).unwrap());
     let (mut random, mut judged_count) = (random::fresh("histories"), 0);
     for round in 0..rounds() {

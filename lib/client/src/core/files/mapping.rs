@@ -1,0 +1,82 @@
+//! The right to map a file for writing, which at most one mount has (decision 24). Pure.
+//!
+//! It follows from the leases. A mount takes it when a grant shows that no other session has the right WRITE. It keeps WRITE for as
+//! long as it has a writable handle, also in later terms, so no grant shows that to another mount until then.
+
+use super::Files;
+use crate::FileHandle;
+use crate::core::Core;
+use holdfast_common::InodeId;
+
+impl Files {
+    /// Follows the close of a handle.
+    pub(super) fn release_mapping_right(&mut self, inode: InodeId) {
+        if self.mappable.contains(&inode) && !self.has_writer(inode) {
+            self.mappable.remove(&inode);
+        }
+    }
+
+    /// The session has ended, and other mounts may have taken the rights.
+    pub(crate) fn lose_mapping_rights(&mut self) {
+        self.mappable.clear();
+    }
+}
+
+impl Core {
+    /// Whether this mount has the right for the file of a writable handle. It takes the right if the last grant allows that.
+    pub(crate) fn take_mapping_right(&mut self, handle: FileHandle) -> bool {
+        let Some(inode) = self.files.handles.get(&handle.0).filter(|it| it.mode.write).map(|it| it.inode) else {
+            return false;
+        };
+        if !self.recalls.has_leases() || self.cache.has_no_other_writer(inode) {
+            self.files.mappable.insert(inode);
+        }
+        self.files.mappable.contains(&inode)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::core::handover::tests::{recovered, upgraded};
+    use crate::core::recalls::tests::{FILE, attached};
+    use crate::core::tests::bench::{BOTH, Bench};
+    use crate::core::{Call, Sabotage};
+    use holdfast_common::Rights;
+    use holdfast_proto::meta::Grant;
+
+    fn grant(bench: &mut Bench, stamp: u64, has_other_writer: bool) {
+        let (rights, is_only_writer) = (Rights::of_open(true).bits(), !has_other_writer);
+        let grant = Grant { inode: FILE.0, rights, is_shared: true, is_only_writer, ..Grant::default() };
+        bench.core.cache.take(&grant, stamp, false);
+    }
+
+    #[test]
+    fn the_first_writer_keeps_the_right_until_its_last_writable_handle_is_closed() {
+        let (mut bench, first) = attached(Sabotage::None);
+        assert!(!bench.core.take_mapping_right(first), "an attach says nothing about other writers");
+        grant(&mut bench, 1, true);
+        assert!(!bench.core.take_mapping_right(first));
+        grant(&mut bench, 2, false);
+        assert!(bench.core.take_mapping_right(first));
+        grant(&mut bench, 3, true);
+        let second = bench.open(FILE.0, BOTH);
+        bench.begin(Call::Release { handle: first });
+        assert!(bench.core.take_mapping_right(second));
+        bench.begin(Call::Release { handle: second });
+        assert!(bench.core.files.mappable.is_empty());
+    }
+
+    #[test]
+    fn the_right_outlasts_a_term_and_an_upgrade_but_not_the_session() {
+        let (mut bench, handle) = attached(Sabotage::None);
+        grant(&mut bench, 1, false);
+        assert!(bench.core.take_mapping_right(handle));
+        grant(&mut bench, 2, true);
+        assert!(recovered(&bench.ledger).core.files.mappable.is_empty());
+        let mut bench = upgraded(&mut bench);
+        bench.core.enter_term(9);
+        assert!(bench.core.take_mapping_right(handle));
+        bench.core.session_lost(bench.core.session_id());
+        assert!(!bench.core.take_mapping_right(handle));
+    }
+}

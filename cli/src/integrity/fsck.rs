@@ -1,5 +1,6 @@
 //! `holdfast fsck`: the result of a volume check as text and as JSON.
 
+mod files;
 mod histories;
 
 use std::process::ExitCode;
@@ -8,7 +9,8 @@ use anyhow::Result;
 use clap::Args;
 use holdfast_admin::fsck::{self, Fault, Finding, Reason, ReplicaState, Report};
 use holdfast_admin::health::Grade;
-use holdfast_proto::meta::ChunkFile;
+use holdfast_admin::text::counted;
+use holdfast_proto::meta::{ChunkFile, Readability};
 use serde_json::{Value, json};
 
 use self::histories::Histories;
@@ -20,8 +22,10 @@ use crate::monitoring::status::exit_code;
 const FSCK_HELP: &str = "\
 Checks that each online replica of the metadata table is consistent and that every shard is on its
 disk. The volume stays online and is not modified; the cluster rebuilds missing and damaged shards
-automatically. At most 16 files are listed per chunk. Inline writes have no shards yet; they are
-verified with the metadata.
+automatically. Inline writes have no shards yet; they are verified with the metadata.
+
+Every file that cannot be read is listed, with all its names in the tree, in snapshots and in the
+trash. A lost file will not return; an offline file is readable again once its disks are.
 
 In a versioned bucket, it also checks that no two versions of a key have the same ID. Only --repair
 modifies the volume: it gives the newer one another ID.
@@ -34,7 +38,7 @@ Exit status:
 
 Examples:
   holdfast fsck photos
-  holdfast fsck photos --verify-data --json | jq '.findings[].files'";
+  holdfast fsck photos --verify-data --json | jq -r '.lost_files[].path // empty'";
 
 #[derive(Args, Debug)]
 #[command(after_help = FSCK_HELP)]
@@ -51,7 +55,7 @@ pub(crate) struct FsckArgs {
     pub(crate) admin: AdminArgs,
 }
 
-/// Findings listed as text.
+/// Chunks listed as text.
 const ROWS_MAX: usize = 50;
 
 /// Files named in each row.
@@ -91,7 +95,7 @@ fn text_of(report: &Report, volume: &str, verified: bool) -> String {
         );
     }
     let row = |finding: &Finding| {
-        let mut files: Vec<String> = paths_of(report, finding).take(FILES_SHOWN_MAX + 1).collect();
+        let mut files: Vec<String> = paths_of(report, finding, files::escaped).take(FILES_SHOWN_MAX + 1).collect();
         files.iter_mut().skip(FILES_SHOWN_MAX).for_each(|more| "...".clone_into(more));
         let fault = |fault: &Fault| match report.objects.get(&finding.chunk.chunk) {
             Some(url) => format!("{}: {url}", names_of(fault.reason).0),
@@ -101,12 +105,15 @@ fn text_of(report: &Report, volume: &str, verified: bool) -> String {
         let intact = format!("{} of {}", finding.shards_left(), finding.chunk.slots.len());
         vec![files.join(", "), finding.chunk.chunk.to_string(), intact, finding.chunk.data_shards.to_string(), faults]
     };
-    let rows =
-        listing(["FILE", "CHUNK", "INTACT SHARDS", "REQUIRED", "FAULTS"], findings.iter().take(ROWS_MAX).map(row));
+    let (readable, unreadable): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.is_readable());
+    let shown = unreadable.into_iter().chain(readable).take(ROWS_MAX);
+    let rows = listing(["FILE", "CHUNK", "INTACT SHARDS", "REQUIRED", "FAULTS"], shown.map(row));
     let more =
         if found > ROWS_MAX { format!("and {} more; --json lists all\n", found - ROWS_MAX) } else { String::new() };
-    let advice = advice_of(report);
-    format!("{head}volume '{volume}': {found} of {chunks_count} chunks are degraded; {advice}\n{inline}\n{rows}{more}")
+    let (advice, files) = (advice_of(report), files::text_of(report));
+    format!(
+        "{head}volume '{volume}': {found} of {chunks_count} chunks are degraded; {advice}\n{inline}\n{rows}{more}{files}"
+    )
 }
 
 fn inline_of(report: &Report) -> String {
@@ -130,12 +137,17 @@ fn advice_of(report: &Report) -> String {
         lost if is_in_stores => {
             format!("{lost} cannot be read: restore their objects in the bucket, or else the files from a backup")
         }
-        lost if has(Reason::Unreachable) => format!("{lost} cannot be read until more of their disks are online"),
-        // The intact pages of a damaged shard are still served.
-        lost if has(Reason::Damaged) => format!(
-            "{lost} cannot be rebuilt and may be partly unreadable: copy what is readable from these files, then rewrite them"
-        ),
-        lost => format!("{lost} cannot be read although all their disks are online: delete or rewrite these files"),
+        lost if report.lacks_verdicts => {
+            format!(
+                "{lost} cannot be read in full; to learn which files are affected, upgrade the metanodes and check again"
+            )
+        }
+        lost if report.has_unreadable_files() => {
+            let count =
+                report.affected_files(Readability::Lost).len() + report.affected_files(Readability::Offline).len();
+            format!("{lost} cannot be read in full, which makes {} unreadable", counted(count as u64, "file"))
+        }
+        lost => format!("all files are readable, but {lost} have too few intact shards to be rebuilt"),
     }
 }
 
@@ -148,12 +160,11 @@ fn names_of(reason: Reason) -> (&'static str, &'static str) {
     }
 }
 
-fn paths_of(report: &Report, finding: &Finding) -> impl Iterator<Item = String> {
-    let path = |file: &ChunkFile| match file.path.is_empty() {
-        true => format!("inode {} (unlinked)", file.inode),
-        false => String::from_utf8_lossy(&file.path).into_owned(),
-    };
-    report.files.get(&finding.chunk.chunk).into_iter().flatten().map(path)
+/// Of a chunk that cannot be decoded, only the files that cannot be read.
+fn paths_of(report: &Report, finding: &Finding, show: fn(&[u8]) -> String) -> impl Iterator<Item = String> {
+    let is_meant = |file: &&ChunkFile| file.readability() != Readability::Readable;
+    let files = report.files.get(&finding.chunk.chunk).into_iter().flatten();
+    files.filter(is_meant).map(move |file| files::name_of(file, show))
 }
 
 fn json_of(report: &Report, volume: &str, verified: bool) -> Value {
@@ -162,7 +173,7 @@ fn json_of(report: &Report, volume: &str, verified: bool) -> Value {
         json!({
             "chunk": finding.chunk.chunk,
             "block_group": finding.chunk.group,
-            "files": Some(paths_of(report, finding).collect::<Vec<_>>()).filter(|paths| !paths.is_empty()),
+            "files": Some(paths_of(report, finding, files::lossy).collect::<Vec<_>>()).filter(|paths| !paths.is_empty()),
             "data_shards": finding.chunk.data_shards,
             "parity_shards": finding.chunk.parity_shards,
             "object": report.objects.get(&finding.chunk.chunk),
@@ -178,7 +189,7 @@ fn json_of(report: &Report, volume: &str, verified: bool) -> Value {
         };
         json!({ "node": node, "state": state, "detail": detail })
     };
-    json!({
+    let mut value = json!({
         "volume": volume,
         "verified": verified,
         "table": report.inconsistency,
@@ -190,7 +201,9 @@ fn json_of(report: &Report, volume: &str, verified: bool) -> Value {
         "unreadable_chunks": report.unreadable_count(),
         "rebuild": report.outlook,
         "findings": report.findings.iter().map(finding).collect::<Value>(),
-    })
+    });
+    files::add_json(report, &mut value);
+    value
 }
 
 #[cfg(test)]
@@ -205,9 +218,21 @@ mod tests {
         Finding { chunk, faults: faults.collect() }
     }
 
+    fn name(chunk: u64, path: &str, verdict: Readability) -> ChunkFile {
+        ChunkFile { chunk, inode: 5, path: path.to_owned().into(), readability: verdict.into(), ..ChunkFile::default() }
+    }
+
+    fn lost(chunk: u64) -> Finding {
+        finding(chunk, &[0, 4, 5].map(|shard| (shard, Reason::Missing)))
+    }
+
     fn report(findings: Vec<Finding>) -> Report {
-        let file = |chunk| (chunk, vec![ChunkFile { chunk, inode: 5, path: format!("/f{chunk}").into() }]);
-        let files = findings.iter().map(|finding| file(finding.chunk.chunk)).collect();
+        let file = |it: &Finding| {
+            let (chunk, verdict) =
+                (it.chunk.chunk, if it.is_readable() { Readability::Unknown } else { Readability::Lost });
+            (chunk, vec![name(chunk, &format!("/f{chunk}"), verdict)])
+        };
+        let files = findings.iter().map(file).collect();
         Report { chunks_count: 9, shards_count: 54, findings, files, ..Report::default() }
     }
 
@@ -246,6 +271,45 @@ mod tests {
         assert!(text.starts_with("volume 'demo': 2 of 9 chunks are degraded; 1 cannot be read"), "{text}");
         assert_eq!(json["findings"][0]["lacks"][1]["state"], "out_of_reach");
         assert_eq!(json["findings"][1]["lacks"][0], json!({ "shard": 0, "disk": 10, "state": "damaged" }));
+    }
+
+    #[test]
+    fn every_unreadable_file_is_listed_however_many_chunks_are_degraded() {
+        let degraded = (1..100).map(|chunk| finding(chunk, &[(1, Reason::Missing)]));
+        let (text, _) = shown(&report(degraded.chain((100..200).map(lost)).collect()));
+        assert!(text.contains("\n100 lost files: ") && (100..200).all(|it| text.contains(&format!("\n  /f{it}\n"))));
+        assert!(!text.contains("/f1 "), "{text}");
+    }
+
+    #[test]
+    fn only_lost_files_are_to_be_deleted() {
+        use holdfast_proto::meta::chunk_file::Place;
+        let mut report = Report { beyond_repair: [1].into(), ..report(vec![lost(1), lost(2)]) };
+        let gone = |path| name(1, path, Readability::Lost);
+        let in_snapshot =
+            ChunkFile { place: Place::Snapshot.into(), snapshot: "/.snapshots/s".into(), ..gone("/.snapshots/s/a") };
+        let in_trash = ChunkFile { place: Place::Trash.into(), trash_id: 9, ..gone("/c") };
+        report.files.insert(1, vec![gone("/a"), name(1, "/b", Readability::Readable), in_snapshot, in_trash]);
+        let others = [("/a", Readability::Offline), ("/d", Readability::Offline), ("/e", Readability::Readable)];
+        report.files.insert(2, others.map(|(path, verdict)| name(2, path, verdict)).into());
+        let ((text, code), json) = (shown(&report), json_of(&report, "demo", false));
+        let paths = |list: &str| Value::from_iter(json[list].as_array().unwrap().iter().map(|it| it["path"].clone()));
+        assert_eq!(paths("lost_files"), json!(["/a", "/.snapshots/s/a", null]));
+        assert_eq!([paths("offline_files"), paths("files_to_rewrite")], [json!(["/d"]), json!(["/b"])]);
+        assert_eq!(json["findings"][0]["files"], json!(["/a", "/.snapshots/s/a", "trash entry 9 (was /c)"]));
+        assert_eq!(
+            (&json["unreadable_files_count"], &json["unreadable_snapshots"]),
+            (&json!(4), &json!(["/.snapshots/s"]))
+        );
+        assert!(
+            code == 4 && text.contains("makes 4 files unreadable") && text.contains("snapshot /.snapshots/s has 1"),
+            "{text}"
+        );
+
+        report.files = [(1, vec![name(1, "/b", Readability::Readable)])].into();
+        assert_eq!(shown(&report).1, 3);
+        report.lacks_verdicts = true;
+        assert_eq!((shown(&report).1, &json_of(&report, "demo", false)["lost_files"]), (4, &Value::Null));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! The volume stays in use, so a shard is reported as missing only after a second look, in the order table, disk, table.
 
 mod outlook;
+mod parts;
 mod report;
 mod shards;
 
@@ -31,9 +32,11 @@ const SECOND_LOOK_PAUSE: Duration = Duration::from_secs(2);
 const SECOND_LOOK_SHARDS: u32 = 256;
 /// Chunks whose files one request looks up. An earlier release scans the whole table for each.
 const FILES_PAGE_CHUNKS: usize = 32 << 10;
+/// Parts of chunks in one such request: they fit into a frame's header.
+const FILES_PAGE_PARTS: usize = 16 << 10;
 
 /// Checks a volume. With `verify_data`, the datanodes also read every shard and verify its checksums.
-/// Findings beyond `findings_max` are only counted.
+/// Readable chunks beyond `findings_max` findings are only counted.
 pub async fn check(
     admin: &Admin,
     name: &str,
@@ -70,7 +73,8 @@ pub async fn check(
     }
     drop(first_look);
     // The findings are useful even without file names.
-    if let Err(error) = name_files(&mut table, &mut report).await {
+    if let Err(error) = Box::pin(name_files(&mut table, disks(SECOND_LOOK_SHARDS), &mut report)).await {
+        report.lacks_verdicts = report.unreadable_count() > 0;
         observer(Event::Warning(format!("cannot list all affected files: {error}")));
     }
     if !report.findings.is_empty() {
@@ -124,9 +128,29 @@ async fn look_again(table: &mut Table, mut disks: Disks<'_>, first: &[Finding]) 
     Ok(confirmed(first, live, &second))
 }
 
-async fn name_files(table: &mut Table, report: &mut Report) -> Result<()> {
-    for findings in report.findings.chunks(FILES_PAGE_CHUNKS) {
-        for file in table.files(findings.iter().map(|finding| finding.chunk.chunk).collect()).await? {
+async fn name_files(table: &mut Table, disks: Disks<'_>, report: &mut Report) -> Result<()> {
+    let mut parts = Vec::new();
+    for finding in report.findings.iter().filter(|finding| !finding.is_readable()) {
+        let (bad_pages, id) = (disks.bad_pages(table, finding).await, finding.chunk.chunk);
+        let may_return = |disk| parts::may_return(disks.cluster, disk);
+        let returning_count =
+            finding.faults.iter().filter(|it| it.reason == Reason::Unreachable && may_return(it.disk)).count();
+        if finding.shards_left() + returning_count < finding.chunk.data_shards as usize {
+            report.beyond_repair.insert(id);
+        }
+        parts.extend(parts::of(finding, &bad_pages, may_return));
+    }
+    // A chunk whose parts are in two requests has each of its names twice. The worse verdict counts.
+    for page in parts.chunks(FILES_PAGE_PARTS) {
+        let Some(names) = table.names_in(page).await? else {
+            (report.lacks_verdicts, report.files) = (true, BTreeMap::new());
+            break;
+        };
+        names.into_iter().for_each(|name| report.files.entry(name.chunk).or_default().push(name));
+    }
+    let unjudged = report.findings.iter().filter(|finding| finding.is_readable());
+    for chunks in Vec::from_iter(unjudged.map(|finding| finding.chunk.chunk)).chunks(FILES_PAGE_CHUNKS) {
+        for file in table.files(chunks.to_vec()).await? {
             report.files.entry(file.chunk).or_default().push(file);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_proto::meta::{ChunkFile, ChunkRecord};
+use holdfast_proto::meta::{ChunkFile, ChunkRecord, Readability};
 
 use crate::health::Grade;
 use crate::table::ReplicaState;
@@ -68,11 +68,10 @@ pub(super) fn confirmed(first: &[Finding], live: Vec<ChunkRecord>, second: &[Fin
     live.into_iter().filter_map(finding).collect()
 }
 
-/// Totals of the findings that a report does not list.
+/// Totals of the findings that a report does not list. All of them are readable.
 #[derive(Debug, Default)]
 pub struct Omitted {
     count: usize,
-    unreadable_count: usize,
     /// An example for each disk and reason.
     faults: BTreeMap<(u64, Reason), Fault>,
 }
@@ -94,8 +93,12 @@ pub struct Report {
     pub stored_bytes: u64,
     /// Degraded chunks, ascending.
     pub findings: Vec<Finding>,
-    /// The files that use them, by chunk.
+    /// The files that use them, by chunk. Of a chunk that cannot be decoded: all their names, each with a verdict.
     pub files: BTreeMap<u64, Vec<ChunkFile>>,
+    /// The chunks that could not be decoded even if all offline disks returned.
+    pub beyond_repair: BTreeSet<u64>,
+    /// The leader has not told which files cannot be read.
+    pub lacks_verdicts: bool,
     /// The URLs of those that are objects in a store.
     pub objects: BTreeMap<u64, String>,
     /// Further degraded chunks.
@@ -123,11 +126,12 @@ impl Report {
     }
 
     pub(super) fn add(&mut self, findings: Vec<Finding>, findings_max: usize) {
-        let (room, mut findings) = (findings_max.saturating_sub(self.findings.len()), findings.into_iter());
-        self.findings.extend(findings.by_ref().take(room));
         for finding in findings {
+            if self.findings.len() < findings_max || !finding.is_readable() {
+                self.findings.push(finding);
+                continue;
+            }
             self.omitted.count += 1;
-            self.omitted.unreadable_count += usize::from(!finding.is_readable());
             self.omitted.faults.extend(finding.faults.into_iter().map(|it| ((it.disk, it.reason), it)));
         }
     }
@@ -148,13 +152,30 @@ impl Report {
 
     /// Number of chunks that cannot be decoded.
     pub fn unreadable_count(&self) -> usize {
-        self.findings.iter().filter(|finding| !finding.is_readable()).count() + self.omitted.unreadable_count
+        self.findings.iter().filter(|finding| !finding.is_readable()).count()
+    }
+
+    /// Whether a read of some file fails, or that is not known.
+    pub fn has_unreadable_files(&self) -> bool {
+        self.lacks_verdicts || self.files.values().flatten().any(|file| file.readability() > Readability::Readable)
+    }
+
+    /// The names whose worst verdict is this one, in the order of their paths. Readable ones count only in a chunk that is beyond repair.
+    pub fn affected_files(&self, wanted: Readability) -> Vec<&ChunkFile> {
+        let counts =
+            |file: &&ChunkFile| file.readability() > Readability::Readable || self.beyond_repair.contains(&file.chunk);
+        let mut worst = BTreeMap::new();
+        for file in self.files.values().flatten().filter(counts) {
+            let known = worst.entry((file.place, &file.path, file.inode, file.trash_id)).or_insert(file);
+            *known = if file.readability > known.readability { file } else { *known };
+        }
+        worst.into_values().filter(|file| file.readability() == wanted).collect()
     }
 
     /// The overall severity. Inconsistent metadata counts as unavailable data.
     pub fn grade(&self) -> Grade {
         match self.degraded_count() {
-            _ if self.unreadable_count() > 0 || self.inconsistency.is_some() => Grade::Unavailable,
+            _ if self.has_unreadable_files() || self.inconsistency.is_some() => Grade::Unavailable,
             0 => Grade::Note,
             _ => Grade::Degraded,
         }
@@ -171,11 +192,11 @@ mod tests {
     }
 
     #[test]
-    fn findings_that_are_not_listed_still_count() {
-        let (mut report, mut lost) = (Report::default(), finding(4, &[(0, Reason::Unreachable)]));
+    fn readable_findings_that_are_not_listed_still_count_and_unreadable_ones_are_always_listed() {
+        let (mut report, mut lost) = (Report::default(), finding(5, &[(2, Reason::Missing)]));
         lost.chunk.data_shards = 1;
-        report.add(vec![finding(3, &[(1, Reason::Missing)]), lost], 1);
-        assert_eq!((report.findings.len(), report.degraded_count(), report.unreadable_count()), (1, 2, 1));
+        report.add(vec![finding(3, &[(1, Reason::Missing)]), finding(4, &[(0, Reason::Unreachable)]), lost], 1);
+        assert_eq!((report.findings.len(), report.degraded_count(), report.unreadable_count()), (2, 3, 1));
         assert_eq!(report.unreachable_disks(), BTreeSet::from([10]));
     }
 

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use holdfast_common::Incarnation;
+use holdfast_common::limits::PAGE_BYTES;
 use holdfast_proto::control::Cluster;
 use holdfast_proto::data::{ShardRange, Status};
 use holdfast_proto::meta::ChunkRecord;
 use holdfast_proto::stores::is_store;
 use tokio::task::JoinSet;
 
+use super::parts::BadPages;
 use super::report::{Fault, Finding, Reason};
 use crate::disk::{Listing, RemoteDisk};
 use crate::error::Result;
@@ -65,6 +67,35 @@ impl Disks<'_> {
         }
         let found = |chunk: &ChunkRecord| Some(Finding { faults: faults.remove(&chunk.chunk)?, chunk: chunk.clone() });
         Ok(chunks.iter().filter_map(found).collect())
+    }
+
+    /// Has each page of a chunk's damaged shards verified by itself.
+    pub(super) async fn bad_pages(&self, table: &Table, finding: &Finding) -> BadPages {
+        let (ChunkRecord { chunk, nonce, shard_length_bytes, .. }, mut found) = (&finding.chunk, BadPages::new());
+        let (volume, incarnation, chunk, nonce) = (self.volume, Incarnation::FIRST.0, *chunk, *nonce);
+        for &Fault { shard, disk, .. } in finding.faults.iter().filter(|fault| fault.reason == Reason::Damaged) {
+            let owner = self.cluster.nodes.iter().find(|node| node.disks.iter().any(|it| it.disk == disk));
+            let address = address_of(self.cluster, owner.map_or(disk, |node| node.node), volume);
+            let offsets = (0..*shard_length_bytes).step_by(PAGE_BYTES as usize);
+            let page = |offset| ShardRange {
+                disk,
+                volume,
+                incarnation,
+                chunk,
+                nonce,
+                shard,
+                offset,
+                length_bytes: PAGE_BYTES,
+            };
+            let remote = RemoteDisk { client: table.client.clone(), address, volume, disk };
+            let Some(verified) = remote.verify(offsets.clone().map(page).collect()).await else { continue };
+            let statuses = Vec::from_iter(verified.results.iter().map(|it| Status::try_from(it.status)));
+            if statuses.iter().all(|it| matches!(it, Ok(Status::Ok | Status::Corrupt | Status::NotFound))) {
+                let bad = offsets.zip(statuses).filter(|(_, status)| *status != Ok(Status::Ok));
+                found.insert(shard, bad.map(|(offset, _)| offset).collect());
+            }
+        }
+        found
     }
 }
 

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    CheckTable, ChunkFile, ExportRequest, ExportResponse, FindFiles, HoldList, ListHolds, ReadResponse,
+    CheckTable, ChunkFile, ChunkPart, ExportRequest, ExportResponse, FindFiles, HoldList, ListHolds, ReadResponse,
+    Readability,
 };
 use holdfast_proto::method::META_EXPORT;
 
@@ -67,7 +68,8 @@ impl Table {
         let mut files: Vec<ChunkFile> = Vec::new();
         loop {
             let (after_chunk, after_inode) = files.last().map_or((0, 0), |last| (last.chunk, last.inode));
-            let op = Op::FindFiles(FindFiles { chunks: chunks.clone(), after_chunk, after_inode, job: new_job() });
+            let (chunks, job) = (chunks.clone(), new_job());
+            let op = Op::FindFiles(FindFiles { chunks, after_chunk, after_inode, job, ..FindFiles::default() });
             let mut page = self.result_of(op).await?.files;
             // Former builds know no pages, and say the same again.
             page.retain(|file| (file.chunk, file.inode) > (after_chunk, after_inode));
@@ -75,6 +77,29 @@ impl Table {
                 return Ok(files);
             }
             files.append(&mut page);
+        }
+    }
+
+    /// All names of the files in these parts of chunks. `None` if the leader runs a release that cannot tell.
+    pub(crate) async fn names_in(&mut self, parts: &[ChunkPart]) -> Result<Option<Vec<ChunkFile>>> {
+        // Such a leader answers for `chunks`, without a verdict.
+        let chunks = Vec::from_iter(BTreeSet::from_iter(parts.iter().map(|part| part.chunk)));
+        let mut op = FindFiles { chunks, parts: parts.to_vec(), ..FindFiles::default() };
+        let mut names: Vec<ChunkFile> = Vec::new();
+        loop {
+            let page = self.result_of(Op::FindFiles(FindFiles { job: new_job(), ..op.clone() })).await?.files;
+            if page.is_empty() {
+                return Ok(Some(names));
+            }
+            for name in page {
+                if name.readability() == Readability::Unknown {
+                    return Ok(None);
+                }
+                let is_same = (name.chunk, name.inode) == (op.after_chunk, op.after_inode);
+                op.after_names_count = if is_same { op.after_names_count.saturating_add(1) } else { 1 };
+                (op.after_chunk, op.after_inode) = (name.chunk, name.inode);
+                names.push(name);
+            }
         }
     }
 

@@ -18,6 +18,7 @@ pub(crate) fn scan(table: &Table, op: &Op, progress: &holdfast_table::CheckProgr
             response.detail = table.check_with(progress).err().map_or_else(String::new, |it| it.to_string());
             response.inline_files_count = u32::try_from(table.chunks().inline_files_count()).ok();
         }
+        Op::FindFiles(op) if !op.parts.is_empty() => response.files = table.names_in(op),
         Op::FindFiles(op) => {
             let chunks = op.chunks.iter().copied().map(ChunkId).collect();
             response.files = table.files_of(&chunks, (ChunkId(op.after_chunk), InodeId(op.after_inode)));

@@ -1,5 +1,7 @@
 //! Finds the files that lost chunks affect, for `holdfast fsck` and for imports.
 
+mod names;
+
 use crate::Table;
 use crate::records::Inode;
 use crate::state::{Inventory, Layer, absolute};
@@ -45,6 +47,7 @@ impl Table {
                 .or_else(|| self.view().path_of_past(inode))
                 .map(absolute)
                 .unwrap_or_default(),
+            ..ChunkFile::default()
         };
         found.into_iter().map(file).take_while(fits).collect()
     }

@@ -72,7 +72,7 @@ impl Trash {
         self.by_inode.at_or_before(&(inode, u64::MAX)).and_then(|((found, id), ())| (found == inode).then_some(id))
     }
 
-    pub(super) fn ids_of(&self, inode: InodeId) -> impl Iterator<Item = u64> {
+    pub(crate) fn ids_of(&self, inode: InodeId) -> impl Iterator<Item = u64> {
         self.by_inode.range(Included(&(inode, 0_u64)), Included(&(inode, u64::MAX))).map(|((_, id), ())| id)
     }
 

@@ -6,6 +6,7 @@ use crate::records::{Item, Link, Part};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
+use holdfast_proto::volume::Snapshot;
 
 /// The trash and the feed store no longer path.
 pub(crate) const PATH_BYTES_MAX: usize = holdfast_proto::volume::Trashed::PATH_BYTES_MAX;
@@ -81,15 +82,17 @@ impl<'a> View<'a> {
         let keeper = self.snapshots.id_of(layer)?;
         let until = |id: u64| self.snapshots.latest_with(live(layer), id);
         let older = std::iter::successors(until(keeper), |id| until(id - 1));
-        older.filter_map(|id| self.snapshots.get(id)).find_map(|it| {
-            let names =
-                [holdfast_proto::snapshots::DIRECTORY_NAME, it.name.as_bytes(), &self.path_of(tagged(it.id, layer))?]
-                    .join(&b'/');
-            match it.is_detached() {
-                true => Some([&it.former_path[..], &names[..]].join(&b'/').into()),
-                false => self.path_in(it.directory, &names),
-            }
-        })
+        let mut snapshots = older.filter_map(|id| self.snapshots.get(id));
+        snapshots.find_map(|it| Some(joined(&self.path_of_snapshot(it)?, &self.path_of(tagged(it.id, layer))?)))
+    }
+
+    /// The path from the volume's root to a snapshot's top directory.
+    pub(crate) fn path_of_snapshot(self, snapshot: &Snapshot) -> Option<Bytes> {
+        let names = [holdfast_proto::snapshots::DIRECTORY_NAME, snapshot.name.as_bytes()].join(&b'/');
+        match snapshot.is_detached() {
+            true => Some(joined(&snapshot.former_path, &names)),
+            false => self.path_in(snapshot.directory, &names),
+        }
     }
 
     /// The live directory through whose `.snapshots` a tagged inode can be reached.

@@ -152,6 +152,7 @@ impl Attendance {
 
     /// Precedes a keep-alive. A suspended session resumes if its client can, and otherwise ends. Returns whether it has resumed.
     pub(crate) fn resume(&mut self, session: SessionId, can_resume: bool, now_ms: u64) -> bool {
+        self.meet(session, now_ms);
         let Some(attendee) = self.sessions.get_mut(&session) else { return false };
         attendee.ending |= !can_resume && self.leases.is_suspended(session);
         let may_resume = !attendee.ending || self.sabotage == Sabotage::EndingSessionsRenewed;
@@ -170,7 +171,8 @@ impl Attendance {
         self.meet(session, now_ms);
         let kept = self.sabotage == Sabotage::EndingSessionsRenewed;
         let is_ending = self.sessions.get(&session).is_some_and(|attendee| attendee.ending) && !kept;
-        if is_ending || self.shunned.contains(&session) || self.leases.has_revoked_right(session) {
+        let must_wait = self.leases.has_revoked_right(session) || self.leases.is_recorded(session);
+        if is_ending || self.shunned.contains(&session) || must_wait {
             self.sessions.get_mut(&session)?.is_refused = true;
             return None;
         }
@@ -260,7 +262,11 @@ impl Attendance {
         }
         self.sessions.iter_mut().for_each(|(session, it)| it.ending |= self.leases.is_refuted(*session));
         let is_silent = |it: &Attendee| it.ending || self.silence_ms(it, now_ms) > SILENCE_MS_MAX;
-        self.sessions.iter().filter(|(_, it)| is_silent(it)).map(|(session, _)| *session).collect()
+        self.sessions
+            .iter()
+            .filter(|(id, it)| is_silent(it) || self.leases.is_suspended(**id))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     fn silence_ms(&self, attendee: &Attendee, now_ms: u64) -> u64 {
@@ -273,7 +279,9 @@ impl Attendance {
     pub(crate) fn judge(&mut self, session: SessionId, tolerance: Tolerance, now_ms: u64) -> Option<Fate> {
         let attendee = self.sessions.get(&session)?;
         let silence_ms = self.silence_ms(attendee, now_ms);
-        if !attendee.ending && silence_ms <= tolerance.timeout_ms.max(SILENCE_MS_MAX) {
+        // A former leader may have suspended it.
+        let has_lapsed = silence_ms > tolerance.timeout_ms.max(SILENCE_MS_MAX) || self.leases.is_suspended(session);
+        if !attendee.ending && !has_lapsed {
             return None;
         }
         // A client that runs, and ignores recalls, may still show the pages that they were for.

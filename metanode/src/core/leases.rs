@@ -21,6 +21,7 @@ mod ranges;
 mod rates;
 mod scarcity;
 mod shared;
+mod succession;
 mod suspension;
 mod switching;
 #[cfg(test)]
@@ -173,6 +174,7 @@ pub(crate) struct Leases {
     outage: barrier::Outage,
     scarcity: scarcity::Scarcity,
     suspensions: suspension::Suspensions,
+    recorded: succession::Recorded,
     bypass: bypass::Bypass,
     census: census::Census,
     /// A bit for each lane.
@@ -308,6 +310,7 @@ impl Lessor<'_> {
                 bypass: bypass::Bypass::of_new_term(self.table),
                 ..Leases::sabotaged(self.all.sabotage)
             };
+            self.inherit_suspensions();
         }
         term == self.all.term
     }

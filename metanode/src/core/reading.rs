@@ -304,6 +304,7 @@ impl<V: View> Reader<'_, V> {
         let (session, now_ms) = (self.session, self.view.now_ms());
         let term = self.view.term().0;
         let list = op.attach.then_some(OpenList { of_term: op.attach_term.map(Term), open: &op.open });
+        self.view.leases(|leases| leases.lead(Term(term)).then(|| leases.follow_record(session)));
         let (has_resumed, attach_needed) = self.view.attendance(|attendance| {
             attendance.note_unreached(session, &op.unreached_disks, &op.broken_paths);
             let has_resumed = attendance.resume(session, op.can_resume, now_ms);

@@ -87,6 +87,8 @@ pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
 /// Inline commits have several extents. A batch may have links, truncations, copies and extended attributes, and end with a rename.
 /// A quota's first limit on inodes raises a barrier.
 pub(crate) const ORDERED_LEVEL: u32 = 22;
+/// Suspensions of sessions outlast their leader.
+pub(crate) const SUSPENSIONS_LEVEL: u32 = 25;
 /// The right to lock a file locally. A metanode that relays a watch must know the field that returns it.
 const LOCAL_LOCKS_LEVEL: u32 = 22;
 /// The change feed and the trash name actors, and changes of files can raise S3 events.

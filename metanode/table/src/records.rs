@@ -194,6 +194,8 @@ pub(crate) struct Session {
     pub(crate) owner: Option<Arc<SessionOwner>>,
     /// See [`crate::Table::marked_term`].
     pub(crate) marked_term: u64,
+    /// See [`crate::Table::suspension_number`].
+    pub(crate) suspension_number: u64,
 }
 
 /// Debt of a disk: shards of chunks that were forgotten before it confirmed their deletion.

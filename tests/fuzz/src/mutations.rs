@@ -334,6 +334,7 @@ pub(crate) fn of_leader(input: &mut Input<'_>) -> Op {
             term: input.id(),
             marked: input.list(3, Input::id),
             unmarked: input.list(3, Input::id),
+            suspensions: input.list(3, |it| holdfast_proto::meta::Suspension { session: it.id(), number: it.id() }),
         }),
         0 => Op::ExpireSessions(ExpireSessions { sessions: input.list(3, Input::id) }),
         1 => Op::ReapOrphans(ReapOrphans { inodes: input.list(5, Input::id), max_extents: input.id32() }),

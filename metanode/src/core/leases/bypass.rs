@@ -74,7 +74,7 @@ impl Lessor<'_> {
         !self.all.is_refuted(session)
     }
 
-    /// The entry that marks the sessions for which requests wait, and unmarks those that have attached and resumed.
+    /// The entry that marks the sessions for which requests wait, unmarks those that have attached and resumed, and records suspensions.
     pub(crate) fn due_marks(&mut self) -> Option<MarkSessions> {
         let (term, table) = (self.all.term.0, self.table);
         self.all.bypass.refuted.retain(|session| table.has_session(*session));
@@ -88,6 +88,8 @@ impl Lessor<'_> {
         let marked = Vec::from_iter(wanted.filter(is_due).map(|session| session.0));
         let attached = self.all.holders.keys().filter(|it| table.marked_term(**it) != 0 && self.is_attached(**it));
         let unmarked = Vec::from_iter(attached.filter(|it| !lockers.contains(it)).map(|session| session.0));
-        (!marked.is_empty() || !unmarked.is_empty()).then_some(MarkSessions { term, marked, unmarked })
+        let suspensions = self.due_records();
+        let is_empty = marked.is_empty() && unmarked.is_empty() && suspensions.is_empty();
+        (!is_empty).then_some(MarkSessions { term, marked, unmarked, suspensions })
     }
 }

@@ -5,6 +5,7 @@
 
 use super::{Lease, Leases, Lessor};
 use crate::lease_records::READING;
+use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_common::{InodeId, OrderedMap, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::{SessionInfo, SessionKind};
@@ -26,6 +27,7 @@ struct Need {
 pub(super) struct Suspensions {
     /// The suspended sessions, each with the start of its suspension.
     since_ms: OrderedMap<SessionId, u64>,
+    /// When each has last resumed, or asked to.
     resumed_ms: OrderedMap<SessionId, u64>,
     needs: OrderedMap<SessionId, Need>,
     /// A request has waited for the sessions that have not attached. Concurrent lookups set it.
@@ -48,13 +50,27 @@ impl Leases {
 
     /// Returns whether a suspension has ended.
     pub(crate) fn resume(&mut self, session: SessionId, now_ms: u64) -> bool {
-        let resumes = !self.has_revoked_right(session) && self.suspensions.since_ms.remove(&session).is_some();
-        if resumes {
-            self.local_locks.needed.remove(&session);
-            self.suspensions.resumed_ms.insert(session, now_ms);
-            self.stirred = u128::MAX;
+        if !self.is_suspended(session) || self.has_revoked_right(session) {
+            return false;
         }
-        resumes
+        self.suspensions.resumed_ms.insert(session, now_ms);
+        if self.is_recorded(session) {
+            return false;
+        }
+        self.suspensions.since_ms.remove(&session);
+        self.local_locks.needed.remove(&session);
+        self.stirred = u128::MAX;
+        true
+    }
+
+    /// Whether a later leader might take the session for suspended.
+    pub(crate) fn is_recorded(&self, session: SessionId) -> bool {
+        self.recorded.contains_key(&session)
+    }
+
+    /// Whether a session has asked to resume, too recently for another suspension.
+    pub(super) fn is_returning(&self, session: SessionId, now_ms: u64) -> bool {
+        self.suspensions.resumed_ms.get(&session).is_some_and(|at_ms| now_ms < at_ms + u64::from(SESSION_LEASE_MS))
     }
 
     /// Whether a silent session must make way. Just after another one has resumed, it gets a moment to do so too.

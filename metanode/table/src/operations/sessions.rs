@@ -1,5 +1,6 @@
 //! Opens and ends sessions, and applies their commands exactly once (R8).
 
+use crate::level::SUSPENSIONS_LEVEL;
 use crate::sabotage::Sabotage;
 use crate::state::hold_owner;
 use crate::{Answer, Broken, Outcome, Table, refusal};
@@ -104,7 +105,24 @@ impl Table {
                 self.sessions.set_marked_term(SessionId(id), term)?;
             }
         }
+        if self.records_suspensions() {
+            op.suspensions
+                .iter()
+                .for_each(|it| self.sessions.raise_suspension_number(SessionId(it.session), it.number));
+        }
         Ok(MutateResponse::default())
+    }
+
+    /// Whether every replica that may lead heeds [`Self::suspension_number`].
+    #[must_use]
+    pub fn records_suspensions(&self) -> bool {
+        self.feature_level() >= SUSPENSIONS_LEVEL
+    }
+
+    /// Odd from a session's suspension until it may resume. No keep-alive is answered meanwhile.
+    #[must_use]
+    pub fn suspension_number(&self, session: SessionId) -> u64 {
+        self.sessions.get(&session).map_or(0, |session| session.suspension_number)
     }
 
     /// The last term whose leader has stopped waiting for a session, unless that has attached since; or 0.

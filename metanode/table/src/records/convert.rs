@@ -71,6 +71,7 @@ pub(crate) fn session_record(id: SessionId, session: &Session) -> SessionRecord 
         inodes_end: session.inodes.end,
         owner: session.owner.as_deref().cloned(),
         marked_term: session.marked_term,
+        suspension_number: session.suspension_number,
     }
 }
 
@@ -92,6 +93,7 @@ pub(crate) fn session_of(record: &SessionRecord, owner: Option<Arc<SessionOwner>
         inodes: record.inodes_start..record.inodes_end,
         owner,
         marked_term: record.marked_term,
+        suspension_number: record.suspension_number,
     }
 }
 

@@ -109,6 +109,7 @@ impl Digest for Session {
             inodes,
             owner,
             marked_term,
+            suspension_number,
         } = self;
         to.bytes(client_key);
         to.bytes(description.as_bytes());
@@ -125,6 +126,9 @@ impl Digest for Session {
         }
         if *marked_term != 0 {
             to.word(*marked_term);
+        }
+        if *suspension_number != 0 {
+            to.word(*suspension_number);
         }
         if inodes.end != 0 {
             (inodes.start, inodes.end).feed(to);

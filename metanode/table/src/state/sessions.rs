@@ -106,6 +106,13 @@ impl Sessions {
         self.known_mut(id).map(|mut session| session.marked_term = term)
     }
 
+    /// Does nothing if the session has ended.
+    pub(crate) fn raise_suspension_number(&mut self, id: SessionId, number: u64) {
+        if let Some(mut session) = self.by_id.get_mut(&id) {
+            session.suspension_number = session.suspension_number.max(number);
+        }
+    }
+
     pub(crate) fn set_inodes(&mut self, id: SessionId, unused: Range<u64>) -> Result<(), Broken> {
         self.known_mut(id).map(|mut session| session.inodes = unused)
     }

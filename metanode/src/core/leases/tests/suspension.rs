@@ -21,6 +21,10 @@ fn manage(change: Change) -> mutation::Op {
     mutation::Op::Manage(Manage { change: Some(change) })
 }
 
+fn opens(rig: &mut Rig, session: u64, inode: u64) -> bool {
+    ask(rig, session, read_request::Op::Open(Open { inode, writes: false, executes: false })).is_some()
+}
+
 impl Pair {
     pub(super) fn new() -> Self {
         Self::of(SessionKind::Mount, None)
@@ -62,7 +66,16 @@ impl Pair {
     }
 
     pub(super) fn resumes(&mut self) -> bool {
-        self.keep_alive(self.silent, true) == Code::Ok
+        self.returns(self.silent)
+    }
+
+    /// The first keep-alive has the record of a suspension removed.
+    fn returns(&mut self, session: u64) -> bool {
+        if self.keep_alive(session, true) == Code::Ok {
+            return true;
+        }
+        round(&mut Upkeep::default(), &mut self.rig);
+        self.rig.table.has_session(SessionId(session)) && self.keep_alive(session, true) == Code::Ok
     }
 
     /// A file that the silent mount has created, and may buffer if it is `open`.
@@ -179,6 +192,41 @@ fn a_new_leader_confirms_a_silent_session_unless_it_held_what_another_has_used()
 }
 
 #[test]
+fn new_leaders_do_not_wait_again_for_a_suspended_session_which_can_still_resume() {
+    let mut pair = Pair::new();
+    let (held, silent, other) = (pair.file(true), pair.silent, pair.other);
+    pair.pass(12);
+    let own = pair.rig.mutate(other, create(b"own", false)).attr.unwrap().inode;
+    pair.elect(2);
+    pair.pass(1);
+    pair.elect(3);
+    assert_eq!(pair.seconds_until(|rig| opens(rig, other, own)), 0);
+    assert!(!pair.resumes(), "it has to attach");
+    attach(&mut pair.rig, silent, vec![Kept { inode: held, rights: Rights::EXCLUSIVE.bits(), stamp: 0, range: None }]);
+    assert!(pair.resumes());
+    pair.elect(4);
+    assert_eq!(pair.seconds_until(|rig| opens(rig, other, own)), 11, "its lease was renewed");
+}
+
+#[test]
+fn no_keep_alive_is_answered_while_the_table_has_or_may_get_the_record_of_a_suspension() {
+    let mut pair = Pair::new();
+    let (silent, now_ms) = (SessionId(pair.silent), pair.rig.now_ms);
+    pair.rig.attendance.leases.suspend(silent, now_ms);
+    let late = pair.rig.view().leases(|leases| leases.due_marks()).unwrap();
+    assert_eq!(pair.keep_alive(silent.0, true), Code::Unavailable);
+    assert!(pair.resumes());
+    pair.rig.apply_own(mutation::Op::MarkSessions(late));
+    pair.elect(2);
+    assert!(!pair.rig.attendance.leases.is_suspended(silent));
+
+    pair.pass(12);
+    pair.rig.term = Term(3);
+    assert_eq!(pair.keep_alive(silent.0, true), Code::Unavailable, "the first request of a term");
+    assert!(pair.resumes());
+}
+
+#[test]
 fn a_file_that_a_suspended_reader_has_locked_is_not_leased_exclusively() {
     let mut pair = Pair::new();
     let (inode, silent, other) = (pair.file(false), pair.silent, pair.other);
@@ -195,7 +243,7 @@ fn of_two_mounts_that_were_cut_off_together_the_first_to_return_does_not_end_the
     let mut pair = Pair::new();
     let (inode, other) = (pair.file(true), std::mem::take(&mut pair.other));
     pair.pass(30);
-    assert_eq!(pair.keep_alive(other, true), Code::Ok);
+    assert!(pair.returns(other));
     assert_eq!(look(&mut pair.rig, other, inode), None);
     pair.pass(2);
     assert!(pair.resumes());

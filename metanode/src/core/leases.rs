@@ -14,6 +14,7 @@ mod directories;
 mod grants;
 mod lanes;
 mod limit;
+mod listing;
 mod local_locks;
 mod prefetch;
 mod programs;

@@ -385,14 +385,17 @@ fn admit<'r>(
     Ok(op)
 }
 
-/// The page, once no other session holds back changes of its entries or of the directories that were read. It grants no lease.
+/// The page, once no running session holds back changes of its entries or of the directories that were read. It grants no lease.
 fn settled(
     leases: &mut Lessor<'_, impl LeaseAccess>,
     session: SessionId,
-    (page, read): (KeyPage, Vec<InodeId>),
+    (mut page, read): (KeyPage, Vec<InodeId>),
 ) -> Result<KeyPage, Denial> {
     let inodes = page.entries.iter().filter_map(|entry| Some(InodeId(entry.attr?.inode))).chain(read);
-    wait_for(inodes.filter(|inode| !leases.may_look(session, *inode)).count() == 0)?;
+    wait_for(inodes.filter(|inode| !leases.may_list(session, *inode)).count() == 0)?;
+    for entry in &mut page.entries {
+        entry.may_be_outdated = entry.attr.is_some_and(|attr| leases.may_be_outdated(session, InodeId(attr.inode)));
+    }
     Ok(page)
 }
 
@@ -410,7 +413,7 @@ fn look(
         Op::Query(op) => {
             let (report, read) = leases.table.list_tree(session, op)?;
             response.report = Some(Box::new(report));
-            return wait_for(read.into_iter().filter(|inode| !leases.may_look(session, *inode)).count() == 0);
+            return wait_for(read.into_iter().filter(|inode| !leases.may_list(session, *inode)).count() == 0);
         }
         _ => None,
     };
@@ -432,6 +435,8 @@ fn look(
         .chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
     let mut may = |inode| match op {
         Op::Open(open) if open.writes => leases.exclusively(|it| it.may_change(session, inode)).unwrap_or(false),
+        Op::Lookup(_) | Op::GetAttr(_) => leases.may_stat(session, inode),
+        Op::ReadDirectory(op) if op.inode != inode.0 => leases.may_stat(session, inode),
         _ => leases.may_look(session, inode),
     };
     wait_for(shown.filter(|attr| !may(InodeId(attr.inode))).count() == 0)?;

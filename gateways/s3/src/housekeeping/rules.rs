@@ -167,6 +167,10 @@ impl Rules<'_> {
     }
 
     async fn apply(&self, Version { mut entry, standing, newer_ns }: Version) -> Result<()> {
+        // Its age is unknown, and an action would end the session that is writing it.
+        if entry.may_be_outdated {
+            return Ok(());
+        }
         let _measuring = Stopwatch::start(Layer::S3, "lifecycle");
         if entry.name.is_empty() {
             unless_refused(Box::pin(self.consider_moves(&mut entry)).await)?;

@@ -30,13 +30,17 @@ pub(crate) struct Entry {
     pub(super) is_modified: bool,
     /// The table enforces its Object Lock, or that of a file below it.
     pub(crate) is_retained: bool,
+    /// A suspended session may have changes of it.
+    pub(crate) may_be_outdated: bool,
     /// The layout of the object store that has most of its data.
     pub(super) store_layout: Option<u32>,
 }
 
 impl From<KeyEntry> for Entry {
     /// A file that a mount has written keeps its tags and most headers. The suffix of its ETag tells clients that this is no MD5.
-    fn from(KeyEntry { key, attr, record, is_modified, is_empty, is_retained, in_store }: KeyEntry) -> Self {
+    fn from(
+        KeyEntry { key, attr, record, is_modified, is_empty, is_retained, in_store, may_be_outdated }: KeyEntry,
+    ) -> Self {
         let (mut attr, mut record) = (attr.unwrap_or_default(), Record::read(record));
         if is_modified {
             let Record { version, headers, tags, moved_ns, .. } = record;
@@ -52,7 +56,7 @@ impl From<KeyEntry> for Entry {
         }
         let store_layout = in_store.filter(|it| it.bytes > attr.mapped_bytes / 2).map(|it| it.layout);
         let (name, moved_ns) = (String::new(), record.moved_ns);
-        Self { key, name, attr, moved_ns, record, is_empty, is_modified, is_retained, store_layout }
+        Self { key, name, attr, moved_ns, record, is_empty, is_modified, is_retained, may_be_outdated, store_layout }
     }
 }
 

@@ -156,25 +156,25 @@ impl Lessor<'_> {
     }
 
     pub(super) fn is_committed(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
-        let is_held = self.all.others(session, inode, Rights::HOLD_BACK).next().is_some()
-            && !self.all.breaks(Sabotage::HeldDataNotFetched);
-        if self.recall_deferred(session, inode) | self.recall_ranges(session, inode, bytes) || is_held {
-            self.recall(session, inode, Rights::HOLD_BACK);
-            self.all.contests.want(session, inode, self.now_ms);
-            self.await_buffers(session, inode, bytes);
-            return self.all.note_way(inode, false);
+        if self.recall_buffers(session, inode, bytes) {
+            self.buffering(session, inode, bytes).into_iter().for_each(|holder| self.need(holder));
+            return false;
         }
         !self.awaits_absent(session, inode)
     }
 
-    fn await_buffers(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) {
-        let is_in_the_way = |holder: &SessionId| {
-            self.all.rights(*holder, inode).intersects(Rights::HOLD_BACK | Rights::DEFER)
-                || self.all.ranges_of(*holder, inode).held.overlaps(bytes)
-        };
-        let holders = Vec::from_iter(self.all.others(session, inode, Rights::BUFFERING).filter(is_in_the_way));
-        holders.into_iter().for_each(|holder| self.need(holder));
-        self.all.await_recalls(session, inode);
+    /// Has other sessions commit what they buffer of these bytes. False if there is nothing to wait for.
+    pub(super) fn recall_buffers(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
+        let is_held = self.all.others(session, inode, Rights::HOLD_BACK).next().is_some()
+            && !self.all.breaks(Sabotage::HeldDataNotFetched);
+        let must_wait = self.recall_deferred(session, inode) | self.recall_ranges(session, inode, bytes) || is_held;
+        if must_wait {
+            self.recall(session, inode, Rights::HOLD_BACK);
+            self.all.contests.want(session, inode, self.now_ms);
+            self.all.await_recalls(session, inode);
+            self.all.note_way(inode, false);
+        }
+        must_wait
     }
 
     /// Whether no other session believes anything of an inode but its pages and names. If one does, it is being recalled.

@@ -135,8 +135,8 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         let is_claimed = all.claims_on(inode).any(|(by, _)| *by != session) && !all.breaks(Sabotage::ClaimedGranted);
         let has_room = || all.leases.count() < all.limit.0 && all.leases.count_of(session) < SESSION_LEASES_MAX;
         let is_wanted = all.contests.is_wanted_by_other(session, inode, now_ms);
-        let is_deferred = all.others(session, inode, Rights::DEFER).next().is_some();
-        if is_claimed || is_deferred || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room()) {
+        let is_buffered = all.others(session, inode, Rights::BUFFERING).next().is_some();
+        if is_claimed || is_buffered || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room()) {
             Rights::empty()
         } else if held.contains(Rights::WRITE) && !is_wanted && !self.is_former_believed(session) {
             Rights::EXCLUSIVE

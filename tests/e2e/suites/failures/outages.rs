@@ -79,6 +79,7 @@ fn a_silent_mount_gives_way_only_where_it_is_needed(_: &mut Room) {
     wait_for_suspensions(&mut hosts, "2");
     on(&mut hosts, CLIENT, "kill_victim");
     assert_eq!(on(&mut hosts, CLIENT, "resume_holder interrupt"), "interrupted\n");
+    on(&mut hosts, 1, "cd /mnt/second; ls -l kept; du -s kept; holdfast du kept");
     on(&mut hosts, 1, "cd /mnt/second; echo new > kept/read; flock -n taken/lock true");
     hosts.set_cuts(&[]);
     assert_eq!(on(&mut hosts, CLIENT, "resume_holder /mnt/photos/kept"), "new removed synced wrote\n");
@@ -101,6 +102,7 @@ fn a_new_leader_ends_only_the_silent_sessions_whose_files_are_used(_: &mut Room)
     on(&mut hosts, CLIENT, "hold_files /mnt/strict/taken");
     isolate_client(&hosts);
     restart_leader(&mut hosts);
+    on(&mut hosts, 1, "cd /mnt/second; ls -l kept; du -s kept; holdfast du kept");
     on(&mut hosts, 1, "cd /mnt/second; echo new > kept/read; flock -n taken/lock true");
     hosts.set_cuts(&[]);
     assert_eq!(on(&mut hosts, CLIENT, "resume_holder /mnt/photos/kept"), "new removed synced wrote\n");

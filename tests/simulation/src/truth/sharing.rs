@@ -18,6 +18,8 @@ pub(crate) struct Register {
     session: u64,
     /// The highest of them that another mount has seen.
     shown: u64,
+    /// In a copy: when the writer's session had last been suspended.
+    suspended_at: Option<u64>,
 }
 
 #[derive(Default)]
@@ -70,7 +72,8 @@ impl Sharing {
     }
 
     pub(crate) fn register(&self, cell: Cell) -> Register {
-        self.registers.get(&cell).copied().unwrap_or_default()
+        let register = self.registers.get(&cell).copied().unwrap_or_default();
+        Register { suspended_at: self.suspended_at.get(&register.session).copied(), ..register }
     }
 
     /// A write of a number has returned.
@@ -116,7 +119,10 @@ impl Truth {
     pub(crate) fn saw_number(&mut self, client: usize, cell: Cell, value: u64, before: Register) {
         let is_data = !matches!(cell, Cell::Owner(_));
         let may_be_lost = is_data && (!self.names.has_session(before.session) || self.room.may_run_out);
-        let least = if may_be_lost { before.shown } else { before.returned };
+        // A stat shows only what a session that is suspended during the call has committed.
+        let is_passed = !matches!(cell, Cell::Page(..))
+            && self.sharing.suspended_at.get(&before.session).copied() != before.suspended_at;
+        let least = if may_be_lost || is_passed { before.shown } else { before.returned };
         let what = if matches!(cell, Cell::Page(..)) { "page" } else { "attributes" };
         assert!(
             value >= least

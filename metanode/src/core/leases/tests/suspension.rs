@@ -121,7 +121,7 @@ fn buffered_data_and_locks_go_to_whoever_needs_them_after_11_s_or_at_once_if_tha
         let mut pair = Pair::new();
         let (inode, other) = (pair.file(true), pair.other);
         pair.pass(silent_s);
-        assert_eq!(pair.seconds_until(|rig| look(rig, other, inode).is_some()), waited_s);
+        assert_eq!(pair.seconds_until(|rig| opens(rig, other, inode)), waited_s);
         assert!(!pair.resumes());
 
         let mut pair = Pair::new();
@@ -137,6 +137,67 @@ fn buffered_data_and_locks_go_to_whoever_needs_them_after_11_s_or_at_once_if_tha
         assert_eq!(pair.seconds_until(is_taken), waited_s);
         assert!(!pair.resumes() && (refusals_count.get() > 0) == (silent_s == 0));
     }
+}
+
+/// What `ls -l`, `du` and an S3 listing ask about the root's file `f`. `None` while one has to wait; else whether `f` may be outdated.
+fn list(rig: &mut Rig, session: u64, inode: u64) -> Option<bool> {
+    use holdfast_proto::volume::{Query, Requester, TreePosition, query::Subject};
+    use read_request::Op;
+    let (requester, positions) =
+        (Requester { top: 1, ..Default::default() }, vec![TreePosition { directory: 1, ..Default::default() }]);
+    let usage =
+        Query { subject: Some(Subject::TreeUsage(true)), requester: Some(requester), positions, ..Default::default() };
+    let answers = [
+        Op::Lookup(Lookup { parent: 1, name: "f".into() }),
+        Op::GetAttr(GetAttr { inode }),
+        Op::ReadDirectory(ReadDirectory { inode: 1, max_entries: 9, with_attributes: true, ..Default::default() }),
+        Op::Query(usage),
+        Op::ListKeys(holdfast_proto::meta::ListKeys { inode: 1, max_entries: 9, ..Default::default() }),
+    ]
+    .map(|op| {
+        let request = ReadRequest { caches: true, ..crate::core::testing::question(session, op) };
+        reading::attempt(&mut rig.view(), &request, Default::default(), Ok(()), Waited::default())
+    });
+    let answers = answers.into_iter().collect::<Option<Vec<_>>>()?;
+    assert!(answers.iter().all(|it| it.code() == Code::Ok));
+    Some(answers[4].keys.as_ref().unwrap().entries[0].may_be_outdated)
+}
+
+#[test]
+fn a_listing_shows_what_a_silent_writer_has_committed_without_a_lease_and_without_ending_it() {
+    for changes_leader in [false, true] {
+        let mut pair = Pair::new();
+        let (inode, silent, other) = (pair.file(true), pair.silent, pair.other);
+        if changes_leader {
+            pair.elect(2);
+        }
+        assert_eq!(pair.seconds_until(|rig| list(rig, other, inode) == Some(true)), 11);
+        pair.pass(5);
+        assert_eq!(look(&mut pair.rig, other, inode), Some(false));
+        assert!(pair.resumes());
+        if changes_leader {
+            attach(
+                &mut pair.rig,
+                silent,
+                vec![Kept { inode, rights: Rights::EXCLUSIVE.bits(), stamp: 0, range: None }],
+            );
+        }
+        assert_eq!(list(&mut pair.rig, other, inode), None, "its data is fetched again");
+        obey(&mut pair.rig, silent);
+        assert_eq!((list(&mut pair.rig, other, inode), pair.is_kept()), (Some(false), true));
+    }
+}
+
+#[test]
+fn a_directory_with_deferred_changes_ends_its_session_when_it_is_read_and_not_when_it_is_shown() {
+    let mut pair = Pair::new();
+    let (silent, other) = (SessionId(pair.silent), pair.other);
+    pair.rig.view().leases(|leases| leases.add_rights(silent, InodeId::ROOT, Rights::CACHE | Rights::DEFER));
+    assert_eq!(pair.seconds_until(|rig| look(rig, other, 1) == Some(false)), 11);
+    pair.pass(5);
+    assert!(pair.is_kept());
+    let names = read_request::Op::ReadDirectory(ReadDirectory { inode: 1, max_entries: 9, ..Default::default() });
+    assert_eq!((pair.seconds_until(|rig| ask(rig, other, names.clone()).is_some()), pair.is_kept()), (0, false));
 }
 
 #[test]
@@ -171,7 +232,8 @@ fn a_new_leader_confirms_a_silent_session_unless_it_held_what_another_has_used()
         let files =
             [b"0", b"1", b"2", b"3"].map(|name| pair.rig.mutate(other, create(name, false)).attr.unwrap().inode);
         pair.elect(2);
-        assert_eq!(pair.seconds_until(|rig| look(rig, other, files[used]) == Some(true)), 11);
+        assert_eq!(pair.seconds_until(|rig| opens(rig, other, files[used])), 11);
+        assert_eq!(look(&mut pair.rig, other, files[used]), Some(true));
         pair.pass(100);
         if is_succeeded {
             pair.elect(3);
@@ -244,7 +306,7 @@ fn of_two_mounts_that_were_cut_off_together_the_first_to_return_does_not_end_the
     let (inode, other) = (pair.file(true), std::mem::take(&mut pair.other));
     pair.pass(30);
     assert!(pair.returns(other));
-    assert_eq!(look(&mut pair.rig, other, inode), None);
+    assert!(!opens(&mut pair.rig, other, inode));
     pair.pass(2);
     assert!(pair.resumes());
 }
@@ -315,8 +377,7 @@ fn the_settings_apply_and_outlast_a_change_by_an_earlier_release() {
         pair.set_policy(Policy { sessions: Some(SessionPolicy { timeout_s: 50, limit_s: 80 }), ..Policy::default() });
         pair.set_policy(Policy::default());
         let (inode, silent, other) = (pair.file(true), SessionId(pair.silent), pair.other);
-        let has_ended =
-            |rig: &mut Rig| (is_needed && look(rig, other, inode).is_some()) || !rig.table.has_session(silent);
+        let has_ended = |rig: &mut Rig| (is_needed && opens(rig, other, inode)) || !rig.table.has_session(silent);
         assert_eq!(pair.seconds_until(has_ended), ends_s);
     }
 }

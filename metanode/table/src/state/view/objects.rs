@@ -41,6 +41,7 @@ impl View<'_> {
             is_modified: !inode.is_directory() && version != Some(inode.data_version),
             is_empty: inode.is_directory() && self.is_empty_directory(id),
             in_store: None,
+            may_be_outdated: false,
         })
     }
 

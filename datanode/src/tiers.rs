@@ -2,6 +2,8 @@
 
 mod format;
 mod health;
+#[cfg(test)]
+mod tests;
 mod tier;
 
 use std::sync::Arc;
@@ -83,7 +85,9 @@ impl Tiers {
         let (mut served, mut work) = (self.served.lock(), Vec::new());
         let mut former = std::mem::take(&mut *served);
         for (order, store) in orders.iter().filter_map(|order| Some((order, order.store.as_ref()?))) {
-            let kept = former.remove(&store.id).filter(|it| it.revision == order.revision);
+            let kept = former
+                .remove(&store.id)
+                .filter(|it| (it.revision, it.tier.claim.owner) == (order.revision, store.owner));
             let Some(mut it) = kept.or_else(|| self.begin(store, order.revision)) else { continue };
             if it.tier.health.lock().begin_check(now) {
                 work.push(check(Arc::clone(&it.tier)));
@@ -109,7 +113,7 @@ impl Tiers {
 
     fn begin(&self, store: &Store, revision: u64) -> Option<Served> {
         let bucket = (self.open)(store).inspect_err(|error| tracing::debug!(%error, "cannot open a store")).ok()?;
-        let claim = Claim { cluster: self.cluster.to_string(), store: store.id };
+        let claim = Claim { cluster: self.cluster.to_string(), store: store.id, owner: store.owner };
         let (url, reads_back, sabotage) = (store.url.clone(), store.reads_back, self.sabotage);
         let tier = Tier { bucket, claim, url, reads_back, health: Mutex::default(), sabotage };
         Some(Served { revision, tier: Arc::new(tier), drops: OrderedMap::new() })
@@ -122,7 +126,14 @@ impl Tiers {
             let error = health.outcome()?.clone().err().unwrap_or_default();
             let refusal = health.refusal().unwrap_or_default().to_owned();
             let dropped = it.drops.iter().filter(|(_, it)| it.lock().is_done).map(|(volume, _)| volume.0).collect();
-            Some(Report { store: *store, revision: it.revision, error, dropped, refusal })
+            Some(Report {
+                store: *store,
+                revision: it.revision,
+                error,
+                dropped,
+                refusal,
+                is_read_only: health.is_read_only,
+            })
         };
         self.served.lock().iter().filter_map(report).collect()
     }
@@ -238,7 +249,7 @@ impl Tiers {
 
 fn check(tier: Arc<Tier>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let outcome = tier.claim.verify(&*tier.bucket).await.map_err(|error| error.to_string());
+        let outcome = tier.read_claim().await.map(drop).map_err(|error| error.to_string());
         match (tier.health.lock().checked(outcome.clone()), outcome) {
             (true, Err(error)) => tracing::warn!(url = tier.url, error, "cannot use a store"),
             (true, Ok(())) => tracing::info!(url = tier.url, "serving a store"),

@@ -10,6 +10,8 @@ use crate::store::Key;
 
 /// The protocol level of nodes and clients that a volume with a store requires.
 pub const STORES_PROTOCOL_LEVEL: u32 = 7;
+/// The protocol level of datanodes that heed the owner of a store.
+pub const OWNERS_PROTOCOL_LEVEL: u32 = 8;
 /// The feature level of tables that know stores.
 pub const STORES_LEVEL: u32 = 24;
 /// Longest wait for a datanode that asks a store. The datanode gives up sooner.

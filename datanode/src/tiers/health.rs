@@ -12,6 +12,8 @@ const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(120);
 pub(super) struct Health {
     /// Of the last check; `None` before the first.
     outcome: Option<Result<(), String>>,
+    /// The claim had another owner when it was last read.
+    pub(super) is_read_only: bool,
     /// When the last check began.
     checked_at: Option<Duration>,
     is_checking: bool,

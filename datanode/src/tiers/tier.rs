@@ -56,9 +56,24 @@ impl Tier {
         ShardError::Corrupt
     }
 
+    /// Returns whether this cluster owns the prefix.
+    pub(super) async fn read_claim(&self) -> Result<bool, Error> {
+        let is_owner = self.claim.verify(&*self.bucket).await?;
+        if !std::mem::replace(&mut self.health.lock().is_read_only, !is_owner) && !is_owner {
+            tracing::warn!(url = self.url, "a store is read-only, because this cluster does not own its prefix");
+        }
+        Ok(is_owner)
+    }
+
     /// Precedes every answer that says that an object does not exist.
-    async fn verify_claim(&self) -> Result<(), Denied> {
-        self.claim.verify(&*self.bucket).await.map_err(|error| self.failed(error))
+    async fn verify_claim(&self) -> Result<bool, Denied> {
+        self.read_claim().await.map_err(|error| self.failed(error))
+    }
+
+    /// Precedes every deletion, and follows every upload: the owner would delete an object that its own tables do not know.
+    async fn verify_owner(&self) -> Result<(), Denied> {
+        let is_owner = self.verify_claim().await?;
+        is_owner.then_some(()).ok_or_else(|| self.busy("this cluster does not own its prefix; see 'holdfast status'"))
     }
 
     /// The stored bytes of a range of a shard.
@@ -88,13 +103,17 @@ impl Tier {
         let is_whole = meta.stripe.slots.len() == 1 && payload.len() == meta.shard_length_bytes as usize;
         let body = object.encode(&payload, &meta.page_checksums).filter(|_| is_whole);
         let body = body.ok_or_else(|| invalid("a store takes only whole chunks that match their checksums"))?;
+        let was_read_only = self.health.lock().is_read_only;
+        if was_read_only {
+            self.verify_owner().await?;
+        }
         match self.bucket.put(&object.key(), body).await {
             Err(_) if self.sabotage == Sabotage::UploadAssumed => return Ok(()),
             outcome => outcome.map_err(|error| self.failed(error))?,
         }
         let first = if self.reads_back { 0 } else { meta.shard_length_bytes - PAGE_BYTES };
         match self.read_rest(object, first..meta.shard_length_bytes).await {
-            Ok(data) if data.bytes == payload[first as usize..] => Ok(()),
+            Ok(data) if data.bytes == payload[first as usize..] => self.verify_owner().await,
             Err(denied @ Denied(Status::Busy, _)) => Err(denied),
             _ => Err(self.busy("it does not return an object that it has accepted")),
         }
@@ -111,9 +130,10 @@ impl Tier {
     }
 
     /// A late upload below the floor is not refused. The table cannot commit it, and a later comparison deletes it.
+    /// Only the owner fences, or an import into a copy would stop the original's deletions.
     pub(super) async fn set_floor(&self, volume: VolumeId, floor: ChunkId) -> Result<(), Denied> {
         let incarnation = Incarnation::of_id(floor.0);
-        if incarnation > Incarnation::FIRST && incarnation > self.fence(volume).await? {
+        if incarnation > Incarnation::FIRST && incarnation > self.fence(volume).await? && self.verify_claim().await? {
             self.bucket
                 .put(&fence_of(volume), incarnation.0.to_string().into())
                 .await
@@ -128,7 +148,7 @@ impl Tier {
     }
 
     pub(super) async fn delete(&self, volume: VolumeId, table: Incarnation, objects: &[Object]) -> Result<(), Denied> {
-        self.verify_claim().await?;
+        self.verify_owner().await?;
         if table < self.fence(volume).await? {
             return Err(ShardError::Outdated.into());
         }
@@ -169,7 +189,7 @@ impl Tier {
     pub(super) async fn drop_volume(&self, volume: VolumeId) -> Result<(), Denied> {
         let (prefix, mut after) = (prefix_of(volume), String::new());
         loop {
-            self.verify_claim().await?;
+            self.verify_owner().await?;
             let page = self.bucket.list(&prefix, &after, PAGE_KEYS).await.map_err(|error| self.failed(error))?;
             after = page.objects.last().map(|(key, _)| key.clone()).unwrap_or_default();
             let is_ours = |key: &String| Object::parse(volume, key).is_some() || *key == fence_of(volume);

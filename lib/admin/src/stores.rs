@@ -30,6 +30,7 @@ pub(crate) fn stores_of(volume: &Volume) -> BTreeSet<u64> {
 pub fn state_of(status: &Status) -> &'static str {
     match (status.servers.is_empty(), status.failing.is_empty()) {
         _ if status.store.is_none() => "lost",
+        (false, _) if status.is_read_only => "read-only",
         (false, true) if status.refusal.is_empty() => "online",
         (false, _) => "degraded",
         (true, false) => "unreachable",
@@ -50,7 +51,11 @@ pub fn usage_of(volumes: &[Volume], store: u64) -> (u64, u64) {
 pub fn obstacle(cluster: &Cluster, volume: &Volume) -> Option<String> {
     let is_used = |it: &&Status| it.store.as_ref().is_some_and(|store| layouts_in(volume, store.id).next().is_some());
     let of_store = cluster.stores.iter().filter(is_used).find_map(|it| {
-        let error = if it.servers.is_empty() { &it.error } else { &it.refusal };
+        let error = match it.servers.is_empty() {
+            true => it.error.as_str(),
+            false if it.is_read_only => "it is read-only; see 'holdfast status'",
+            false => it.refusal.as_str(),
+        };
         (!error.is_empty()).then(|| format!("store '{}': {error}", it.name))
     });
     let held_back = volume.conversion.as_ref().map(|it| &it.held_back).filter(|it| !it.is_empty());

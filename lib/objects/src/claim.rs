@@ -21,6 +21,8 @@ pub struct Claim {
     pub cluster: String,
     /// The store's.
     pub store: u64,
+    /// Tells a cluster from its restored copies, which have the same IDs. It is 0 until the prefix is first taken over.
+    pub owner: u64,
 }
 
 fn require(holds: bool, why: &str) -> Result<()> {
@@ -29,7 +31,8 @@ fn require(holds: bool, why: &str) -> Result<()> {
 
 impl Claim {
     fn text(&self) -> Bytes {
-        format!("{FORMAT}\ncluster {}\nstore {}\n", self.cluster, self.store).into()
+        let owner = if self.owner == 0 { String::new() } else { format!("owner {}\n", self.owner) };
+        format!("{FORMAT}\ncluster {}\nstore {}\n{owner}", self.cluster, self.store).into()
     }
 
     /// `None` unless it has this release's format.
@@ -37,7 +40,9 @@ impl Claim {
     pub fn parse(text: &[u8]) -> Option<Self> {
         let rest = str::from_utf8(text).ok()?.strip_prefix(FORMAT)?.strip_prefix("\ncluster ")?;
         let (cluster, store) = rest.strip_suffix('\n')?.split_once("\nstore ")?;
-        Some(Self { cluster: cluster.to_owned(), store: store.parse().ok().filter(|id| is_store(*id))? })
+        let (store, owner) = store.split_once("\nowner ").unwrap_or((store, "0"));
+        let (store, owner) = (store.parse().ok().filter(|id| is_store(*id))?, owner.parse().ok()?);
+        Some(Self { cluster: cluster.to_owned(), store, owner })
     }
 
     async fn read(bucket: &dyn Bucket) -> Result<Option<Self>> {
@@ -59,11 +64,21 @@ impl Claim {
         if Self::read(bucket).await?.is_none() { self.write(bucket).await } else { Ok(()) }
     }
 
-    /// Fails unless the bucket has this claim. Without it, the absence of an object says nothing.
-    pub async fn verify(&self, bucket: &dyn Bucket) -> Result<()> {
-        let found = Self::read(bucket).await?;
-        require(found.is_some(), &format!("its object '{KEY}' is missing; the bucket looks empty, or is another"))?;
-        require(found.as_ref() == Some(self), "the prefix belongs to another store")
+    /// Fails unless the bucket has a claim of this store. Without it, the absence of an object says nothing.
+    /// Returns whether it has the same owner too.
+    pub async fn verify(&self, bucket: &dyn Bucket) -> Result<bool> {
+        let missing =
+            || Error::Unusable(format!("its object '{KEY}' is missing; the bucket looks empty, or is another"));
+        let found = Self::read(bucket).await?.ok_or_else(missing)?;
+        require((&found.cluster, found.store) == (&self.cluster, self.store), "the prefix belongs to another store")?;
+        Ok(found.owner == self.owner)
+    }
+
+    /// Whether a prefix has no data of any volume.
+    pub async fn is_vacant(bucket: &dyn Bucket) -> Result<bool> {
+        let is_data = |key: &str| key.contains('-') && key != KEY && !key.starts_with(PROBES);
+        let page = bucket.list("", "", 1000).await?;
+        Ok(!page.is_truncated && !page.objects.iter().any(|(key, _)| is_data(key)))
     }
 
     /// Claims an empty prefix for a cluster, or returns the claim that the cluster has there.
@@ -76,7 +91,7 @@ impl Claim {
                 .iter()
                 .all(|(key, _)| key.is_empty() || key.starts_with(PROBES));
             require(is_empty, "the prefix has other objects; choose an empty one")?;
-            let text = Self { cluster: cluster.to_owned(), store: store_id(random) }.text();
+            let text = Self { cluster: cluster.to_owned(), store: store_id(random), owner: 0 }.text();
             let put = bucket.request(KEY).put(text.clone(), content_hash(&text));
             match bucket.send("put", put.clone().header("if-none-match", "*".to_owned())).await {
                 Err(error) if error.has_status(&[400, 501]) => _ = bucket.send("put", put).await?,

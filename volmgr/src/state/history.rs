@@ -243,6 +243,6 @@ impl ClusterState {
             self.nodes.insert(id, NodeState { removed: true, format_nonce: FormatNonce::NONE, ..original });
         }
         self.security.revoke_volmgrs();
-        self.security.definitions.lose_stores();
+        self.security.definitions.disown_stores(epoch);
     }
 }

@@ -11,6 +11,7 @@ use holdfast_proto::control::Cluster;
 use holdfast_proto::definitions::Kind;
 use holdfast_proto::security::Definition;
 use holdfast_proto::store::{Key, Policy, Store};
+use holdfast_proto::stores::store_id;
 
 use crate::common::output::{parse_duration, parse_quota};
 
@@ -41,6 +42,9 @@ pub(crate) struct Settings {
     /// Least unused part of an object that is repacked [default: 50]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(20..=100))]
     repack_waste: Option<u32>,
+    /// Make this cluster the one that uploads and deletes, as after a restore; needs the key. It then deletes the objects that it does not use
+    #[arg(long)]
+    take_over: bool,
 }
 
 /// Windows PowerShell writes UTF-16.
@@ -91,7 +95,7 @@ impl Settings {
 
     pub(super) async fn restore_claim(&self, admin: &Admin, store: &Store) -> Result<()> {
         let bucket = S3Bucket::new(&Store { key: Some(self.key()?.context(NO_KEY)?), ..store.clone() })?;
-        let claim = Claim { cluster: admin.cluster().await?.cluster, store: store.id };
+        let claim = Claim { cluster: admin.cluster().await?.cluster, store: store.id, owner: store.owner };
         claim.restore(&bucket).await.with_context(|| format!("cannot write the claim at {}", store.url))
     }
 
@@ -108,8 +112,8 @@ impl Settings {
         store.url = url.map_or(store.url, ToString::to_string);
         store.region = self.region.clone().unwrap_or(store.region);
         if store.key.is_some() {
-            test(&mut store, admin.cluster().await?.cluster).await?;
-        } else if url.is_some() || self.region.is_some() {
+            test(&mut store, &admin.cluster().await?, self.take_over).await?;
+        } else if url.is_some() || self.region.is_some() || self.take_over {
             bail!(NO_KEY);
         }
         admin
@@ -122,21 +126,45 @@ impl Settings {
             "the store was saved, but no datanode reaches it: {}; correct that, and repeat the command. See 'holdfast store --help'",
             status.error
         );
+        ensure!(
+            !(self.take_over && status.is_read_only),
+            "the store is still read-only; upgrade all volume managers, and repeat the command"
+        );
+        if status.is_read_only {
+            eprintln!(
+                "holdfast: warning: the store is read-only, because this cluster does not own its prefix; see --take-over"
+            );
+        }
         Ok(())
     }
 }
 
 /// Claims the prefix of a new store, and tries each operation.
-async fn test(store: &mut Store, cluster: String) -> Result<()> {
+async fn test(store: &mut Store, Cluster { cluster, stores, .. }: &Cluster, takes_over: bool) -> Result<()> {
     let (bucket, url) = (S3Bucket::new(store)?, store.url.clone());
     let unusable = || format!("cannot use {url}");
     if store.id != 0 {
-        Claim { cluster: cluster.clone(), store: store.id }.verify(&bucket).await.with_context(unusable)?;
+        Claim { cluster: cluster.clone(), store: store.id, owner: store.owner }
+            .verify(&bucket)
+            .await
+            .with_context(unusable)?;
     }
     let found = examine(&bucket, random()?)
         .await
         .map_err(|(verb, error)| anyhow!("cannot {verb} objects at {url}: {error}"))?;
-    store.id = Claim::acquire(&bucket, &cluster, random()?).await.with_context(unusable)?.store;
+    let seed = random()?;
+    let claim = Claim::acquire(&bucket, cluster, seed).await.with_context(unusable)?;
+    // A claim that the cluster does not know may be that of its original.
+    let is_foreign =
+        claim.store != store_id(seed) && stores.iter().flat_map(|it| &it.store).all(|it| it.id != claim.store);
+    store.id = claim.store;
+    if takes_over || is_foreign {
+        store.owner = random()?.max(1);
+        // If the command ends before the store is saved, nobody owns the prefix.
+        if takes_over || Claim::is_vacant(&bucket).await.with_context(unusable)? {
+            Claim { owner: store.owner, ..claim }.write(&bucket).await.with_context(unusable)?;
+        }
+    }
     store.reads_back = !found.checks_hashes;
     if found.is_versioned {
         eprintln!(

@@ -14,7 +14,7 @@ pub(super) fn of_cluster(cluster: &Cluster, volumes: &[Volume]) -> Vec<Problem> 
     cluster
         .stores
         .iter()
-        .map(|it| of_store(it, volumes).or_else(|| of_refusal(it)))
+        .map(|it| of_store(it, volumes).or_else(|| of_owner(it)).or_else(|| of_refusal(it)))
         .chain(of_volumes)
         .flatten()
         .collect()
@@ -31,6 +31,14 @@ fn of_store(Status { name, store, servers, failing, error, .. }: &Status, volume
     Some(grade.of("store_unreachable", text))
 }
 
+fn of_owner(Status { name, store, is_read_only, .. }: &Status) -> Option<Problem> {
+    let url = &store.as_ref().filter(|_| *is_read_only)?.url;
+    let text = format!(
+        "store '{name}' at {url} is read-only, because this cluster was restored or another has taken the prefix over; nothing is uploaded or deleted. If no other cluster needs its objects, run 'holdfast store set {name} --take-over --key-file FILE'"
+    );
+    Some(Degraded.of("store_read_only", text))
+}
+
 fn of_refusal(Status { name, store, refusal, .. }: &Status) -> Option<Problem> {
     let url = &store.as_ref().filter(|_| !refusal.is_empty())?.url;
     let remedy =
@@ -42,15 +50,13 @@ fn about(volume: &Volume, kind: &'static str, text: &str) -> Problem {
     Problem { volume: Some(volume.name.clone()), ..Unavailable.of(kind, format!("volume '{}': {text}", volume.name)) }
 }
 
-/// A restore of the volume managers disables all stores.
+/// A restore of the volume managers loses the stores that were added or changed after its backup.
 fn of_unknown_store(cluster: &Cluster, volume: &Volume) -> Option<Problem> {
     let is_known = |id: u64| cluster.stores.iter().filter_map(|it| it.store.as_ref()).any(|store| store.id == id);
     let mut used = volume.layouts.iter().zip(&volume.storage.as_ref()?.layouts).filter(|(it, _)| it.groups_count > 0);
     let (_, layout) = used.find(|(_, layout)| !layout.is_local() && !is_known(layout.store))?;
-    let text = format!(
-        "its store is disabled since a restore; unless this cluster is a copy of one that still runs, run 'holdfast store add {} URL' with its URL",
-        layout.label
-    );
+    let text =
+        format!("its store is disabled since a restore; run 'holdfast store add {} URL' with its URL", layout.label);
     Some(about(volume, "store_unreachable", &text))
 }
 

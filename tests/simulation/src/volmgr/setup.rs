@@ -94,7 +94,7 @@ impl Setup {
     /// Claims the bucket, and defines its store.
     pub(crate) fn add_store(&mut self, cluster: ClusterId, bucket: &SimulatedBucket) {
         let (id, key) = (bucket::id(), Some(Key::default()));
-        let written = Claim { cluster: cluster.to_string(), store: id }.write(bucket).now_or_never();
+        let written = Claim { cluster: cluster.to_string(), store: id, owner: 0 }.write(bucket).now_or_never();
         written.and_then(Result::ok).expect("a store without faults");
         let policy = Some(Policy { bytes_per_s: 1 << 20, gather_s: 1, repack_after_s: 2, repack_waste_percent: 30 });
         let (path, store) =

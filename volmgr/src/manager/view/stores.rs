@@ -5,6 +5,7 @@ use holdfast_common::{Incarnation, NodeId, VolumeId};
 use holdfast_proto::control::{Role, VolumeState};
 use holdfast_proto::security::Definition;
 use holdfast_proto::store::{Drop, Order, Policy, Report, Route, Status, Store};
+use holdfast_proto::stores::OWNERS_PROTOCOL_LEVEL;
 
 use super::View;
 use crate::state::VolumeInfo;
@@ -17,10 +18,18 @@ impl View<'_> {
         self.state.stores().find(|(it, _)| it.store_name() == Some(name)).map(|(_, store)| store.id)
     }
 
+    /// `None` if it is not known. A datanode of an earlier release would delete objects whoever owns them.
+    fn may_serve(&self, node: NodeId, store: u64) -> Option<bool> {
+        if self.state.stores().any(|(_, it)| it.id == store && it.owner == 0) {
+            return Some(true);
+        }
+        Some(self.manager.protocol_level_of(node, self.state.nodes().get(&node)?)? >= OWNERS_PROTOCOL_LEVEL)
+    }
+
     /// The online datanodes, each with its last check of a store. That may be of earlier settings.
     fn checks(&self, store: u64) -> impl Iterator<Item = (NodeId, Option<&Report>)> {
         let online = self.state.nodes_of(Role::Datanode).filter(|(id, node)| !node.removed && self.is_alive(*id));
-        online.map(move |(id, _)| {
+        online.filter(move |(id, _)| self.may_serve(*id, store) != Some(false)).map(move |(id, _)| {
             (id, self.manager.stores.by_node.get(&id).and_then(|all| all.iter().find(|it| it.store == store)))
         })
     }
@@ -63,7 +72,8 @@ impl View<'_> {
                 if self.servers(store.id).first() == Some(&node.0) { self.store_drops(store.id) } else { Vec::new() };
             Order { store: Some(store.clone()), revision: definition.revision, drops }
         };
-        self.state.stores().filter(|_| self.role_of(node) == Some(Role::Datanode)).map(order).collect()
+        let stores = self.state.stores().filter(|_| self.role_of(node) == Some(Role::Datanode));
+        stores.filter(|(_, store)| self.may_serve(node, store.id) == Some(true)).map(order).collect()
     }
 
     /// The online nodes drop a volume first, so that none uploads anything afterwards.
@@ -91,6 +101,7 @@ impl View<'_> {
                 match report.filter(|it| it.revision == definition.revision) {
                     Some(report) if report.error.is_empty() => {
                         status.servers.push(node.0);
+                        status.is_read_only |= report.is_read_only;
                         if status.refusal.is_empty() {
                             status.refusal.clone_from(&report.refusal);
                         }

@@ -307,7 +307,7 @@ def test_a_store_is_tested_and_claimed_and_gets_no_plaintext(server, tmp_path):
         tier.assert_has(files)
 
 
-def test_a_restored_cluster_uses_its_store_only_when_told(server, tmp_path):
+def test_a_restored_cluster_reads_its_store_and_changes_it_only_while_it_owns_it(server, tmp_path):
     files = {"old": os.urandom(MIB)}
     with relay(server.url) as proxy:
         with Cluster(tmp_path) as cluster:
@@ -317,10 +317,22 @@ def test_a_restored_cluster_uses_its_store_only_when_told(server, tmp_path):
             until(lambda: tier.stores_of("old") == {"cold"})
             cluster.ask("volmgr", "backup", tmp_path / "backup")
         cluster.ask("volmgr", "restore", tmp_path / "backup", "--dir", tmp_path / "data/volmgr", "--yes")
+        objects, claim = tier.objects(), tier.bucket.get("p/holdfast-store")
         with Cluster(tmp_path) as tier.cluster:
-            until(lambda: "store add cold" in tier.problems().get("store_unreachable", ""))
-            tier.cluster.ask(*tier.add[:6])
             tier.assert_has(files)
+            until(lambda: "--take-over" in tier.problems().get("store_read_only", ""))
+            assert tier.cluster.ask(*tier.add[:6])[0]["state"] == "read-only"
+            assert (tier.objects(), tier.bucket.get("p/holdfast-store")) == (objects, claim)
+            assert (
+                tier.cluster.ask("store", "set", "cold", "--key-file", tier.key, "--take-over")[0]["state"] == "online"
+            )
+            tier.write({"new": os.urandom(MIB)})
+            until(lambda: tier.stores_of("new") == {"cold"})
+            # The original takes the prefix back.
+            tier.bucket.put("p/holdfast-store", claim)
+            tier.write({"late": os.urandom(MIB)})
+            until(lambda: "store_read_only" in tier.problems())
+            assert tier.stores_of("late") == {None}
 
 
 @pytest.fixture

@@ -16,6 +16,11 @@ reported store_unreachable "store 'cold'"
 serve_bucket
 healthy
 
+echo "owner 7" >> /mnt/cold/holdfast-store
+reported store_read_only "store 'cold'"
+holdfast store set cold --take-over
+healthy
+
 mv /mnt/cold/0* /srv/objects
 holdfast scrub start
 reported missing_objects demo

@@ -3,7 +3,7 @@
 use holdfast_common::InodeFlags;
 use holdfast_common::limits::{SHARDS_MAX, least_parity};
 
-use crate::control::FailureDomain;
+use crate::control::{CreateVolumeRequest, FailureDomain};
 use crate::meta::ChunkRecord;
 use crate::storage::{Class, Compression, Layout, Secret, Storage};
 
@@ -13,6 +13,8 @@ pub const STORAGE_PROTOCOL_LEVEL: u32 = 4;
 pub const STORAGE_LEVEL: u32 = 18;
 /// The name of class 0, which files have by default.
 pub const STANDARD: &str = "standard";
+/// The data and parity shards that a new volume gets by default: the first that survives a host, or else the first. The last fits any three hosts.
+pub const DEFAULT_CODES: [(u32, u32); 3] = [(4, 2), (3, 2), (2, 1)];
 /// Most classes of a volume: an inode has four bits for the number.
 pub const CLASSES_MAX: usize = 16;
 /// Most different layouts in the life of a volume.
@@ -171,6 +173,15 @@ impl Layout {
     #[must_use]
     pub fn least_parity(&self) -> u32 {
         least_parity(self.width(), self.parity_shards, self.zones_count)
+    }
+}
+
+impl CreateVolumeRequest {
+    /// A request with these data and parity shards. Without them, the volume manager chooses among [`DEFAULT_CODES`].
+    #[must_use]
+    pub fn with_code(code: Option<(u32, u32)>) -> Self {
+        let (data_shards, parity_shards) = code.unwrap_or(DEFAULT_CODES[0]);
+        Self { data_shards, parity_shards, is_code_default: code.is_none(), ..Self::default() }
     }
 }
 

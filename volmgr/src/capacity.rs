@@ -101,14 +101,29 @@ pub(crate) fn storable_bytes(zones: &[Vec<&DiskSpace>], own: &OrderedMap<DiskId,
     shard_bytes.saturating_mul(data_shards as u64)
 }
 
+/// Data bytes that full stripes can store if no host takes more than `limit` of their shards. `hosts` has the free space of each disk.
+/// `None` if these hosts cannot take a full stripe.
+pub(crate) fn storable_on_hosts(hosts: &[Vec<u64>], code: CodeMode, limit: usize) -> Option<u64> {
+    let most = |height: u64| u128::from(height) * limit as u128;
+    let taken = |height| hosts.iter().map(|disks| taken_bytes(disks, height).min(most(height))).sum();
+    let slots_count: usize = hosts.iter().map(|disks| disks.len().min(limit)).sum();
+    (slots_count >= code.width()).then(|| highest(code.width(), taken).saturating_mul(code.k().into()))
+}
+
 /// The largest T with sum of min(space, T) >= width * T: how high stripes of `width` distinct disks can be piled.
 fn stripes_height(space: &[u64], width: usize) -> u64 {
-    let fits = |height: u64| {
-        let sum: u128 = space.iter().map(|s| u128::from(*s.min(&height))).sum();
-        sum >= u128::from(height) * width as u128
-    };
-    let total: u128 = space.iter().map(|s| u128::from(*s)).sum();
-    let (mut low, mut high) = (0u64, u64::try_from(total / width.max(1) as u128).unwrap_or(u64::MAX));
+    highest(width, |height| taken_bytes(space, height))
+}
+
+/// The bytes that disks can take of stripes that are piled so high.
+fn taken_bytes(space: &[u64], height: u64) -> u128 {
+    space.iter().map(|free| u128::from(height.min(*free))).sum()
+}
+
+/// The largest T with taken(T) >= width * T.
+fn highest(width: usize, taken: impl Fn(u64) -> u128) -> u64 {
+    let fits = |height: u64| taken(height) >= u128::from(height) * width as u128;
+    let (mut low, mut high) = (0u64, u64::try_from(taken(u64::MAX) / width.max(1) as u128).unwrap_or(u64::MAX));
     while low < high {
         let middle = low + (high - low).div_ceil(2);
         if fits(middle) {
@@ -190,6 +205,14 @@ mod tests {
         assert_eq!(available_bytes(&disks, code(2, 1)), 20 * GIB);
         disks.push(disk(4, "a", 0, 100 * GIB));
         assert_eq!(available_bytes(&disks, code(2, 1)), (310 * GIB / 3) * 2, "every byte of the four can be used");
+    }
+
+    #[test]
+    fn a_large_host_stores_no_more_than_its_limit_allows() {
+        let storable = |counts: &[usize]| {
+            storable_on_hosts(&Vec::from_iter(counts.iter().map(|count| vec![GIB; *count])), code(4, 2), 2)
+        };
+        assert_eq!([&[4, 4, 4][..], &[8, 2, 2], &[8, 2]].map(storable), [Some(8 * GIB), Some(4 * GIB), None]);
     }
 
     #[test]

@@ -4,11 +4,13 @@
 //! (D9). Among disks that are equally good for that, and below their limit of open groups ([`shares`]), those with the fewest block groups for
 //! their free space come first. Once there are many different sets of disks, new groups use them again ([`copysets`]). A disk that
 //! takes the place of a lost one keeps the members as far apart as they were. A layout may limit all of this to a label and to zones ([`pool`]).
+//! Before all that, no host gets more slots than the code can lose ([`hosts`]).
 
 mod balance;
 mod check;
 mod copysets;
 mod domain;
+mod hosts;
 mod pool;
 mod replacement;
 mod shares;
@@ -20,6 +22,7 @@ pub(crate) use copysets::CopySets;
 use domain::DomainKey;
 pub(crate) use domain::{Apart, Place, Spread, widest};
 use holdfast_common::{DiskId, GroupId, NodeId, Order, OrderedMap, OrderedSet};
+pub(crate) use hosts::Hosts;
 pub(crate) use pool::{Pool, Shortage};
 pub(crate) use replacement::{Inflow, OpenSlot, replace_member};
 pub(crate) use shares::Counts;
@@ -109,7 +112,8 @@ fn place_group<'a>(
         let count = left.len();
         let rank = |(candidate, domains, usage): &(Candidate, [DomainKey<'a>; 2], Usage)| {
             let [in_domain, on_node] = domains.map(|domain| used.get(&domain).copied().unwrap_or(0));
-            ((in_domain, candidate.readiness, on_node, *usage), candidate.load())
+            let excess = spread.excess_with(&members, candidate.member());
+            ((excess, in_domain, candidate.readiness, on_node, *usage), candidate.load())
         };
         let ranks: Vec<_> = left.iter().map(rank).collect();
         // Strictly by load, the same disks would meet again and again, and few could rebuild a lost one.
@@ -134,14 +138,17 @@ fn place_group<'a>(
 }
 
 /// The candidates without those that are worse than need be: enough of them are left for a group, in as many failure domains as all together
-/// have, or as the group needs.
+/// have, or as the group needs, and on enough hosts for their limit.
 fn the_readiest(mut candidates: Vec<Candidate>, width: usize, spread: &Spread<'_>) -> Vec<Candidate> {
     let domains = |candidates: &[Candidate]| spread.count(spread.apart, candidates.iter().map(Candidate::member));
     let wanted = domains(&candidates).min(width);
+    let staying = candidates.iter().filter(|it| it.readiness != Readiness::Leaving);
+    let wanted_capacity = spread.host_capacity(staying.map(Candidate::member)).min(width);
+    let has_hosts = |disks: &[Candidate]| spread.host_capacity(disks.iter().map(Candidate::member)) >= wanted_capacity;
     candidates.order_by_key(|candidate| (candidate.readiness, candidate.disk));
     for worst in [Readiness::Ready, Readiness::Leaving, Readiness::Silent] {
         let count = candidates.partition_point(|candidate| candidate.readiness <= worst);
-        if count >= width && domains(&candidates[..count]) >= wanted {
+        if count >= width && domains(&candidates[..count]) >= wanted && has_hosts(&candidates[..count]) {
             candidates.truncate(count);
             break;
         }

@@ -74,7 +74,7 @@ pub(crate) struct ImportArgs {
     /// Read a public bucket without a key
     #[arg(long)]
     anonymous: bool,
-    /// Erasure code of new volumes [default: 4+2]
+    /// Erasure code of new volumes [default: as for 'volume create']
     #[arg(long, value_name = "K+M")]
     code: Option<CodeMode>,
     /// Encrypt new volumes

@@ -133,12 +133,11 @@ fn creation(name: String, async_dirs: bool, asked: &CreateVolumeArgs) -> CreateV
     };
     CreateVolumeRequest {
         name,
-        data_shards: asked.code.k().into(),
-        parity_shards: asked.code.m().into(),
         quota_bytes: asked.quota.unwrap_or(0),
         async_dirs,
         failure_domain: asked.failure_domain.unwrap_or_default().into(),
         options: Some(options),
+        ..CreateVolumeRequest::with_code(asked.code.map(|code| (code.k().into(), code.m().into())))
     }
 }
 

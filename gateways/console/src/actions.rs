@@ -51,7 +51,7 @@ impl Action {
 }
 
 fn creation(name: &str, code: &str, quota_bytes: u64, compression: &str) -> Result<CreateVolumeRequest> {
-    let code: CodeMode = code.parse().map_err(Error::invalid)?;
+    let code: Option<CodeMode> = (!code.is_empty()).then(|| code.parse()).transpose().map_err(Error::invalid)?;
     let compression = match compression {
         // Any other value gives the volume storage settings, which lock out clients of earlier releases.
         "none" => Compression::Inherit,
@@ -61,11 +61,9 @@ fn creation(name: &str, code: &str, quota_bytes: u64, compression: &str) -> Resu
     };
     Ok(CreateVolumeRequest {
         name: name.to_owned(),
-        data_shards: code.k().into(),
-        parity_shards: code.m().into(),
         quota_bytes,
         options: Some(VolumeOptions { compression: compression.into(), ..VolumeOptions::default() }),
-        ..CreateVolumeRequest::default()
+        ..CreateVolumeRequest::with_code(code.map(|code| (code.k().into(), code.m().into())))
     })
 }
 

@@ -38,7 +38,7 @@ export function createVolume() {
       field("Name", h("input", NAME_INPUT), "Lowercase letters, digits, dots, underscores and hyphens."),
       field(
         "Erasure code",
-        h("input", { name: "code", value: "4+2", required: true }),
+        h("input", { name: "code", placeholder: "Automatic" }),
         "K+M needs K+M disks, and survives the loss of any M.",
       ),
       h("div.fields", {}, field("Quota", quota), field("Unit", select("unit", QUOTA_UNITS))),

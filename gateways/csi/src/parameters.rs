@@ -67,7 +67,7 @@ pub(crate) struct Parameters {
 
 impl Parameters {
     pub(crate) fn parse(parameters: &BTreeMap<String, String>) -> Result<Self> {
-        let creation = CreateVolumeRequest { data_shards: 4, parity_shards: 2, ..Default::default() };
+        let creation = CreateVolumeRequest::with_code(None);
         let mut parsed = Self { creation, root_mode: None, policy: Policy::default(), schedules: Vec::new() };
         own(parameters)
             .filter(|(name, _)| *name != ENFORCE && *name != HARD)
@@ -83,6 +83,7 @@ impl Parameters {
             "code" => {
                 let code: CodeMode = value.parse().map_err(|_| expected("K+M with at most 64 shards, such as 4+2"))?;
                 (creation.data_shards, creation.parity_shards) = (code.k().into(), code.m().into());
+                creation.is_code_default = false;
             }
             "label" | "zones" if upper == "NONE" => {}
             "trash" | "snapshotSchedules" if upper == "NONE" || upper == "OFF" => {}
@@ -124,8 +125,10 @@ impl Parameters {
     pub(crate) fn difference(&self, volume: &Volume) -> Option<&'static str> {
         let (wanted, storage) = (&self.creation, storage_of(volume));
         let (options, layout) = (wanted.options.clone().unwrap_or_default(), storage.layout(0));
+        let asked = [(wanted.data_shards, wanted.parity_shards)];
+        let codes = if wanted.is_code_default { &holdfast_proto::classes::DEFAULT_CODES[..] } else { &asked };
         let settings = [
-            ("code", (wanted.data_shards, wanted.parity_shards) == (volume.data_shards, volume.parity_shards)),
+            ("code", codes.contains(&(volume.data_shards, volume.parity_shards))),
             ("layout", layout.is_some_and(|it| it.label == options.label && it.zones_count == options.zones_count)),
             ("failure domain", [0, volume.failure_domain].contains(&wanted.failure_domain)),
             ("compression", compression_name(options.compression()) == compression_name(storage.compression())),

@@ -44,8 +44,6 @@ use error::Result;
 use ledger::Ledger;
 use listing::Listing;
 
-const DEFAULT_CODE: (u32, u32) = (4, 2);
-
 /// Waits until this many bytes may be transferred.
 pub type Pace = Arc<dyn Fn(u32) -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -76,12 +74,6 @@ pub struct Options {
     pub code: Option<(u32, u32)>,
     /// Encrypts a new volume.
     pub encrypts: bool,
-}
-
-impl Options {
-    fn shards(&self) -> (u32, u32) {
-        self.code.unwrap_or(DEFAULT_CODE)
-    }
 }
 
 /// Imports from one server.
@@ -221,10 +213,13 @@ impl Importer {
 
     async fn create(&self, volume: &str) -> Result<()> {
         target::check_creation(&self.admin, &self.options).await?;
-        let (name, (data_shards, parity_shards)) = (volume.to_owned(), self.options.shards());
         let options = self.options.encrypts.then(|| VolumeOptions { encrypt: true, ..VolumeOptions::default() });
         if !self.options.is_dry_run {
-            let request = CreateVolumeRequest { name, data_shards, parity_shards, options, ..Default::default() };
+            let request = CreateVolumeRequest {
+                name: volume.to_owned(),
+                options,
+                ..CreateVolumeRequest::with_code(self.options.code)
+            };
             self.admin.create_volume(request).await?;
         }
         Ok(())

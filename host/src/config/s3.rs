@@ -33,7 +33,7 @@ pub struct S3Config {
     /// Serve a file that has no content type with the type of its extension
     #[arg(long)]
     pub(crate) guess_content_type: bool,
-    /// Erasure code of new buckets [default: 4+2]
+    /// Erasure code of new buckets [default: as for 'volume create']
     #[arg(long, value_name = "K+M")]
     pub(crate) code: Option<String>,
     /// Encrypt new buckets at rest; needs a secure cluster with a master key

@@ -60,7 +60,7 @@ impl S3Gateway {
                 .all(|it| holdfast_s3::is_origin(it) && (it.contains("://") || it.starts_with('*'))),
             "a CORS origin is '*' or SCHEME://HOST[:PORT] without a final slash, such as https://*.example.com"
         );
-        let code: CodeMode = section.code.as_deref().unwrap_or("4+2").parse()?;
+        let code: Option<CodeMode> = section.code.as_deref().map(str::parse).transpose()?;
         let webhook = |text: &String| {
             let (name, url) = text
                 .split_once('=')
@@ -79,10 +79,8 @@ impl S3Gateway {
             cors_origins: section.cors_origins,
             guess_content_type: section.guess_content_type,
             template: CreateVolumeRequest {
-                data_shards: code.k().into(),
-                parity_shards: code.m().into(),
                 options: section.encrypt.then(|| VolumeOptions { encrypt: true, ..VolumeOptions::default() }),
-                ..Default::default()
+                ..CreateVolumeRequest::with_code(code.map(|code| (code.k().into(), code.m().into())))
             },
             webhooks: section.webhooks.iter().map(webhook).collect::<Result<_>>()?,
             access_log: section

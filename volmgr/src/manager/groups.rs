@@ -22,8 +22,8 @@ impl Manager {
         let view = View::new(self, state, now.ms());
         let pool = view.pool(layout, Apart::of(info.domain(number)));
         let mut zones = pool.zones_among(view.group_candidates(), Candidate::member);
-        // Writes must go on however long a zone is away. Its slots wait for it.
-        if zones.is_err() && layout.zones_count > 0 {
+        // Writes must go on however long a host or a zone is away. Its slots wait for it.
+        if zones.is_err() {
             zones = pool.zones_among(view.all_candidates(), Candidate::member);
         }
         let ids = first_group..first_group.saturating_add(count.into());

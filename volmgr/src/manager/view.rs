@@ -33,6 +33,7 @@ pub(super) struct View<'a> {
     emptying: OrderedSet<DiskId>,
     /// Computed once for each layout, however many volumes have it.
     supplies: RefCell<Vec<(Layout, layouts::Supply)>>,
+    host_limits: RefCell<Vec<(Layout, Option<usize>)>>,
     places: OnceCell<OrderedMap<NodeId, Place<'a>>>,
     serving_disks: OnceCell<OrderedSet<DiskId>>,
     client_volmgrs: OnceCell<Vec<String>>,
@@ -54,6 +55,7 @@ impl<'a> View<'a> {
             leaving,
             emptying,
             supplies,
+            host_limits: RefCell::default(),
             places: OnceCell::new(),
             serving_disks: OnceCell::new(),
             client_volmgrs: OnceCell::new(),

@@ -33,6 +33,9 @@ impl Manager {
         let view = View::new(self, state, now.ms());
         let failed = view.failed_disks();
         let options = request.options.clone().unwrap_or_default();
+        let asked = storage::of_new_volume(code, &options)?;
+        let fitting = request.is_code_default.then(|| view.fitting_code(&asked.layouts[0], request.failure_domain()));
+        let code = fitting.flatten().unwrap_or(code);
         let storage = storage::of_new_volume(code, &options)?;
         view.check_placeable(&storage.layouts[0])?;
         let failure_domain = view.failure_domain(request.failure_domain(), &storage.layouts[0])?;
@@ -42,8 +45,8 @@ impl Manager {
         Ok(CreateVolume {
             request: random,
             name: request.name.clone(),
-            data_shards: request.data_shards,
-            parity_shards: request.parity_shards,
+            data_shards: code.k().into(),
+            parity_shards: code.m().into(),
             quota_bytes: request.quota_bytes,
             async_dirs: request.async_dirs,
             replicas: founders(&view, options.replicas_count)?,

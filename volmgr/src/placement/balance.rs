@@ -66,7 +66,7 @@ pub(crate) struct Seat {
 }
 
 /// Drops the finished and the impossible ones from the moves of one layout's groups, and adds others up to `limit` and the budget: first of misplaced
-/// slots, then for balance within each zone. Returns about how many slots have still to move.
+/// slots and those of crowded hosts, then for balance within each zone. Returns about how many slots have still to move.
 pub(crate) fn extend_moves(
     moves: &mut Vec<Move>,
     (limit, budget): (usize, &mut MoveBudget),
@@ -81,10 +81,9 @@ pub(crate) fn extend_moves(
             && seats.iter().any(|to| to.candidate.disk == step.to && is_admitted(to))
     };
     moves.retain(is_possible);
-    let misplaced: Vec<(GroupId, usize)> = groups
-        .iter()
-        .flat_map(|(id, group)| pool.misplaced(&group.members).into_iter().map(|slot| (*id, slot)))
-        .collect();
+    let wrong_slots = |members| pool.misplaced(members).into_iter().chain(pool.spread.crowded_slots(members));
+    let misplaced: Vec<(GroupId, usize)> =
+        groups.iter().flat_map(|(id, group)| wrong_slots(&group.members).map(|slot| (*id, slot))).collect();
     for (id, slot) in misplaced.iter().take(MISPLACED_MAX) {
         if moves.len() < limit
             && moves.iter().all(|step| step.group != *id)
@@ -112,7 +111,7 @@ pub(crate) fn extend_moves(
     uneven.max(misplaced.len().max(moves.len()) as u64)
 }
 
-/// The move of a slot to a disk with its label in its zone.
+/// The move of a slot to a disk with its label in its zone, on a host below its limit.
 fn correction(
     (id, group): (GroupId, &GroupInfo),
     slot: usize,
@@ -217,7 +216,7 @@ fn mixed(group: GroupId, disk: DiskId) -> u64 {
     Random::new(group.0.rotate_left(32) ^ disk.0).bits()
 }
 
-/// Whether a slot may be on this disk: the others of its group are none, and stay as far apart as they are.
+/// Whether a slot may be on this disk: the others of its group are none, and stay as far apart as they are, and its host stays within the limit.
 fn may_move(group: &GroupInfo, slot: usize, to: &Candidate, spread: &Spread<'_>) -> bool {
     successor(group, slot, std::slice::from_ref(to), spread).is_some()
 }
@@ -234,7 +233,7 @@ fn successor(group: &GroupInfo, slot: usize, candidates: &[Candidate], spread: &
         avoid: &[from.disk],
         spread,
     };
-    replace_member(candidates, &open, &Inflow::default()).ok()
+    replace_member(candidates, &open, &Inflow::default()).ok().filter(|to| spread.excess_with(&present, *to) == 0)
 }
 
 #[cfg(test)]

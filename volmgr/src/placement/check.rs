@@ -2,7 +2,7 @@
 
 use holdfast_common::{DiskId, OrderedSet};
 
-use super::{Candidate, OpenSlot, Spread};
+use super::{Apart, Candidate, OpenSlot, Readiness, Spread};
 use crate::state::Member;
 
 /// Broken promise of a placement.
@@ -16,6 +16,8 @@ pub(crate) enum Violation {
     UnknownDisk(DiskId),
     #[error("two of its members share a failure domain, although enough domains are available")]
     SharedDomain,
+    #[error("one host has too many of its members, although enough hosts are available")]
+    CrowdedHost,
 }
 
 /// Checks a block group against the `candidates` that there were to choose from.
@@ -40,8 +42,17 @@ pub(crate) fn check(
             return Err(Violation::SameDisk(member.disk));
         }
     }
-    if !spread.is_kept_by(members) && spread.count(spread.apart, candidates.iter().map(Candidate::member)) >= width {
+    // Members share a node rather than exceed the limit of another host.
+    let may_share = spread.apart == Apart::Nodes && spread.host_limit.is_some();
+    if !may_share
+        && !spread.is_kept_by(members)
+        && spread.count(spread.apart, candidates.iter().map(Candidate::member)) >= width
+    {
         return Err(Violation::SharedDomain);
+    }
+    let staying = candidates.iter().filter(|it| it.readiness != Readiness::Leaving).map(Candidate::member);
+    if !spread.crowded_slots(members).is_empty() && spread.host_capacity(staying) >= width {
+        return Err(Violation::CrowdedHost);
     }
     Ok(())
 }
@@ -55,6 +66,7 @@ pub(crate) fn check_member(open: &OpenSlot<'_>, chosen: Member) -> Result<(), Vi
     if present.iter().any(|member| member.disk == chosen.disk) {
         return Err(Violation::SameDisk(chosen.disk));
     }
-    let count = |last: Option<Member>| spread.count(spread.kept(placed), present.iter().copied().chain(last));
+    let apart = open.apart_for(spread.kept(placed), chosen);
+    let count = |last: Option<Member>| spread.count(apart, present.iter().copied().chain(last));
     if count(Some(chosen)) == count(None) { Err(Violation::SharedDomain) } else { Ok(()) }
 }

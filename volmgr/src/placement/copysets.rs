@@ -70,7 +70,7 @@ impl CopySets {
         };
         let mut fitting = Self::default();
         for (set, groups_count) in &self.sets {
-            if fits(set) {
+            if fits(set) && spread.crowded_slots(set).is_empty() {
                 fitting.note(set, *groups_count);
             }
         }

@@ -60,9 +60,16 @@ pub(crate) type DomainKey<'a> = (Place<'a>, NodeId, DiskId);
 pub(crate) struct Spread<'a> {
     pub(crate) places: &'a OrderedMap<NodeId, Place<'a>>,
     pub(crate) apart: Apart,
+    /// Most members of a group on one host; see [`super::hosts`].
+    pub(crate) host_limit: Option<usize>,
 }
 
 impl<'a> Spread<'a> {
+    /// Without a limit for hosts.
+    pub(crate) fn new(places: &'a OrderedMap<NodeId, Place<'a>>, apart: Apart) -> Self {
+        Self { places, apart, host_limit: None }
+    }
+
     /// The domain of this kind that a disk is in.
     pub(crate) fn domain(&self, apart: Apart, member: Member) -> DomainKey<'a> {
         let place = self.places.get(&member.node).copied().unwrap_or_default();
@@ -105,7 +112,7 @@ impl<'a> Spread<'a> {
 /// The widest failure domain of which there are enough for a stripe. Of racks and zones there is one more: else what a lost one had could not be
 /// rebuilt on the hosts of others.
 pub(crate) fn widest(places: &OrderedMap<NodeId, Place<'_>>, disks: &[Member], width: usize) -> FailureDomain {
-    let spread = Spread { places, apart: Apart::Zones };
+    let spread = Spread::new(places, Apart::Zones);
     let fits = |domain: &FailureDomain| {
         let spare = usize::from(*domain != FailureDomain::Host);
         spread.count(Apart::of(*domain), disks.iter().copied()) >= width + spare
@@ -132,7 +139,7 @@ mod tests {
     #[test]
     fn a_domain_is_named_by_all_that_it_is_in() {
         let places = places(&[("a", "1", "h"), ("a", "1", "i"), ("a", "2", "h"), ("b", "1", "h")]);
-        let spread = Spread { places: &places, apart: Apart::Zones };
+        let spread = Spread::new(&places, Apart::Zones);
         let all = || (0..4).map(member);
         let counts = [Apart::Zones, Apart::Racks, Apart::Hosts].map(|apart| spread.count(apart, all()));
         assert_eq!(counts, [2, 3, 4], "rack 1 of zone b is another one");

@@ -43,9 +43,25 @@ pub(crate) struct OpenSlot<'a> {
 pub(crate) struct Unfilled(pub(crate) Apart);
 
 impl OpenSlot<'_> {
-    /// Members in the candidate's domain, and on its host and node. Former ones do not count: a slot would count twice.
+    /// The other members without former ones: a slot would count twice.
+    fn staying(&self) -> Vec<Member> {
+        self.present.iter().copied().filter(|member| !self.avoid.contains(&member.disk)).collect()
+    }
+
+    /// By how much this disk would take its host beyond the limit.
+    fn excess(&self, disk: Member) -> usize {
+        self.spread.excess_with(&self.staying(), disk)
+    }
+
+    /// What a disk must not share with the other members, if they are `kept` so far apart. It may share a node to keep the limit of hosts.
+    pub(super) fn apart_for(&self, kept: Apart, disk: Member) -> Apart {
+        let keeps_limit = self.spread.host_limit.is_some() && self.excess(disk) == 0;
+        if kept == Apart::Nodes && keeps_limit { Apart::Disks } else { kept }
+    }
+
+    /// Members in the candidate's domain, and on its host and node.
     fn neighbours(&self, candidate: &Candidate) -> [usize; 3] {
-        let staying: Vec<Member> = self.present.iter().copied().filter(|m| !self.avoid.contains(&m.disk)).collect();
+        let staying = self.staying();
         let near = |apart| self.spread.neighbours(apart, &staying, candidate.member());
         [near(self.spread.apart), near(Apart::Hosts), near(Apart::Nodes)]
     }
@@ -54,14 +70,15 @@ impl OpenSlot<'_> {
         let is_taken = self.present.iter().any(|member| member.disk == candidate.disk);
         candidate.readiness == Readiness::Ready
             && candidate.free_bytes > 0
-            && self.spread.neighbours(apart, self.present, candidate.member()) == 0
+            && self.spread.neighbours(self.apart_for(apart, candidate.member()), self.present, candidate.member()) == 0
             && !is_taken
             && !self.avoid.contains(&candidate.disk)
     }
 }
 
-/// Chooses the next member of a slot. It keeps the group's members as far apart as they were placed. Within that, it prefers an heir,
-/// then a disk below its limit, then one that is no source, then the least loaded.
+/// Chooses the next member of a slot. It keeps the group's members as far apart as they were placed. Within that, it prefers a host
+/// below its limit, then an heir, then a disk below its limit, then one that is no source, then the least loaded. It exceeds the limit of a
+/// host rather than leave a slot vacant: the balancer corrects that when it can.
 ///
 /// # Errors
 /// [`Unfilled`]: there is none.
@@ -81,7 +98,16 @@ pub(crate) fn replace_member(
         let as_heir =
             if inflow.heirs.contains(&c.disk) && has_share(c) { received.min(heir_limit) } else { heir_limit };
         let busy = (!has_share(c), shares.usage(c) == Usage::AtLimit, has_share(c) && inflow.sources.contains(&c.disk));
-        (open.chosen != Some(c.disk), is_wanted, open.neighbours(c), as_heir, busy, c.load(), c.disk)
+        (
+            open.excess(c.member()),
+            open.chosen != Some(c.disk),
+            is_wanted,
+            open.neighbours(c),
+            as_heir,
+            busy,
+            c.load(),
+            c.disk,
+        )
     };
     let chosen = admitted.iter().min_by_key(rank).ok_or(Unfilled(apart))?;
     Ok(Member { disk: chosen.disk, node: chosen.node })

@@ -73,7 +73,7 @@ fn member(node: NodeId) -> Member {
 
 /// Counts of the `others` in a metanode's zone, in its rack and on its host. Compared in this order, less is better.
 pub(crate) fn crowding(places: &Places<'_>, others: &[NodeId], node: NodeId) -> [usize; 3] {
-    let spread = Spread { places, apart: Apart::Zones };
+    let spread = Spread::new(places, Apart::Zones);
     [Apart::Zones, Apart::Racks, Apart::Hosts].map(|apart| {
         let domain = spread.domain(apart, member(node));
         others.iter().filter(|other| spread.domain(apart, member(**other)) == domain).count()
@@ -87,7 +87,7 @@ fn sharers_count(
     others: impl Iterator<Item = NodeId>,
     node: NodeId,
 ) -> usize {
-    let spread = Spread { places, apart: Apart::of(domain) };
+    let spread = Spread::new(places, Apart::of(domain));
     let own = spread.domain(spread.apart, member(node));
     others.filter(|other| spread.domain(spread.apart, member(*other)) == own).count()
 }
@@ -99,16 +99,14 @@ pub(crate) fn is_crowded(places: &Places<'_>, domain: FailureDomain, replicas: &
     domain != FailureDomain::Widest && replicas.len() > 1 && replicas.iter().any(has_majority)
 }
 
-/// A replica, and a candidate in its place that shares its failure domain with fewer of the others.
+/// A replica, and a candidate in its place that shares its failure domain with fewer of the others. That domain is at least the host.
 pub(crate) fn better_replica(
     places: &Places<'_>,
     domain: FailureDomain,
     replicas: &OrderedSet<NodeId>,
     candidates: &[TableCandidate],
 ) -> Option<(NodeId, NodeId)> {
-    if domain == FailureDomain::Widest {
-        return None;
-    }
+    let domain = domain.max(FailureDomain::Host);
     let best_for = |from: NodeId| {
         let others = replicas.iter().copied().filter(|node| *node != from);
         let sharers = |node| sharers_count(places, domain, others.clone(), node);
@@ -178,6 +176,15 @@ mod tests {
         assert_eq!(resize_table(&five, candidates.clone(), &places, 3), Some([1, 4, 6].map(NodeId).to_vec()));
         let lopsided = [1, 2, 3, 4, 6].map(NodeId).into();
         assert_eq!((is_crowded(&lopsided), better(&lopsided)), (true, Some((NodeId(1), NodeId(5)))));
+    }
+
+    #[test]
+    fn replicas_leave_a_shared_host_whatever_the_failure_domain_is() {
+        let (candidates, places) = cluster(&[("", "", "a", 0), ("", "", "a", 0), ("", "", "b", 0), ("", "", "c", 0)]);
+        for domain in [FailureDomain::Widest, FailureDomain::Disk] {
+            let better = better_replica(&places, domain, &[1, 2, 3].map(NodeId).into(), &candidates);
+            assert_eq!(better, Some((NodeId(1), NodeId(4))));
+        }
     }
 
     #[test]

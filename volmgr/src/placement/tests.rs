@@ -19,7 +19,7 @@ fn crowded(candidates: &[Candidate], members: &[Member]) -> Option<(NodeId, Node
 
 /// Each node on a host of its own.
 fn nowhere<'a>(places: &'a OrderedMap<NodeId, Place<'a>>) -> Spread<'a> {
-    Spread { places, apart: Apart::Nodes }
+    Spread::new(places, Apart::Nodes)
 }
 
 fn place(candidates: &[Candidate], width: usize, group: u64) -> Result<Vec<Member>, TooFew> {
@@ -101,7 +101,7 @@ fn the_check_finds_what_is_wrong() {
     let member = |d: u64| Member { disk: DiskId(d), node: NodeId(100 + d) };
     let place = |(node, rack)| (NodeId(node), Place { rack, ..Place::default() });
     let places = [(101, "a"), (102, "a"), (103, "b"), (104, "c")].map(place).into();
-    let spread = Spread { places: &places, apart: Apart::Racks };
+    let spread = Spread::new(&places, Apart::Racks);
     let checked =
         |of: &[Candidate], disks: &[u64]| check(of, 3, &disks.iter().copied().map(member).collect::<Vec<_>>(), &spread);
     assert_eq!(checked(&candidates, &[1, 3, 4]), Ok(()));
@@ -145,7 +145,7 @@ fn a_disk_that_is_leaving_is_taken_before_a_dead_one() {
 fn sets_from_before_nodes_got_their_labels_are_not_used_again() {
     let candidates = even(12, 1 << 40);
     let nowhere = OrderedMap::new();
-    let before = Spread { places: &nowhere, apart: Apart::Nodes };
+    let before = Spread::new(&nowhere, Apart::Nodes);
     let mut sets = CopySets::default();
     for shift in 0..12 {
         for step in [1, 5, 7] {
@@ -158,7 +158,7 @@ fn sets_from_before_nodes_got_their_labels_are_not_used_again() {
     let racks = ["a", "b", "c", "d", "e", "f"];
     let place = |(index, disk): (usize, &Candidate)| (disk.node, Place { zone: "", rack: racks[index / 2], host: "" });
     let places = candidates.iter().enumerate().map(place).collect();
-    let spread = Spread { places: &places, apart: Apart::Racks };
+    let spread = Spread::new(&places, Apart::Racks);
     for (group, members) in place_groups(&candidates, 6, 200..300, &spread, &sets, &Counts::new()).unwrap() {
         assert_eq!(spread.count(Apart::Racks, members.into_iter()), 6, "{group}");
     }
@@ -238,7 +238,7 @@ fn a_thousand_disks_fill_evenly_and_few_triples_of_them_are_fatal() {
     let (mut candidates, names) = large_cluster(10);
     let places: OrderedMap<NodeId, Place<'_>> =
         (0..).map(NodeId).zip(names.iter().map(|(rack, host)| Place { zone: "", rack, host })).collect();
-    let spread = Spread { places: &places, apart: Apart::Racks };
+    let spread = Spread::new(&places, Apart::Racks);
     let (mut sets, mut distinct) = (CopySets::default(), OrderedSet::new());
     for first in (1..short_or_long(1_001, 10_001)).step_by(1_000) {
         let placed = place_groups(&candidates, WIDTH, first..first + 1_000, &spread, &sets, &Counts::new()).unwrap();

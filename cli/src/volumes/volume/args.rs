@@ -69,7 +69,7 @@ Examples:
 
 const VOLUME_EXAMPLES: &str = "\
 Examples:
-  holdfast volume create photos                        # erasure code 4+2, no quota
+  holdfast volume create photos                        # a code that fits the hosts, no quota
   holdfast volume create scratch --code 2+1 --quota 500G
   holdfast volume create copies --code 1+2             # three copies
   holdfast volume create safe --failure-domain rack    # survives two racks; see 'holdfast node label'
@@ -89,9 +89,9 @@ Examples:
 pub(crate) struct CreateVolumeArgs {
     /// Volume name: lowercase letters, digits, '.', '_' and '-'; or HOST:/NAME
     pub(crate) name: String,
-    /// Erasure code: needs K+M disks and tolerates the loss of any M
-    #[arg(long, value_name = "K+M", default_value = "4+2")]
-    pub(crate) code: CodeMode,
+    /// Erasure code: needs K+M disks and tolerates the loss of any M [default: 4+2, or 3+2 or 2+1 if only that survives a host]
+    #[arg(long, value_name = "K+M")]
+    pub(crate) code: Option<CodeMode>,
     /// Maximum amount of data, such as 500M, 10G or 2T
     #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
     pub(crate) quota: Option<u64>,

@@ -1,8 +1,11 @@
 //! Checks the options of an import against its volume, or against the cluster if the volume is to be created.
 
+use std::collections::BTreeSet;
+
 use holdfast_admin::Admin;
 use holdfast_admin::cluster::healthy_disks_count;
 use holdfast_admin::text::show_size;
+use holdfast_proto::classes::DEFAULT_CODES;
 use holdfast_proto::control::Volume;
 use holdfast_proto::security::Mode;
 
@@ -11,7 +14,12 @@ use super::{Options, Report};
 
 /// Predicts the reasons for which the volume managers refuse a new volume.
 pub(super) async fn check_creation(admin: &Admin, options: &Options) -> Result<()> {
-    let (disks_count, (data, parity)) = (healthy_disks_count(&admin.cluster().await?), options.shards());
+    let cluster = admin.cluster().await?;
+    let hosts: BTreeSet<_> =
+        cluster.nodes.iter().filter(|node| !node.disks.is_empty()).map(|node| &node.host).collect();
+    let [widest, .., narrowest] = DEFAULT_CODES;
+    let least = if hosts.len() >= (narrowest.0 + narrowest.1) as usize { narrowest } else { widest };
+    let (disks_count, (data, parity)) = (healthy_disks_count(&cluster), options.code.unwrap_or(least));
     if disks_count < (data + parity) as usize {
         let needs = format!("code {data}+{parity} needs {} disks", data + parity);
         return Err(Error::Impossible(format!("{needs}, the cluster has {disks_count}; choose another with --code")));

@@ -1,15 +1,17 @@
 //! Problems of a volume's storage classes, and of the conversion of its data. Pure.
 
-use holdfast_proto::control::Volume;
-use holdfast_proto::storage::Conversion;
+use holdfast_proto::control::{LayoutStatus, Volume};
+use holdfast_proto::storage::{Conversion, Layout};
 
 use super::problem::Grade::{AtRisk, Degraded, Note};
 use super::problem::Problem;
 use crate::text::{counted, show_size};
+use crate::volume::storage_of;
 
 pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
-    let Some(storage) = &volume.storage else { return Vec::new() };
-    let mut problems = Vec::from_iter(volume.conversion.as_ref().and_then(|it| of_conversion(&volume.name, it)));
+    let mut problems = of_hosts(volume);
+    let Some(storage) = &volume.storage else { return problems };
+    problems.extend(volume.conversion.as_ref().and_then(|it| of_conversion(&volume.name, it)));
     for (number, class) in storage.live_classes() {
         let (name, Some(layout)) = (&class.name, volume.layouts.get(class.layout as usize)) else { continue };
         if !layout.unplaceable.is_empty() {
@@ -35,6 +37,26 @@ pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
     problems
 }
 
+/// Layouts in use that do not survive a host, although the cluster has enough hosts.
+fn of_hosts(volume: &Volume) -> Vec<Problem> {
+    let of_layout = |(number, layout): (u32, &Layout)| {
+        let LayoutStatus { crowded_slots, fitting_code, .. } = volume.layouts.get(number as usize)?;
+        let code = format!("{}+{}", layout.data_shards, layout.parity_shards);
+        if *crowded_slots > 0 {
+            let text = format!(
+                "some hosts have too many shards of its {code} data, so the failure of one would interrupt it; rebalancing has {} left to move, and needs space on the other hosts: see 'holdfast host list'",
+                counted(*crowded_slots, "slot")
+            );
+            return Some(Degraded.of("misplaced_slots", text));
+        }
+        let text = format!(
+            "the hosts have too few disks for {code} to survive the failure of one; add disks to the smaller hosts, or change the code to {fitting_code}: see 'holdfast volume set --help'"
+        );
+        (!fitting_code.is_empty()).then(|| Note.of("crowded_groups", text))
+    };
+    storage_of(volume).current_layouts().filter_map(of_layout).collect()
+}
+
 fn of_conversion(
     volume: &str,
     Conversion { pending_bytes, exposed_bytes, held_back, .. }: &Conversion,
@@ -54,6 +76,17 @@ fn of_conversion(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_crowded_host_degrades_a_volume_and_a_code_that_cannot_fit_is_named() {
+        let found = |layout| {
+            let volume = Volume { data_shards: 4, parity_shards: 2, layouts: vec![layout], ..Volume::default() };
+            of_volume(&volume).pop().map(|problem| (problem.grade, problem.text.contains("code to 2+1")))
+        };
+        assert_eq!(found(LayoutStatus::default()), None);
+        assert_eq!(found(LayoutStatus { crowded_slots: 1, ..LayoutStatus::default() }), Some((Degraded, false)));
+        assert_eq!(found(LayoutStatus { fitting_code: "2+1".into(), ..LayoutStatus::default() }), Some((Note, true)));
+    }
 
     #[test]
     fn a_conversion_is_a_note_unless_data_has_reduced_parity() {

@@ -2,13 +2,15 @@
 
 use holdfast_common::{DiskId, OrderedMap};
 
+use holdfast_erasure::CodeMode;
+use holdfast_proto::classes::DEFAULT_CODES;
 use holdfast_proto::control::{FailureDomain, LayoutStatus, Role};
 use holdfast_proto::storage::Layout;
 
 use super::View;
 use crate::capacity::{self, DiskSpace};
 use crate::manager::Denial;
-use crate::placement::{Apart, Pool, Shortage, Spread};
+use crate::placement::{Apart, Hosts, Pool, Shortage, Spread};
 use crate::state::{Member, VolumeInfo, code_of};
 
 /// The space that a store is taken to have.
@@ -19,16 +21,52 @@ const STORE_BYTES: u64 = 1 << 50;
 pub(super) struct Supply {
     pub(super) available_bytes: u64,
     shortage: Option<Shortage>,
+    /// A code that would survive a host, if the layout's cannot.
+    fitting_code: Option<CodeMode>,
 }
 
 impl View<'_> {
-    pub(in crate::manager) fn pool<'p>(&'p self, layout: &'p Layout, apart: Apart) -> Pool<'p> {
+    /// The disks that were neither removed nor are being drained, online or not.
+    fn staying(&self) -> impl Iterator<Item = Member> {
         let nodes = self.state.nodes_of(Role::Datanode).filter(|(_, known)| !known.removed);
-        let staying = nodes.flat_map(|(node, known)| {
+        nodes.flat_map(|(node, known)| {
             let disks = known.disks.iter().filter(|(id, disk)| !disk.removed && !self.leaving.contains(id));
             disks.map(move |(disk, _)| Member { disk: *disk, node })
+        })
+    }
+
+    /// With [`Apart::Disks`], hosts have no limit.
+    pub(in crate::manager) fn pool<'p>(&'p self, layout: &'p Layout, apart: Apart) -> Pool<'p> {
+        let host_limit = if apart == Apart::Disks { None } else { self.host_limit(layout) };
+        Pool::new(layout, Spread { places: self.places(), apart, host_limit }, self.state.disk_labels(), self.staying())
+    }
+
+    /// The hosts of those disks that a layout may use.
+    fn hosts(&self, layout: &Layout, disks: impl Iterator<Item = Member>) -> Hosts {
+        let pool = self.pool(layout, Apart::Disks);
+        Hosts::of(&pool.spread, disks.filter(|disk| pool.zone_of(*disk).is_some()))
+    }
+
+    fn host_limit(&self, layout: &Layout) -> Option<usize> {
+        let mut known = self.host_limits.borrow_mut();
+        if let Some((_, limit)) = known.iter().find(|(other, _)| other == layout) {
+            return *limit;
+        }
+        let limit = layout.is_local().then(|| self.hosts(layout, self.staying()).limit(code_of(layout))).flatten();
+        known.push((layout.clone(), limit));
+        limit
+    }
+
+    /// The first default code that survives any host of the disks with this layout's label, and fits the failure domain.
+    pub(in crate::manager) fn fitting_code(&self, layout: &Layout, domain: FailureDomain) -> Option<CodeMode> {
+        let disks = self.spaces.iter().filter(|disk| !self.leaving.contains(&disk.disk));
+        let hosts = (layout.zones_count == 0).then(|| self.hosts(layout, disks.map(DiskSpace::member)))?;
+        let mut layouts = DEFAULT_CODES.into_iter().map(|(data_shards, parity_shards)| Layout {
+            data_shards,
+            parity_shards,
+            ..layout.clone()
         });
-        Pool::new(layout, Spread { places: self.places(), apart }, self.state.disk_labels(), staying)
+        layouts.find(|it| hosts.carry(code_of(it)) && self.failure_domain(domain, it).is_ok()).map(|it| code_of(&it))
     }
 
     /// The reason why the disks in service would be too few for a layout if they had these labels.
@@ -37,7 +75,7 @@ impl View<'_> {
         layout: &Layout,
         labels: &OrderedMap<DiskId, String>,
     ) -> Option<Shortage> {
-        let pool = Pool::new(layout, Spread { places: self.places(), apart: Apart::Disks }, labels, std::iter::empty());
+        let pool = Pool::new(layout, Spread::new(self.places(), Apart::Disks), labels, std::iter::empty());
         pool.zones_among(&self.spaces, |disk| disk.member()).err()
     }
 
@@ -55,22 +93,33 @@ impl View<'_> {
 
     pub(super) fn supply(&self, layout: &Layout) -> Supply {
         if !layout.is_local() {
-            return Supply { available_bytes: STORE_BYTES, shortage: None };
+            return Supply { available_bytes: STORE_BYTES, shortage: None, fitting_code: None };
         }
         let mut known = self.supplies.borrow_mut();
         if let Some((_, supply)) = known.iter().find(|(other, _)| other == layout) {
             return supply.clone();
         }
-        let zones =
-            Vec::from_iter(self.pool(layout, Apart::Disks).by_zone(&self.spaces, |disk| disk.member()).into_values());
-        let available_bytes = capacity::storable_bytes(&zones, &capacity::own_space(&self.spaces), code_of(layout));
-        let supply = Supply { available_bytes, shortage: self.shortage(layout, self.state.disk_labels()) };
+        let (pool, own, code) = (self.pool(layout, Apart::Nodes), capacity::own_space(&self.spaces), code_of(layout));
+        let zones = Vec::from_iter(pool.by_zone(&self.spaces, |disk| disk.member()).into_values());
+        let on_hosts = pool.spread.host_limit.and_then(|limit| {
+            let mut hosts: OrderedMap<_, Vec<u64>> = OrderedMap::new();
+            for disk in zones.iter().flatten().filter(|disk| disk.takes_data) {
+                hosts.entry(pool.spread.domain(Apart::Hosts, disk.member())).or_default().push(own[&disk.disk]);
+            }
+            capacity::storable_on_hosts(&Vec::from_iter(hosts.into_values()), code, limit)
+        });
+        let is_too_wide = pool.spread.host_limit.is_none();
+        let supply = Supply {
+            available_bytes: on_hosts.unwrap_or_else(|| capacity::storable_bytes(&zones, &own, code)),
+            shortage: self.shortage(layout, self.state.disk_labels()),
+            fitting_code: is_too_wide.then(|| self.fitting_code(layout, FailureDomain::Widest)).flatten(),
+        };
         known.push((layout.clone(), supply.clone()));
         supply
     }
 
     pub(super) fn layout_status(&self, info: &VolumeInfo, number: u32) -> LayoutStatus {
-        let (pool, supply) = (self.pool(info.layout(number), Apart::Disks), self.supply(info.layout(number)));
+        let (pool, supply) = (self.pool(info.layout(number), Apart::Nodes), self.supply(info.layout(number)));
         let groups = || info.groups.values().filter(|group| group.layout == number);
         LayoutStatus {
             failure_domain: info.domain(number).into(),
@@ -80,6 +129,8 @@ impl View<'_> {
                 .filter(|it| it.is_local())
                 .map(|group| pool.misplaced(&group.members).len() as u64)
                 .sum(),
+            crowded_slots: groups().map(|group| pool.spread.crowded_slots(&group.members).len() as u64).sum(),
+            fitting_code: supply.fitting_code.map(|code| code.to_string()).unwrap_or_default(),
             unplaceable: supply.shortage.map(|shortage| shortage.to_string()).unwrap_or_default(),
         }
     }

@@ -100,7 +100,7 @@ impl View<'_> {
     fn crowded_groups(&self, info: &VolumeInfo) -> u64 {
         let is_crowded = |group: &&GroupInfo| match info.domain(group.layout) {
             FailureDomain::Disk | FailureDomain::Widest => false,
-            domain => !Spread { places: self.places(), apart: Apart::of(domain) }.is_kept_by(&group.members),
+            domain => !Spread::new(self.places(), Apart::of(domain)).is_kept_by(&group.members),
         };
         info.local_groups().filter(is_crowded).count() as u64
     }

@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     fn spread(&self) -> Spread<'_> {
-        Spread { places: &self.places, apart: Apart::Hosts }
+        Spread::new(&self.places, Apart::Hosts)
     }
 
     fn add_groups(&mut self, count: u32, width: usize) {

@@ -47,7 +47,7 @@ impl Cluster {
             chosen_for_others: &[],
             present: &placed[1..],
             avoid: &avoid,
-            spread: &Spread { places: &self.places, apart: Apart::Hosts },
+            spread: &Spread::new(&self.places, Apart::Hosts),
         };
         let chosen =
             replace_member(&self.candidates, &open, &Inflow::default()).map_err(|unfilled| unfilled.to_string())?;
@@ -102,7 +102,7 @@ fn members_that_share_a_node_may_go_on_doing_so() {
         chosen_for_others: &[],
         present: &placed[1..],
         avoid: &[DiskId(0)],
-        spread: &Spread { places: &one_node.places, apart: Apart::Hosts },
+        spread: &Spread::new(&one_node.places, Apart::Hosts),
     };
     assert_eq!(
         replace_member(&one_node.candidates, &open, &Inflow::default()).map(|chosen| chosen.disk),
@@ -135,7 +135,7 @@ fn a_disk_that_was_chosen_before_comes_first_and_one_that_another_slot_may_get_l
         chosen_for_others: &[],
         present: &placed[1..],
         avoid: &[],
-        spread: &Spread { places: &places, apart: Apart::Hosts },
+        spread: &Spread::new(&places, Apart::Hosts),
     };
     assert_eq!(replace_member(&candidates, &open, &Inflow::default()), Ok(member(4)));
     open.chosen = Some(DiskId(3));
@@ -149,7 +149,7 @@ fn a_disk_that_was_chosen_before_comes_first_and_one_that_another_slot_may_get_l
 fn the_former_member_of_another_slot_makes_its_host_no_fuller() {
     let cluster = cluster(&["a", "a", "b", "b", "a", "b", "a"]).lose(1).lose(0);
     let (placed, present) = ([0, 1, 2, 3].map(member), [1, 4, 2, 3].map(member));
-    let spread = &Spread { places: &cluster.places, apart: Apart::Nodes };
+    let spread = &Spread::new(&cluster.places, Apart::Nodes);
     let avoid = &[DiskId(0), DiskId(1)];
     let open = OpenSlot { placed: &placed, chosen: None, chosen_for_others: &[], present: &present, avoid, spread };
     assert_eq!(
@@ -162,7 +162,7 @@ fn the_former_member_of_another_slot_makes_its_host_no_fuller() {
 #[test]
 fn the_check_finds_a_member_that_is_too_near() {
     let (cluster, placed) = (cluster(&["a", "b", "b", "c"]), [member(0), member(1)]);
-    let spread = &Spread { places: &cluster.places, apart: Apart::Hosts };
+    let spread = &Spread::new(&cluster.places, Apart::Hosts);
     let open =
         OpenSlot { placed: &placed, chosen: None, chosen_for_others: &[], present: &placed[1..], avoid: &[], spread };
     let judged = [1, 2, 3].map(|disk| check_member(&open, member(disk)));

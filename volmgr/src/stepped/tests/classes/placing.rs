@@ -138,3 +138,63 @@ fn a_zone_of_one_node_gets_slots_of_new_groups_after_its_grace_period() {
     site.allocate(0, 2, 1).unwrap();
     assert_eq!(site.zones_of(2), "abc");
 }
+
+impl Site {
+    /// Each letter is the host of a datanode with one disk.
+    fn put_on_hosts(&mut self, hosts: &str) {
+        for (disk, host) in (1..).zip(hosts.chars()) {
+            let request = LabelNodeRequest { node: node_of(disk), host: Some(host.into()), ..Default::default() };
+            self.call(VolmgrRequest::LabelNode(request)).unwrap();
+        }
+    }
+
+    fn with_default_volume(hosts: &str) -> Self {
+        let mut site = Self::new(&"a".repeat(hosts.len()));
+        site.put_on_hosts(hosts);
+        let request = CreateVolumeRequest { name: "demo".into(), ..CreateVolumeRequest::with_code(None) };
+        site.volume(VolmgrRequest::CreateVolume(request)).unwrap();
+        site.allocate(0, 1, 8).unwrap();
+        site
+    }
+}
+
+#[test]
+fn a_default_volume_stays_readable_and_writable_without_each_host() {
+    let cases = [("aaaabbbbcccc", (4, 2)), ("aaaaaabbc", (3, 2)), ("aaaabc", (2, 1)), ("abcd", (2, 1))];
+    for (hosts, code) in cases {
+        let mut site = Site::with_default_volume(hosts);
+        let (all, volume) = (site.beats.clone(), site.show());
+        assert_eq!((volume.data_shards, volume.parity_shards), code, "{hosts}");
+        for down in ['a', 'b', 'c'] {
+            site.beats.clone_from(&all);
+            site.silence(&Vec::from_iter((1..).zip(hosts.chars()).filter(|it| it.1 == down).map(|it| it.0)));
+            let volume = site.show();
+            assert!(volume.bare_groups > 0 && volume.unreadable_groups == 0 && !volume.unwritable, "{hosts}");
+        }
+    }
+}
+
+#[test]
+fn a_volume_that_gains_hosts_is_spread_over_them() {
+    let mut site = Site::with_default_volume("aaaaaaaaaa");
+    let faults = |site: &mut Site| site.show().layouts.pop().map(|it| (it.crowded_slots > 0, it.fitting_code)).unwrap();
+    assert_eq!(faults(&mut site), (false, String::new()));
+    site.put_on_hosts("aaaaaaaabc");
+    assert_eq!(faults(&mut site), (false, "2+1".to_owned()));
+    site.put_on_hosts("aaaaaabbcc");
+    assert_eq!(faults(&mut site), (true, String::new()));
+    site.balance();
+    assert_eq!(faults(&mut site), (false, String::new()));
+    site.silence(&[1, 2, 3, 4, 5, 6]);
+    assert_eq!(site.show().unreadable_groups, 0);
+}
+
+#[test]
+fn a_volume_gets_block_groups_after_one_of_its_three_hosts_is_given_up() {
+    let mut site = Site::with_default_volume("abc");
+    site.call(VolmgrRequest::SetHealing(SetHealingRequest { grace_ms: Some(1000), ..Default::default() })).unwrap();
+    site.silence(&[3]);
+    site.pass(5000);
+    assert!(site.rig.beat(site.beats[1].clone()).unwrap().nodes.iter().any(|node| node.lost_disks == [3]));
+    assert_eq!(site.allocate(0, 9, 2).unwrap().len(), 2);
+}

@@ -1,6 +1,6 @@
 //! The volume manager: cluster membership, placement and volumes.
 //!
-//! `state`, `placement`, `capacity`, `liveness`, `loss`, `slow`, `rebuilding` and the manager, which puts them together, decide and do no I/O.
+//! `state`, `placement`, `capacity`, `liveness`, `loss`, `slow`, `rebuilding`, `survival` and the manager, which puts them together, decide and do no I/O.
 //! `machine` puts the state into a Raft group, and the server is the shell: gRPC, clock, disk.
 //!
 //! This crate is internal: its API may change in any release.
@@ -22,6 +22,7 @@ mod slow;
 mod state;
 #[cfg(any(test, feature = "simulation"))]
 mod stepped;
+mod survival;
 
 pub use access_key::check_access_key;
 pub use backup::{BackupError, CheckedBackup};

@@ -1,4 +1,4 @@
-//! Tolerated failures in the JSON of `plan` and `volume show`.
+//! Tolerated failures in the JSON of `plan` and of volumes.
 
 use holdfast_admin::survival::{Survival, Tolerance};
 use serde_json::Value;

@@ -10,7 +10,7 @@ pub(crate) mod unknown;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::restore::{Export, Import, salvage};
-use holdfast_admin::survival::Survival;
+use holdfast_admin::survival::{self, Survival};
 use holdfast_admin::text::counted;
 use holdfast_admin::volume::{domain_name, is_served, state_name};
 use holdfast_admin::{Admin, Table};
@@ -24,7 +24,7 @@ use holdfast_proto::volume::Summary;
 use serde_json::{Value, json};
 
 use self::args::{CreateVolumeArgs, SetVolumeArgs, VolumeCommand};
-use crate::common::admin::{AdminArgs, Administer, connect, observer, print, print_all};
+use crate::common::admin::{AdminArgs, Administer, cell, connect, observer, print, print_all};
 use crate::common::location::{Access, Location};
 use crate::common::output::{listing, show_size, table};
 use crate::common::progress::waiting_for_mounts;
@@ -96,11 +96,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<VolumeCo
 }
 
 async fn show(admin: &Admin, volume: &Volume, json: bool) -> Result<()> {
-    print_volume(volume, Table::try_summary(admin, volume).await, survival(admin, volume).await, json)
-}
-
-async fn survival(admin: &Admin, volume: &Volume) -> Option<Survival> {
-    Survival::of(volume, &admin.cluster().await.ok()?.nodes)
+    print_volume(volume, Table::try_summary(admin, volume).await, json)
 }
 
 async fn create(args: &AdminArgs, asked: &CreateVolumeArgs) -> Result<()> {
@@ -120,7 +116,7 @@ async fn create(args: &AdminArgs, asked: &CreateVolumeArgs) -> Result<()> {
     };
     let summary = policy::set(&volmgr, &name, &asked.policy, false).await.with_context(unset)?;
     check_async_dirs(&volume, async_dirs)?;
-    print_volume(&volume, Some(summary.unwrap_or_default()), survival(&admin, &volume).await, args.json)
+    print_volume(&volume, Some(summary.unwrap_or_default()), args.json)
 }
 
 fn creation(name: String, async_dirs: bool, asked: &CreateVolumeArgs) -> CreateVolumeRequest {
@@ -218,6 +214,7 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         "code": format!("{}+{}", volume.data_shards, volume.parity_shards),
         "quota_bytes": if volume.quota_bytes == 0 { Value::Null } else { volume.quota_bytes.into() },
         "failure_domain": domain_name(volume),
+        "survives": Survival::of(volume).map(crate::common::survival::json_of),
         "asyncdirs": volume.async_dirs,
         "used_bytes": volume.used_bytes,
         "available_bytes": volume.available_bytes,
@@ -266,17 +263,20 @@ fn print_list(volumes: &[Volume], json: bool) -> Result<()> {
             show_size(v.available_bytes),
             quota_of(v),
             v.inodes_count.to_string(),
+            cell(survival::summary(v)),
         ]
     };
-    let rows = listing(["NAME", "STATE", "CODE", "USED", "AVAILABLE", "QUOTA", "INODES"], volumes.iter().map(row));
+    let rows = listing(
+        ["NAME", "STATE", "CODE", "USED", "AVAILABLE", "QUOTA", "INODES", "FAULT TOLERANCE"],
+        volumes.iter().map(row),
+    );
     let text = if volumes.is_empty() { "no volumes; create one with: holdfast volume create NAME" } else { &rows };
     print_all(json, volumes, json_of, text)
 }
 
-fn print_volume(volume: &Volume, summary: Option<Summary>, survival: Option<Survival>, json: bool) -> Result<()> {
+fn print_volume(volume: &Volume, summary: Option<Summary>, json: bool) -> Result<()> {
     let facts = policy::facts(summary);
     let mut value = json_of(volume);
-    value["survives"] = survival.map(crate::common::survival::json_of).into();
     facts.iter().for_each(|fact| value[fact.key] = fact.value.clone());
     let metanodes = volume.metanodes.iter().map(|m| {
         let role = if m.node == volume.leader_node { ", leader" } else { "" };
@@ -289,7 +289,7 @@ fn print_volume(volume: &Volume, summary: Option<Summary>, survival: Option<Surv
         line("state", state_name(volume).to_owned()),
         line("code", format!("{}+{}", volume.data_shards, volume.parity_shards)),
         line("failure domain", domain_name(volume).unwrap_or_else(|| "host".to_owned())),
-        line("survives", survival.map_or_else(|| "unknown".to_owned(), |survival| survival.to_string())),
+        line("survives", survival::details(volume).unwrap_or_else(|| "unknown".to_owned())),
         line("asyncdirs", if volume.async_dirs { "on" } else { "off" }.to_owned()),
     ];
     let usage = [

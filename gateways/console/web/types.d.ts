@@ -117,7 +117,6 @@ export interface Volume {
 export interface VolumeDetails extends Volume {
   created_ms: number;
   failure_domain: string | null;
-  survives: string | null;
   is_limited_by_metadata: boolean;
   compression: string;
   is_encrypted: boolean;

@@ -1,13 +1,11 @@
-//! The simultaneous failures that a volume is guaranteed to survive, starting with all nodes in service. Pure.
+//! The simultaneous failures that a volume survives: as the volume manager reports them, or as planned. Pure.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use holdfast_proto::control::{FailureDomain, Node, Volume};
+use holdfast_proto::control::{self, FailureDomain, Volume};
 use holdfast_proto::storage::Layout;
 
 use crate::text::counted;
-use crate::volume::storage_of;
 
 const KINDS: [FailureDomain; 4] = [FailureDomain::Zone, FailureDomain::Rack, FailureDomain::Host, FailureDomain::Disk];
 
@@ -22,22 +20,8 @@ impl Tolerance {
         Self(KINDS.map(|kind| if kind <= domain.max(FailureDomain::Disk) { layout.parity_shards } else { zones_count }))
     }
 
-    /// Of a Raft group on these nodes, which needs a majority. `voters_count` is lower while replicas move.
-    fn of_replicas(nodes: &[&Node], voters_count: usize) -> Self {
-        Self([1, 2, 3, 4].map(|depth| {
-            let mut sizes = BTreeMap::<_, usize>::new();
-            for node in nodes {
-                *sizes.entry([&node.zone, &node.rack, &node.host, &node.address][..depth].to_vec()).or_default() += 1;
-            }
-            let mut sizes: Vec<usize> = sizes.into_values().collect();
-            sizes.sort_unstable();
-            let mut lost_count = 0;
-            let survived = sizes.iter().rev().map(|size| {
-                lost_count += size;
-                u32::from(2 * lost_count < voters_count)
-            });
-            survived.sum()
-        }))
+    fn reported(control::Tolerance { zones, racks, hosts, disks }: control::Tolerance) -> Self {
+        Self([zones, racks, hosts, disks])
     }
 
     /// Of a Raft group in different domains of this kind, spread evenly over three zones if `has_zones`.
@@ -49,6 +33,19 @@ impl Tolerance {
     /// The counts with the names of their kinds, the widest first.
     pub fn counts(self) -> impl Iterator<Item = (String, u32)> {
         KINDS.into_iter().map(|kind| kind.as_str_name().to_lowercase()).zip(self.0)
+    }
+
+    /// The number of disks.
+    pub fn disks_count(self) -> u32 {
+        let Self([.., disks]) = self;
+        disks
+    }
+
+    /// "1 host, 2 disks", after the widest other kind that may fail.
+    fn in_hosts_and_disks(self) -> String {
+        let wider = self.counts().take(2).find(|(_, count)| *count > 0);
+        let words = wider.into_iter().chain(self.counts().skip(2)).map(|(kind, count)| counted(count.into(), &kind));
+        Vec::from_iter(words).join(", ")
     }
 
     fn weaker(self, other: Self) -> Self {
@@ -76,24 +73,10 @@ pub struct Survival {
 }
 
 impl Survival {
-    /// `None` if a metanode of the volume is not among `nodes`.
-    pub fn of(volume: &Volume, nodes: &[Node]) -> Option<Self> {
-        let replicas = volume.metanodes.iter().map(|replica| nodes.iter().find(|node| node.node == replica.node));
-        let replicas: Vec<&Node> = replicas.collect::<Option<_>>()?;
-        let voters_count = match volume.replicas_count {
-            0 => replicas.len(),
-            planned => replicas.len().min(planned as usize),
-        };
-        let storage = storage_of(volume);
-        let used = (0..).zip(&storage.layouts).filter(|(number, _)| {
-            storage.current_layouts().any(|(current, _)| current == *number)
-                || volume.usage.iter().any(|usage| usage.layout == *number && usage.chunks_count > 0)
-        });
-        let data = used
-            .filter(|(_, layout)| layout.is_local())
-            .map(|(number, layout)| as_placed(volume, number, layout))
-            .reduce(Tolerance::weaker)?;
-        Some(Self { data, metadata: Tolerance::of_replicas(&replicas, voters_count) })
+    /// What it survives now. `None` unless it is active, and its volume manager reports it.
+    pub fn of(volume: &Volume) -> Option<Self> {
+        let control::Survival { data, metadata, .. } = volume.survival?;
+        Some(Self { data: Tolerance::reported(data?), metadata: Tolerance::reported(metadata?) })
     }
 
     /// The weaker of the two, for each kind of failure.
@@ -108,64 +91,43 @@ impl fmt::Display for Survival {
     }
 }
 
-/// The tolerance of a layout, less what crowded groups, misplaced slots and reduced parity take away.
-fn as_placed(volume: &Volume, number: u32, layout: &Layout) -> Tolerance {
-    let status = volume.layouts.get(number as usize);
-    let domain = match volume.crowded_groups {
-        0 => status.map_or(volume.failure_domain(), |status| status.failure_domain()),
-        _ => FailureDomain::Disk,
-    };
-    let is_exposed = volume.conversion.as_ref().is_some_and(|conversion| conversion.exposed_bytes > 0);
-    let is_spread = !is_exposed && status.is_none_or(|status| status.misplaced_slots == 0);
-    let placed = Layout {
-        parity_shards: if is_exposed { layout.least_parity() } else { layout.parity_shards },
-        zones_count: if is_spread { layout.zones_count } else { 0 },
-        ..layout.clone()
-    };
-    Tolerance::of_layout(&placed, domain)
+/// What a volume survives now, in the words of every page.
+pub fn summary(volume: &Volume) -> Option<String> {
+    let overall = Survival::of(volume)?.overall().in_hosts_and_disks();
+    Some(match volume.survival? {
+        control::Survival { is_exceeded: true, .. } => "exceeded".to_owned(),
+        control::Survival { shares_devices: true, .. } => format!("{overall}; disks share a device"),
+        _ => overall,
+    })
+}
+
+/// The [`summary`], followed by the figures of both parts.
+pub fn details(volume: &Volume) -> Option<String> {
+    let Survival { data, metadata } = Survival::of(volume)?;
+    Some(format!(
+        "{} (data: {}; metadata: {})",
+        summary(volume)?,
+        data.in_hosts_and_disks(),
+        metadata.in_hosts_and_disks()
+    ))
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_proto::control::Endpoint;
-    use holdfast_proto::storage::{Conversion, Storage, Usage};
-
     use super::*;
 
-    /// 6+12 over two zones, formerly 2+1. Each letter is the zone of a metanode, which has a host of its own.
-    fn survival(zones: &str, change: impl Fn(&mut Volume)) -> Survival {
-        let node =
-            |(node, zone): (u64, char)| Node { node, zone: zone.into(), host: node.to_string(), ..Node::default() };
-        let nodes: Vec<Node> = (1..).zip(zones.chars()).map(node).collect();
-        let mut storage = Storage::plain(2, 1);
-        storage.layouts.push(Layout { data_shards: 6, parity_shards: 12, zones_count: 2, ..Layout::default() });
-        storage.classes[0].layout = 1;
-        let mut volume = Volume {
-            metanodes: nodes.iter().map(|it| Endpoint { node: it.node, ..Endpoint::default() }).collect(),
-            failure_domain: FailureDomain::Host.into(),
-            storage: Some(storage),
-            ..Volume::default()
+    #[test]
+    fn a_volume_survives_the_weaker_of_its_parts() {
+        let volume = |is_exceeded, shares_devices| {
+            let data = Some(control::Tolerance { zones: 1, racks: 1, hosts: 1, disks: 6 });
+            let metadata = Some(control::Tolerance { zones: 0, racks: 0, hosts: 2, disks: 2 });
+            let survival = Some(control::Survival { data, metadata, is_exceeded, shares_devices });
+            Volume { survival, ..Volume::default() }
         };
-        change(&mut volume);
-        Survival::of(&volume, &nodes).unwrap()
-    }
-
-    #[test]
-    fn a_zone_is_survived_only_with_a_majority_of_replicas_outside_each() {
-        let texts =
-            ["a", "aab", "abc", "aaabc", "aabbc", "abcde"].map(|zones| survival(zones, |_| ()).overall().to_string());
-        assert_eq!(texts, ["no failure", "1 host", "1 zone", "2 hosts", "1 zone or 2 hosts", "1 zone or 2 hosts"]);
-    }
-
-    #[test]
-    fn the_weakest_data_counts() {
-        let data = |change: fn(&mut Volume)| survival("abc", change).data.to_string();
-        assert_eq!(data(|_| ()), "1 zone or 12 hosts");
-        assert_eq!(data(|it| it.crowded_groups = 1), "1 zone or 12 disks");
-        assert_eq!(
-            data(|it| it.conversion = Some(Conversion { exposed_bytes: 1, ..Conversion::default() })),
-            "3 hosts"
-        );
-        assert_eq!(data(|it| it.usage.push(Usage { chunks_count: 1, ..Usage::default() })), "1 host");
+        let text = "1 host, 2 disks (data: 1 zone, 1 host, 6 disks; metadata: 2 hosts, 2 disks)";
+        assert_eq!(details(&volume(false, false)).unwrap(), text);
+        assert_eq!(summary(&volume(false, true)).unwrap(), "1 host, 2 disks; disks share a device");
+        assert_eq!(summary(&volume(true, true)).unwrap(), "exceeded");
+        assert_eq!(summary(&Volume::default()), None);
     }
 }

@@ -5,8 +5,6 @@ use holdfast_proto::meta::ChunkRecord;
 use holdfast_proto::storage::{Compression, Storage};
 use holdfast_proto::volume::Quota;
 
-use crate::text::counted;
-
 /// `counted_below` of a quota whose usage is complete.
 pub const COUNTED: u64 = u64::MAX;
 
@@ -63,25 +61,6 @@ pub fn parity_shards(volume: &Volume, count: &ChunkCount) -> u32 {
 /// Further shards that each of these chunks can lose; `None` if they are unreadable.
 pub fn spare_shards(volume: &Volume, count: &ChunkCount) -> Option<u32> {
     parity_shards(volume, count).checked_sub(missing_shards(count))
-}
-
-/// Further disk failures that all of its data survives; `None` if some is unreadable. Known only if it [`is_served`].
-pub fn fault_tolerance(volume: &Volume) -> Option<u32> {
-    let by_groups = match volume {
-        Volume { unreadable_groups: 1.., .. } => None,
-        Volume { bare_groups: 1.., .. } => Some(0),
-        _ => Some(volume.parity_shards),
-    };
-    volume.chunks.iter().map(|count| spare_shards(volume, count)).fold(by_groups, Ord::min)
-}
-
-/// [`fault_tolerance`] in words; `None` without a leader, because only a leader counts shards.
-pub fn show_fault_tolerance(volume: &Volume) -> Option<String> {
-    is_served(volume).then(|| match fault_tolerance(volume) {
-        None => "exceeded".to_owned(),
-        Some(0) => "none".to_owned(),
-        Some(disks) => counted(disks.into(), "disk"),
-    })
 }
 
 /// Its classes and layouts; a volume without such settings has one of each.

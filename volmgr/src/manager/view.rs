@@ -4,6 +4,7 @@ mod layouts;
 mod losses;
 mod remainder;
 mod stores;
+mod survival;
 mod volumes;
 
 use holdfast_common::limits::BROKEN_PATHS_MAX;
@@ -19,6 +20,7 @@ use crate::capacity::{self, DiskSpace};
 use crate::loss::Losses;
 use crate::placement::{Candidate, Place, Readiness, Seat, TableCandidate};
 use crate::state::{ClusterState, Labels, NodeState};
+use crate::survival::Domains;
 
 /// The cluster at one moment: the state, with what heartbeats added.
 pub(super) struct View<'a> {
@@ -36,6 +38,7 @@ pub(super) struct View<'a> {
     host_limits: RefCell<Vec<(Layout, Option<usize>)>>,
     places: OnceCell<OrderedMap<NodeId, Place<'a>>>,
     serving_disks: OnceCell<OrderedSet<DiskId>>,
+    domains: OnceCell<OrderedMap<(NodeId, DiskId), Domains>>,
     client_volmgrs: OnceCell<Vec<String>>,
 }
 
@@ -58,6 +61,7 @@ impl<'a> View<'a> {
             host_limits: RefCell::default(),
             places: OnceCell::new(),
             serving_disks: OnceCell::new(),
+            domains: OnceCell::new(),
             client_volmgrs: OnceCell::new(),
         };
         view.spaces = view.disk_spaces();

@@ -1,9 +1,10 @@
 //! Cluster health as text and as JSON.
 
 use holdfast_admin::health::{Grade, Problem, Status};
+use holdfast_admin::survival;
 use holdfast_admin::text::show_size;
-use holdfast_admin::volume::{show_fault_tolerance, state_name};
-use holdfast_proto::control::{Node, Volume};
+use holdfast_admin::volume::state_name;
+use holdfast_proto::control::Volume;
 use serde_json::{Value, json};
 
 use super::duties;
@@ -29,7 +30,7 @@ pub(super) fn text_of(status: &Status) -> String {
     let sections = [
         Some(summary),
         (!cluster.nodes.is_empty()).then(|| nodes_text(&cluster.nodes)),
-        (!volumes.is_empty()).then(|| volumes_text(volumes, &cluster.nodes)),
+        (!volumes.is_empty()).then(|| volumes_text(volumes)),
         chunks::matrix_of(volumes),
         lag::text_of(status),
         (!tasks.is_empty()).then(|| tasks::table_of(tasks)),
@@ -37,18 +38,11 @@ pub(super) fn text_of(status: &Status) -> String {
     sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
 }
 
-/// How many more of a volume's metanodes can fail before it loses its quorum.
-fn spare_metanodes(volume: &Volume, nodes: &[Node]) -> usize {
-    let online = volume.metanodes.iter().filter(|it| nodes.iter().any(|node| node.node == it.node && node.alive));
-    online.count().saturating_sub(volume.metanodes.len() / 2 + 1)
-}
-
-fn volumes_text(volumes: &[Volume], nodes: &[Node]) -> String {
+fn volumes_text(volumes: &[Volume]) -> String {
     let row = |volume: &Volume| {
         let code = format!("{}+{}", volume.data_shards, volume.parity_shards);
         let (used, available) = (show_size(volume.used_bytes), show_size(volume.available_bytes));
-        let metadata = spare_metanodes(volume, nodes);
-        let tolerance = cell(show_fault_tolerance(volume).map(|data| format!("{data} (metadata: {metadata})")));
+        let tolerance = cell(survival::summary(volume));
         vec![volume.name.clone(), state_name(volume).to_owned(), code, used, available, tolerance]
     };
     listing(["VOLUME", "STATE", "CODE", "USED", "AVAILABLE", "FAULT TOLERANCE"], volumes.iter().map(row))

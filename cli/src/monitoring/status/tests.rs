@@ -1,7 +1,7 @@
 //! Screens of clusters with something wrong, as a person reads them, and the exit codes that go with them.
 
 use holdfast_proto::control::{
-    ChunkCount, Cluster, Disk, Endpoint, FailureDomain, Healing, Node, Role, Volume, VolumeState,
+    ChunkCount, Cluster, Disk, Endpoint, FailureDomain, Healing, Node, Role, Survival, Tolerance, Volume, VolumeState,
 };
 use holdfast_proto::security::{Mode, Overview};
 
@@ -21,6 +21,7 @@ fn node(id: u64, role: Role) -> Node {
 /// Three metanodes (2 to 4), six datanodes (5 to 10) with one disk each, of the same number, and a volume.
 fn healthy() -> Status {
     let nodes = (2..=10).map(|id| node(id, if id < 5 { Role::Metanode } else { Role::Datanode })).collect();
+    let tolerance = |count| Some(Tolerance { hosts: count, disks: count, ..Tolerance::default() });
     let volume = Volume {
         name: "demo".to_owned(),
         state: VolumeState::Active.into(),
@@ -31,6 +32,7 @@ fn healthy() -> Status {
         used_bytes: 12 * GIB,
         available_bytes: 240 * GIB,
         groups_count: 4,
+        survival: Some(Survival { data: tolerance(2), metadata: tolerance(1), ..Survival::default() }),
         ..Volume::default()
     };
     let healing = Some(Healing { grace_ms: 300_000, ..Healing::default() });
@@ -89,7 +91,7 @@ NODE  ROLE      ADDRESS         STATE   DISKS      USED     FREE    LEVEL  VERSI
 10    datanode  10.0.0.10:7402  online  1 healthy  3.0 GiB  60 GiB  -      -
 
 VOLUME  STATE   CODE  USED    AVAILABLE  FAULT TOLERANCE
-demo    active  4+2   12 GiB  240 GiB    2 disks (metadata: 1)
+demo    active  4+2   12 GiB  240 GiB    1 host, 1 disk
 ";
     assert_eq!(render(&healthy(), false), screen);
     assert_eq!(exit_code(healthy().grade()), 0);
@@ -347,18 +349,6 @@ fn damage_weighs_by_the_shards_that_a_chunk_has_left() {
     let Status { mut cluster, volumes, .. } = with_chunks(&[(6, 3, 2)], 1);
     silence(&mut cluster, 7, 5_000);
     assert!(said(&Status::new(cluster, volumes, vec![])).0.contains("rebuilt only if the offline disks return"));
-}
-
-#[test]
-fn a_volume_survives_what_its_worst_chunk_does() {
-    for (present, margin) in [(5, "1 disk"), (4, "none"), (3, "exceeded")] {
-        let screen = render(&with_chunks(&[(6, present, 1), (6, 6, 90)], 0), false);
-        assert!(screen.contains(&format!("240 GiB    {margin} (metadata: 1)\n")), "{screen}");
-    }
-    assert!(
-        render(&after(|_, volume| volume.leader_node = 0), false).ends_with("240 GiB    -\n"),
-        "nobody has counted"
-    );
 }
 
 #[test]

@@ -1,11 +1,8 @@
 //! Volumes and their replications, as the volume managers know them. Pure.
 
 use holdfast_admin::classes::classes_of;
-use holdfast_admin::survival::Survival;
-use holdfast_admin::volume::{
-    compression_name, domain_name, fault_tolerance, is_served, missing_shards, show_fault_tolerance, state_name,
-    storage_of,
-};
+use holdfast_admin::survival::{self, Survival};
+use holdfast_admin::volume::{compression_name, domain_name, is_served, missing_shards, state_name, storage_of};
 use holdfast_proto::control::Volume;
 use serde_json::Value;
 
@@ -25,8 +22,8 @@ pub(super) fn listing(seen: &Observation) -> Listing<'_, &Volume> {
         .field("quota_bytes", |it| it.quota_bytes)
         .field("quota_fill", |it| (it.quota_bytes > 0).then(|| it.used_bytes as f64 / it.quota_bytes as f64))
         .field("inodes", |it| it.inodes_count)
-        .field("tolerance", show_fault_tolerance)
-        .field("spare", |it| fault_tolerance(it).filter(|_| is_served(it)))
+        .field("tolerance", survival::summary)
+        .field("spare", |it| Survival::of(it).map(|it| it.overall().disks_count()))
         .field("is_degraded", |it| it.chunks.iter().any(|count| missing_shards(count) > 0))
         .field("lag_s", move |it| it.replications.iter().map(|it| it.lag_s(now_s)).max())
         .field("is_late", move |it| it.replications.iter().any(|it| it.is_late(now_s)))
@@ -44,10 +41,7 @@ pub(super) fn details(seen: &Observation, query: &Query) -> Result<Value> {
     let fields = listing(seen)
         .field("created_ms", |it| it.created_ns / 1_000_000)
         .field("failure_domain", domain_name)
-        .field("survives", |it| Survival::of(it, &seen.status.cluster.nodes).map(|it| it.overall().to_string()))
-        .field("is_limited_by_metadata", |it| {
-            Survival::of(it, &seen.status.cluster.nodes).is_some_and(|it| it.overall() != it.data)
-        })
+        .field("is_limited_by_metadata", |it| Survival::of(it).is_some_and(|it| it.overall() != it.data))
         .field("compression", |it| compression_name(storage_of(it).compression()))
         .field("is_encrypted", |it| storage_of(it).is_encrypted)
         .field("classes", |it| storage_of(it).live_classes().count())

@@ -132,12 +132,12 @@ function tiles(volume) {
 }
 
 /** @param {VolumeDetails} volume */
-function faultTolerance({ tolerance, survives, is_degraded, is_limited_by_metadata, code }) {
-  if (tolerance === null || survives === null) return tile("Fault tolerance", NONE, "Unknown while nodes are offline");
-  const normal = survives === "no failure" ? "none" : survives;
+function faultTolerance({ tolerance, is_degraded, is_limited_by_metadata, code }) {
+  if (tolerance === null) return tile("Fault tolerance", NONE, "Unknown");
+  const [figures, sharing] = tolerance.split("; ");
   const cause = is_limited_by_metadata ? "Limited by the metadata's replicas" : `Erasure code ${code}`;
-  if (!is_degraded || normal === "none") return tile("Fault tolerance", normal, cause);
-  return tile("Fault tolerance", tolerance, `Degraded; ${normal} once rebuilt`);
+  const limit = sharing ? "Disks share a device" : cause;
+  return tile("Fault tolerance", figures, is_degraded ? "Degraded until rebuilt" : limit);
 }
 
 /** @param {Record<string, Child>} all */

@@ -17,7 +17,7 @@ export function lag({ lag_s, is_late }) {
 /** @param {Volume} volume */
 function faultTolerance({ tolerance, spare, is_degraded }) {
   if (tolerance === null) return NONE;
-  return spare && !is_degraded ? tolerance : badge(tolerance, spare ? "warn" : "bad");
+  return is_degraded || tolerance === "exceeded" ? badge(tolerance, spare ? "warn" : "bad") : tolerance;
 }
 
 /** @type {Table<"volumes">} */

@@ -128,7 +128,8 @@ fn one_of_three_zones_is_cut_off_and_full_redundancy_returns(_: &mut Room) {
     let mut zones = Zones::new([4; 3]);
     zones.east().placeholders.push(("NODE", "1".into()));
     zones.0.follow(manual::THREE_ZONES);
-    assert_eq!(zones.query("volume show photos", ".survives | [.zones, .disks, .data.disks]"), "[1,1,6]");
+    // The disks of a host share one device.
+    assert_eq!(zones.query("volume show photos", ".survives | [.zones, .disks, .data.disks]"), "[1,1,1]");
     zones.mount("photos", "rw");
     zones.write("before");
     zones.mount("photos", "rw");
@@ -188,14 +189,15 @@ fn writes_during_the_outage_of_one_of_two_zones_get_their_parity_afterwards(_: &
     zones.0.set_cut_off(2, true);
     zones.write("during");
     zones.wait_for_code("during", "6+3");
-    zones.wait_for("volume show photos", ".survives.data | [.zones, .disks]", "[0,3]");
+    zones.wait_for("volume show photos", ".survives.data | [.zones, .disks]", "[0,0]");
+    zones.wait_for("status", r#"any(.problems[]; .kind == "exposed_data")"#, "true");
     zones.mount("photos", "rw");
     zones.verify("before");
     zones.verify("during");
 
     zones.0.set_cut_off(2, false);
     zones.wait_for("info m/during m/during.short", "[.[].chunks[].parity_shards] | unique", "[12]");
-    zones.wait_for("volume show photos", ".survives.data | [.zones, .disks]", "[1,12]");
+    zones.wait_for("volume show photos", ".survives.data | [.zones, .disks]", "[1,1]");
     zones.0.wait_until_well();
 
     let data = zones.east().path("/srv/home/data");
@@ -222,7 +224,7 @@ fn one_zone_goes_on_when_the_link_between_two_is_cut(_: &mut Room) {
     zones.0.set_cuts(&[]);
     zones.east().ok("until [ -s synced ]; do sleep 0.1; done; grep -x 0 synced; cmp data m/west");
     zones.0.host(2).ok(&format!("cmp -n 1M {data} m/east"));
-    zones.wait_for("volume show photos", ".survives.data | [.zones, .disks]", "[1,12]");
+    zones.wait_for("volume show photos", ".survives.data | [.zones, .disks]", "[1,1]");
 }
 
 fn the_widest_codes_are_read_back_without_a_zone(_: &mut Room) {

@@ -43,6 +43,7 @@ impl View<'_> {
             quota => quota.saturating_sub(report.used_bytes),
         };
         Volume {
+            survival: self.survival(id, info, &report),
             volume: id.0,
             incarnation: info.incarnation.0,
             name: info.name.clone(),

@@ -1,6 +1,6 @@
 //! Slots keep their label and their zone.
 
-use holdfast_proto::control::{GroupMember, RemoveNodeRequest, ReplaceMemberRequest, SetHealingRequest};
+use holdfast_proto::control::{ChunkCount, GroupMember, RemoveNodeRequest, ReplaceMemberRequest, SetHealingRequest};
 
 use super::*;
 
@@ -169,7 +169,8 @@ fn a_default_volume_stays_readable_and_writable_without_each_host() {
             site.beats.clone_from(&all);
             site.silence(&Vec::from_iter((1..).zip(hosts.chars()).filter(|it| it.1 == down).map(|it| it.0)));
             let volume = site.show();
-            assert!(volume.bare_groups > 0 && volume.unreadable_groups == 0 && !volume.unwritable, "{hosts}");
+            assert!(volume.unreadable_groups == 0 && !volume.unwritable, "{hosts} without {down}");
+            assert!(volume.bare_groups > 0 || down != 'a', "the largest host has as many slots as there is parity");
         }
     }
 }
@@ -197,4 +198,49 @@ fn a_volume_gets_block_groups_after_one_of_its_three_hosts_is_given_up() {
     site.pass(5000);
     assert!(site.rig.beat(site.beats[1].clone()).unwrap().nodes.iter().any(|node| node.lost_disks == [3]));
     assert_eq!(site.allocate(0, 9, 2).unwrap().len(), 2);
+}
+
+/// The hosts and disks that its data and its metadata survive.
+fn survived(site: &mut Site) -> [(u32, u32); 2] {
+    let survival = site.show().survival.unwrap();
+    [survival.data, survival.metadata].map(|part| part.map(|it| (it.hosts, it.disks)).unwrap())
+}
+
+#[test]
+fn the_reported_tolerance_counts_hosts_offline_nodes_and_the_worst_chunk() {
+    let mut site = Site::with_default_volume("aabbcc");
+    assert_eq!(survived(&mut site), [(1, 2), (1, 1)]);
+    for (present_shards, disks, is_exceeded) in [(5, 1, false), (4, 0, false), (3, 0, true)] {
+        site.report.chunks = vec![ChunkCount { wanted_shards: 6, present_shards, parity_shards: 2, chunks_count: 1 }];
+        site.pass(500);
+        assert_eq!((survived(&mut site)[0], site.show().survival.unwrap().is_exceeded), ((0, disks), is_exceeded));
+    }
+    site.report.chunks.clear();
+    site.beats.remove(1);
+    site.silence(&[1]);
+    assert_eq!(survived(&mut site), [(0, 1), (0, 0)]);
+}
+
+#[test]
+fn disks_on_one_device_count_as_one() {
+    let mut site = Site::with_default_volume("aaaaaa");
+    for (sharers_count, disks) in [(1, 2), (2, 1), (6, 0)] {
+        site.beats.iter_mut().flat_map(|beat| &mut beat.disks).take(sharers_count).for_each(|it| it.file_system = 7);
+        site.pass(500);
+        assert_eq!((survived(&mut site)[0], site.show().survival.unwrap().shares_devices), ((0, disks), disks < 2));
+    }
+}
+
+#[test]
+fn a_zone_is_survived_only_with_a_majority_of_replicas_outside_each() {
+    let mut site = Site::zoned("aabbcc", 4, 2, 3);
+    site.allocate(0, 1, 2).unwrap();
+    for (zones, count) in [("aab", 0), ("abc", 1)] {
+        for (replica, zone) in site.show().metanodes.into_iter().zip(zones.chars()) {
+            let request = LabelNodeRequest { node: replica.node, zone: Some(zone.into()), ..Default::default() };
+            site.call(VolmgrRequest::LabelNode(request)).unwrap();
+        }
+        let survival = site.show().survival.unwrap();
+        assert_eq!([survival.data, survival.metadata].map(|it| it.unwrap().zones), [1, count]);
+    }
 }

@@ -1,6 +1,6 @@
 //! Problems of a volume's storage classes, and of the conversion of its data. Pure.
 
-use holdfast_proto::control::{LayoutStatus, Volume};
+use holdfast_proto::control::{ChunkCount, LayoutStatus, Volume};
 use holdfast_proto::storage::{Conversion, Layout};
 
 use super::problem::Grade::{AtRisk, Degraded, Note};
@@ -11,7 +11,12 @@ use crate::volume::storage_of;
 pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
     let mut problems = of_hosts(volume);
     let Some(storage) = &volume.storage else { return problems };
-    problems.extend(volume.conversion.as_ref().and_then(|it| of_conversion(&volume.name, it)));
+    // Tables count chunks at once, whereas their survey for the conversion may be under way.
+    let is_reduced = |count: &&ChunkCount| {
+        count.parity_shards > 0 && storage.layouts.iter().all(|it| it.parity_shards != count.parity_shards)
+    };
+    let reduced_count = volume.chunks.iter().filter(is_reduced).map(|count| count.chunks_count).sum();
+    problems.extend(of_conversion(&volume.name, &volume.conversion.clone().unwrap_or_default(), reduced_count));
     for (number, class) in storage.live_classes() {
         let (name, Some(layout)) = (&class.name, volume.layouts.get(class.layout as usize)) else { continue };
         if !layout.unplaceable.is_empty() {
@@ -60,10 +65,11 @@ fn of_hosts(volume: &Volume) -> Vec<Problem> {
 fn of_conversion(
     volume: &str,
     Conversion { pending_bytes, exposed_bytes, held_back, .. }: &Conversion,
+    reduced_count: u64,
 ) -> Option<Problem> {
     let state = if held_back.is_empty() { "in progress".to_owned() } else { format!("waiting: {held_back}") };
-    if *exposed_bytes > 0 {
-        let size = show_size(*exposed_bytes);
+    if *exposed_bytes > 0 || reduced_count > 0 {
+        let size = if *exposed_bytes > 0 { show_size(*exposed_bytes) } else { counted(reduced_count, "chunk") };
         let text = format!(
             "{size} written during a zone outage would not survive the loss of a zone; the rewrite is {state}; see 'holdfast volume show {volume}'"
         );
@@ -89,9 +95,19 @@ mod tests {
     }
 
     #[test]
+    fn reduced_parity_is_reported_before_a_survey_has_found_it() {
+        let kinds = [12, 3].map(|parity_shards| {
+            let chunks = vec![ChunkCount { parity_shards, chunks_count: 1, ..ChunkCount::default() }];
+            let storage = Some(holdfast_proto::storage::Storage::plain(6, 12));
+            of_volume(&Volume { chunks, storage, ..Volume::default() }).pop().map(|problem| problem.kind)
+        });
+        assert_eq!(kinds, [None, Some("exposed_data")]);
+    }
+
+    #[test]
     fn a_conversion_is_a_note_unless_data_has_reduced_parity() {
         let grade = |(pending_bytes, exposed_bytes)| {
-            Some(of_conversion("demo", &Conversion { pending_bytes, exposed_bytes, ..Conversion::default() })?.grade)
+            Some(of_conversion("demo", &Conversion { pending_bytes, exposed_bytes, ..Conversion::default() }, 0)?.grade)
         };
         assert_eq!([(0, 0), (9, 0), (9, 1)].map(grade), [None, Some(Note), Some(AtRisk)]);
     }

@@ -9,10 +9,10 @@ use super::{Members, Moment, Settings};
 use crate::Error;
 use depth::Depth;
 use holdfast_erasure::CodeMode;
-use holdfast_proto::classes::Target;
+use holdfast_proto::classes::{Preference, Target};
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord, Code};
-use holdfast_proto::storage::{Layout, Storage};
+use holdfast_proto::storage::Storage;
 use std::time::Duration;
 
 /// The volume manager is asked at most this often.
@@ -31,6 +31,10 @@ pub(crate) struct Cluster {
     /// The next page of groups begins after this change and group.
     cursor: (u64, u64),
     is_fetching_groups: bool,
+    /// The fetches of groups and settings that have succeeded.
+    fetches_count: u64,
+    /// The highest class that a file had before it was in the settings, and the count of fetches after which it must be there.
+    awaited_class: (u32, u64),
     is_asking_volmgr: bool,
     volmgr_after: Moment,
 }
@@ -46,6 +50,8 @@ impl Cluster {
             has_key: settings.encrypts,
             cursor: (0, 0),
             is_fetching_groups: false,
+            fetches_count: 0,
+            awaited_class: (0, 0),
             is_asking_volmgr: false,
             volmgr_after: now,
         }
@@ -77,18 +83,31 @@ impl Cluster {
         now >= self.volmgr_after + VOLMGR_REFRESH
     }
 
-    /// The layout and compression for a write to a file with these inode flags. The table accepts any, and its leader corrects them later.
+    /// The layout and compression for a write to a file with these inode flags. If that layout has no open group, its chunks wait for one.
     pub(super) fn target_of(&self, flags: Option<u32>) -> Result<Target, Error> {
         if self.storage.is_encrypted && !self.has_key {
             let detail = "the volume is encrypted, and this mount has no key".to_owned();
             return Err(Error::Refused { code: Code::NotPermitted, detail });
         }
-        Ok(self.writable_target(flags.ok_or(Error::BadHandle)?))
+        Ok(self.storage.write_target(flags.ok_or(Error::BadHandle)?))
+    }
+
+    /// Whether these inode flags name a class that is newer than the settings. Its data must not get the layout of "standard".
+    pub(super) fn awaits_class(&mut self, flags: u32) -> bool {
+        let class = Preference::of(flags).class;
+        if (class as usize) < self.storage.classes.len() {
+            return false;
+        }
+        if class > self.awaited_class.0 {
+            // A fetch that is under way may be older than the class.
+            self.awaited_class = (class, self.fetches_count + 1 + u64::from(self.is_fetching_groups));
+        }
+        self.fetches_count < self.awaited_class.1
     }
 
     /// The layouts that a chunk may use: the one for which its space is reserved, then the one that its class has now.
     pub(super) fn layouts_of(&self, reserved: u32, flags: u32) -> Vec<u32> {
-        let current = self.writable_target(flags).layout;
+        let current = self.storage.write_target(flags).layout;
         if current == reserved { vec![reserved] } else { vec![reserved, current] }
     }
 
@@ -103,26 +122,6 @@ impl Cluster {
             self.storage = storage;
         }
         self.storage.is_encrypted = is_encrypted;
-    }
-
-    fn writable_target(&self, flags: u32) -> Target {
-        let target = self.storage.write_target(flags);
-        let has_groups = !self.members.open_groups(target.layout).is_empty();
-        let substitute = if has_groups { None } else { self.substitute(target.layout) };
-        Target { layout: substitute.unwrap_or(target.layout), ..target }
-    }
-
-    /// The most similar layout that has open groups.
-    fn substitute(&self, layout: u32) -> Option<u32> {
-        let wanted = self.storage.layout(layout)?;
-        let similarity = |(number, other): &(u32, &Layout)| {
-            let keeps_zones = wanted.zones_count == 0 || other.zones_count > 0;
-            (keeps_zones, other.label == wanted.label, other.parity_shards.min(wanted.parity_shards), *number)
-        };
-        let open = (0..)
-            .zip(&self.storage.layouts)
-            .filter(|(number, other)| other.is_local() && !self.members.open_groups(*number).is_empty());
-        open.max_by_key(similarity).map(|(number, _)| number)
     }
 
     pub(super) fn mode_of(&self, layout: u32) -> CodeMode {

@@ -45,6 +45,7 @@ impl Core {
 
     fn groups_known(&mut self, outcome: &Result<(), Error>) {
         self.cluster.is_fetching_groups = false;
+        self.cluster.fetches_count += u64::from(outcome.is_ok());
         self.end_starting(outcome);
         self.writeback.jobs.groups_learnt();
     }

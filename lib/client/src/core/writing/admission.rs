@@ -203,7 +203,12 @@ impl Core {
             return Ok(false);
         }
         self.rules.check_mode(write.handle, write.at, &mut self.files)?;
-        let target = self.cluster.target_of(self.files.of_handle(write.handle).map(Inode::flags))?;
+        let flags = self.files.of_handle(write.handle).map(Inode::flags);
+        if flags.is_some_and(|flags| self.cluster.awaits_class(flags)) {
+            self.ask_groups();
+            return Ok(false);
+        }
+        let target = self.cluster.target_of(flags)?;
         if target != write.target {
             (write.target, write.space) = (target, Space::Fresh);
         }

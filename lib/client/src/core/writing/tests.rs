@@ -100,16 +100,31 @@ fn a_chunk_is_packed_once_for_all_attempts_and_dropped_with_its_session() {
 }
 
 #[test]
-fn a_new_code_applies_to_writes_that_are_accepted_once_it_has_groups() {
+fn a_write_waits_for_the_groups_of_its_own_layout() {
     let mut bench = with_classes();
     let handle = bench.open(5, BOTH);
     change_code(&mut bench);
     bench.written(handle, 0, 10);
-    assert_eq!(flushed(&mut bench), [(1, 1)]);
-    bench.written(handle, 10, 10);
+    let sync = bench.fsync(handle);
+    bench.settle();
+    assert_eq!(bench.done(sync), None);
     add_cold_group(&mut bench);
-    bench.written(handle, 20, 10);
-    assert_eq!(flushed(&mut bench), [(1, 1), (2, 2)]);
+    bench.later(std::time::Duration::from_secs(1));
+    assert_eq!(flushed(&mut bench), [(2, 2)]);
+    assert_eq!(bench.done(sync), Some(Ok(())));
+}
+
+#[test]
+fn a_write_to_a_class_that_the_mount_does_not_know_yet_gets_its_layout() {
+    let mut bench = with_classes();
+    add_cold_group(&mut bench);
+    bench.storage.as_mut().unwrap().classes.push(Class { name: "new".into(), layout: 1, ..Class::default() });
+    // The table has no class 3, so that data belongs to "standard".
+    for (inode, class, shape) in [(5, 2, (2, 2)), (6, 3, (1, 1))] {
+        let handle = open(&mut bench, inode, class, Compression::Inherit);
+        bench.written(handle, 0, 10);
+        assert_eq!(flushed(&mut bench), [shape]);
+    }
 }
 
 #[test]

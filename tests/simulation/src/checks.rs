@@ -1,5 +1,6 @@
 //! Checks of a cluster that has come to rest.
 
+pub(crate) mod hosts;
 pub(crate) mod recovery;
 
 use holdfast_common::{DiskId, LogIndex, NodeId, OrderedSet};

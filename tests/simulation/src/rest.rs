@@ -67,6 +67,7 @@ fn heal(world: &mut World) {
     wait(world, "all shards are whole", HEAL_NS_MAX, checks::shards_are_whole);
     wait(world, "inline data is spilled", HEAL_NS_MAX, |world| world.truth.lock().log.table().inline_bytes() == 0);
     wait(world, "data has left former layouts", HEAL_NS_MAX, checks::data_is_converted);
+    require(world, "every host may fail", HEAL_NS_MAX, checks::hosts::indispensable_host);
 }
 
 /// `passes` are those of the scrubs when the faults had ended.

@@ -119,8 +119,21 @@ enum Absence {
     Restarted,
 }
 
+/// Mounts the volume `plain` with empty caches, verifies its files, and adds one with a full stripe and one with a narrow stripe.
+const USE_PLAIN: &str = r#"
+mkdir -p plain; holdfast mount 10.0.0.1,10.0.0.2,10.0.0.3/plain plain -o noinline,credential=/etc/holdfast/admin.pem
+for file in $(ls plain); do cmp -n "${file##*-}" holdfast "plain/$file"; done
+for size in 1M 8K; do dd if=holdfast of="plain/$(ls plain | wc -l)-$size" bs=$size count=1 conv=fsync; done
+holdfast umount plain
+"#;
+
+/// The volume `plain` has no options, and so two shards of a chunk on each host.
 fn any_host_may_be_killed_cut_off_or_restarted_and_comes_back(_: &mut Room) {
     let mut hosts = Hosts::brought_up(4);
+    make_client_admin(&mut hosts);
+    let plain = hosts.host(4).run("holdfast volume create 10.0.0.1:/plain --json").json();
+    assert_eq!((plain["code"].as_str(), plain["survives"]["hosts"].as_u64()), (Some("4+2"), Some(1)), "{plain}");
+    hosts.host(4).ok(USE_PLAIN);
     let mount = hosts.host(4).path("/mnt/photos");
     under_fio_at(&mount, 1, |signal, _| {
         for number in 1..=3 {
@@ -134,6 +147,7 @@ fn any_host_may_be_killed_cut_off_or_restarted_and_comes_back(_: &mut Room) {
                 let stall = wait_for_progress(signal, 1, PROGRESS_LIMIT, || {});
                 wait_for_progress(signal, CALLS_WHILE_AWAY, PROGRESS_LIMIT, || {});
                 eprintln!("host {number} {absence:?}: the first call succeeded after {:.2} s", stall.as_secs_f64());
+                hosts.host(4).ok(USE_PLAIN);
                 match absence {
                     Absence::CutOff => hosts.set_cut_off(number, false),
                     Absence::Killed | Absence::Restarted => hosts.host(number).start(),

@@ -9,6 +9,7 @@ mod histories;
 mod listing;
 mod locks;
 mod objects;
+mod permissions;
 mod placement;
 mod places;
 mod protection;

@@ -199,6 +199,7 @@ impl Bucket {
         }
         // Last, because a transaction can refer only to the directory that it has created last.
         if let Some((inode, record)) = added {
+            self.inherit(transaction, path.object(&self.known_settings()).as_ref(), inode).await?;
             let (parent, name) = self.make_place(transaction, path).await?;
             transaction.link(inode, (parent, &name), record);
             current = Some(inode.0);

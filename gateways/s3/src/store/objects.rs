@@ -172,6 +172,7 @@ impl Bucket {
                 new.record.moved_ns = path.plain().target().map_or(0, |it| it.moved_ns);
                 transaction.record(directory, &new.record);
             } else {
+                self.inherit(&mut transaction, current.as_ref(), file.inode()).await?;
                 self.supersede(&mut transaction, &path, &mut new.record).await?;
                 let (parent, name) = self.make_place(&mut transaction, &path).await?;
                 transaction.link(InodeId(new.attr.inode), (parent, &name), &new.record);
@@ -271,6 +272,9 @@ impl Bucket {
         if was_latest && let Some(next) = older.next().await?.filter(|next| !next.record.is_delete_marker) {
             // A lifecycle rule has seen a newer version, and must not bring an object back.
             require!(condition.unchanged.is_none(), PreconditionFailed);
+            // Object Lock fixes the permissions of a version too.
+            let replaced = deleted.as_ref().filter(|it| !it.record.is_delete_marker && !next.is_retained);
+            self.inherit(transaction, replaced, InodeId(next.attr.inode)).await?;
             let (parent, name) = self.make_place(transaction, path).await?;
             transaction.rename((directory, &next.name), (parent, &name));
         }

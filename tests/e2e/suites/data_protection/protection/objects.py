@@ -29,7 +29,9 @@ def put_object(world: World) -> None:
             site.bucket.put(str(key), body)
         return
     # Replacing an object can need quota for the old and the new one.
-    both.put_object(key.with_name("upload"), body)
+    staged = both.put_object(key.with_name("upload"), body)
+    require(not both.exceeded_since(site.model))
+    staged.uid, staged.gid = node.uid, node.gid
     require(not both.exceeded_since(site.model))
     send, node.metadata = world.pick([Bucket.put, upload_in_parts]), {"label": world.unique("object")}
     site.log(send.__name__, key, len(body))

@@ -227,6 +227,7 @@ impl S3Access for Api {
         if matches!(operation, "CreateBucket" | "DeleteBucket" | "PutObject" | "CopyObject" | "DeleteObject") {
             guard::check_plain(operation, uri, request.headers())?;
         }
+        identity.proof.iter().try_for_each(|proof| proof.check_covers(operation))?;
         let caller = Caller::new(identity, (address, gateway.config.tls.is_some()), operation, uri, request.headers());
         let bucket = match (operation, request.s3_path().get_bucket_name()) {
             (_, None) => caller.lists_all_buckets().map(|_| None)?,

@@ -40,6 +40,22 @@ pub(crate) struct Proof {
     pub(crate) age_s: Option<i64>,
 }
 
+impl Proof {
+    /// Version 2 does not sign the prefix of a listing, so whoever has such a URL could change or remove it.
+    pub(crate) fn check_covers(self, operation: &str) -> S3Result<()> {
+        let has_prefix = matches!(
+            operation,
+            "ListBuckets" | "ListObjects" | "ListObjectsV2" | "ListObjectVersions" | "ListMultipartUploads"
+        );
+        require!(
+            !has_prefix || (self.version, self.place) != (v2::VERSION, IN_QUERY),
+            AccessDenied,
+            "A presigned listing needs Signature Version 4. In boto3, pass Config(signature_version='s3v4')."
+        );
+        Ok(())
+    }
+}
+
 /// The verified sender of a request. The default is anonymous.
 #[derive(Clone, Default)]
 pub(crate) struct Identity {

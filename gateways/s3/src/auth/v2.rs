@@ -12,6 +12,8 @@ use super::{Claim, IN_HEADER, IN_QUERY, Proof, check_skew, missing_date};
 use crate::error::require;
 use crate::guard::{as_header, header};
 
+/// As policies name it.
+pub(super) const VERSION: &str = "AWS";
 /// Parameters that select an operation, its target or its response headers. Some clients do not sign the newer ones, and are refused.
 const SIGNED: &str = "accelerate acl analytics attributes cors defaultObjectAcl delete encryption intelligent-tiering inventory \
     legal-hold lifecycle location logging metadataTable metrics notification object-lock ownershipControls partNumber policy \
@@ -28,7 +30,7 @@ fn is_in(list: &str, name: &str) -> bool {
 }
 
 pub(super) fn claim(key_id: &str, place: &'static str, texts: Vec<String>, signature: &str) -> Claim {
-    let proof = Proof { version: "AWS", place, age_s: None };
+    let proof = Proof { version: VERSION, place, age_s: None };
     Claim {
         key_id: key_id.to_owned(),
         token: String::new(),

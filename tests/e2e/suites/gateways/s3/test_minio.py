@@ -49,14 +49,15 @@ def test_listings_show_the_metadata_that_the_caller_may_read(bucket, minio, vers
     assert listed() == [(value, None) for value, _ in expected]
 
 
-def test_versions_and_delete_markers_are_listed_in_one_sequence(bucket):
+def test_versions_and_delete_markers_are_listed_in_one_sequence(cluster, bucket):
     bucket.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
     bucket.put("b|grouped")
     expected = []
     for key in ("a</DeleteMarker>", "c<Version></Version>"):
         history = [bucket.put(key), bucket.delete_object(Key=key), bucket.put(key), bucket.delete_object(Key=key)]
         expected += [it["VersionId"] for it in reversed(history)]
-    link = bucket.client.generate_presigned_url("list_object_versions", {"Bucket": bucket.name, "Delimiter": "|"})
+    signer = cluster.gateway.client(signature_version="s3v4")
+    link = signer.generate_presigned_url("list_object_versions", {"Bucket": bucket.name, "Delimiter": "|"})
     listing = ElementTree.fromstring(requests.get(link).content)
     assert [it.text for it in listing.findall("*/{*}VersionId")] == expected
 

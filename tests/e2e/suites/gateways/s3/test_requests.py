@@ -86,6 +86,16 @@ def test_nothing_added_to_a_url_changes_its_operation(cluster, demo, version):
     assert requests.get(url.replace("en&versionId=", "en%26versionId%3D")).status_code == 403
 
 
+@pytest.mark.parametrize("version", ["s3", "s3v4"])
+def test_a_presigned_listing_cannot_be_widened(cluster, version):
+    demo = Bucket(cluster.gateway.client(signature_version=version), "demo")
+    for operation in ("list_objects", "list_objects_v2", "list_object_versions", "list_multipart_uploads"):
+        url = presign(demo, operation, Prefix="shared")
+        assert requests.get(url).status_code == (200 if version == "s3v4" else 403)
+        for changed in (url.replace("prefix=shared", "prefix=private"), url.replace("prefix=shared&", "")):
+            assert changed != url and requests.get(changed).status_code == 403
+
+
 def test_version_4_takes_any_region_but_no_old_or_changed_request(cluster, demo):
     for region in ("US", "EU-1"):
         client = boto3.client("s3", region, endpoint_url=cluster.gateway.url, **cluster.gateway.secrets)

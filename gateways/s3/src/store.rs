@@ -32,7 +32,9 @@ use std::time::Duration;
 
 use holdfast_client::tree::File;
 use holdfast_client::{Error, FileSystem};
+use holdfast_common::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_common::{InodeFlags, InodeId, random_bytes};
+use holdfast_proto::Wire as _;
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{Code, Kind, Protect, Resolve};
 use holdfast_proto::object::{self, Record};
@@ -49,6 +51,8 @@ use crate::settings::Settings;
 use transaction::Transaction;
 
 const ATTEMPTS_MAX: u64 = 64;
+/// A record is an extended attribute, which begins with a data version.
+const RECORD_BYTES_MAX: usize = XATTR_VALUE_BYTES_MAX - size_of::<u64>();
 const TURNS_COUNT: usize = 1024;
 const CREATING_COUNT: usize = 64;
 
@@ -206,6 +210,12 @@ impl Bucket {
             let mut transaction = self.attempt(&mut count).await?;
             let mut stored = transaction.settings.stored.clone();
             change(&mut stored);
+            let record = Record { settings: Some(stored.clone()), ..Record::default() };
+            require!(
+                record.encoded_len() <= RECORD_BYTES_MAX,
+                MetadataTooLarge,
+                "The settings of a bucket exceed 64 KiB."
+            );
             transaction.store_settings(&self.path(STORE).await?, Settings::parse(&self.name, None, stored)?.stored);
             if transaction.commit().await? {
                 return self.settings().await.map(drop);

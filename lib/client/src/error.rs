@@ -26,6 +26,11 @@ impl CallFailed {
         matches!(self, Self::Rpc(RpcError::Refused(_))) || self.denial().is_some()
     }
 
+    /// Whether the request exceeds a frame, so that it was not sent.
+    pub(crate) fn is_too_large(&self) -> bool {
+        matches!(self, Self::Rpc(RpcError::TooLarge { .. }))
+    }
+
     /// The message, if the credential was refused.
     pub(crate) fn denial(&self) -> Option<&str> {
         if let Self::Rpc(error) = self { error.denial() } else { None }

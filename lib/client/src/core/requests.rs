@@ -378,6 +378,8 @@ impl<A> Requests<A> {
             }
             // One that this version does not know ends the request, too: asked again it would be answered the same.
             Ok(response) => response.code().map_or(Verdict::Done, |code| judge(code, response.leader())),
+            // No replica would take it, and its number would keep later mutations waiting.
+            Err(failed) if failed.is_too_large() => Verdict::Done,
             Err(_) => Verdict::Another,
         };
         let reason = match &answer {
@@ -390,7 +392,8 @@ impl<A> Requests<A> {
             Verdict::Done | Verdict::Expired => {
                 let Some(request) = self.remove(id) else { return Outcome::Pending };
                 self.pump(now, members, out);
-                let answer = answer.map_err(|_| Error::TimedOut(reason)).and_then(Response::checked);
+                let answer =
+                    answer.map_or_else(|_| Err(verdict::oversized(request.attempts, reason)), Response::checked);
                 return Outcome::Answered(request.asker, answer);
             }
             Verdict::Follow(leader) if leader != asked && !self.is_avoided(leader, members) => {

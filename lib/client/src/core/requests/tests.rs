@@ -258,3 +258,19 @@ fn an_answer_of_an_unknown_code_ends_its_request_and_is_no_success() {
     bench.later();
     assert!(bench.sent().is_empty() && bench.requests.requests.is_empty(), "it is not sent again");
 }
+
+#[test]
+fn a_request_that_exceeds_a_frame_fails_at_once_and_holds_up_no_other() {
+    let mut bench = Bench::new();
+    bench.mutation(1);
+    bench.question(2);
+    let sent = bench.sent();
+    for send in &sent {
+        let outcome =
+            bench.answer(send.attempt, Err(RpcError::TooLarge { header_bytes: 2 << 20, body_bytes: 0 }.into()));
+        assert!(matches!(outcome, Outcome::Answered(_, Err(Error::Refused { code: Code::TooBig, .. }))), "{outcome:?}");
+    }
+    bench.later();
+    bench.mutation(3);
+    assert_eq!((bench.out.sends[0].to, bench.numbers()), (sent[0].to, vec![(1, 2, 2)]));
+}

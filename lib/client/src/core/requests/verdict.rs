@@ -35,6 +35,11 @@ impl Response {
     }
 }
 
+/// The error for a request that does not fit a frame. An earlier attempt was a few bytes shorter, and may have been executed.
+pub(super) fn oversized(attempts: u32, detail: String) -> Error {
+    if attempts == 1 { Error::Refused { code: Code::TooBig, detail } } else { Error::TimedOut(detail) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,8 +15,8 @@ use crate::error::{Error, Result};
 const REQUEST_S: u32 = 900;
 /// The limit of S3.
 const SHARE_S_MAX: u32 = 7 * 24 * 3600;
-/// None of them reads or changes the settings of a bucket.
-const PARAMETERS: [&str; 15] = [
+/// Of the settings of a bucket, only its versioning can be read, and none changed.
+const PARAMETERS: [&str; 16] = [
     "continuation-token",
     "delimiter",
     "encoding-type",
@@ -31,6 +31,7 @@ const PARAMETERS: [&str; 15] = [
     "uploads",
     "version-id-marker",
     "versionId",
+    "versioning",
     "versions",
 ];
 

@@ -16,7 +16,7 @@ const HEADERS: [(&str, &str); 4] = [
     ("access-control-allow-headers", "content-type"),
     (
         "access-control-expose-headers",
-        "etag, x-amz-object-lock-mode, x-amz-object-lock-retain-until-date, x-amz-object-lock-legal-hold",
+        "etag, x-amz-version-id, x-amz-object-lock-mode, x-amz-object-lock-retain-until-date, x-amz-object-lock-legal-hold",
     ),
     ("vary", "Origin"),
 ];

@@ -8,7 +8,10 @@ import { time } from "../format.js";
 import { button, failure } from "../widgets.js";
 import { reload } from "./listing.js";
 import { keyText, visible } from "./names.js";
-import { send } from "./s3.js";
+import { send, textOf } from "./s3.js";
+
+const UNDO = "You can undo this under Versions.";
+const ONLY_TRASH = "Only the volume's trash can keep it.";
 
 /** @type {(bucket: string, entry: Entry) => { bucket: string, key: string, query: Record<string, string> }} */
 const target = (bucket, { key, version }) => ({ bucket, key, query: version ? { versionId: version } : {} });
@@ -19,12 +22,27 @@ async function erase(bucket, entry) {
   reload();
 }
 
-/** @type {(bucket: string, entry: Entry) => void} */
-export function remove(bucket, entry) {
+/**
+ * What the deletion of a key does to its current version.
+ * @type {(bucket: string, key: string) => Promise<string>}
+ */
+async function effectOn(bucket, key) {
+  const status = textOf((await send({ method: "GET", bucket, query: { versioning: "" } })).xml, "Status");
+  // A folder is a directory, which has no versions.
+  if (!status || key.endsWith("/")) return `This deletes it permanently. ${ONLY_TRASH}`;
+  if (status === "Enabled") return UNDO;
+  const version = (await send({ method: "HEAD", bucket, key })).header("x-amz-version-id");
+  return version && version !== "null"
+    ? UNDO
+    : `Versioning is suspended, so this deletes it permanently. ${ONLY_TRASH}`;
+}
+
+/** @type {(bucket: string, entry: Entry) => Promise<void>} */
+export async function remove(bucket, entry) {
   const next = entry.is_latest ? " The version before it, if there is one, becomes current." : "";
   const effect = entry.version
     ? `This deletes the version permanently.${next}`
-    : "In a versioned bucket, you can undo this under Versions. In any other, only the volume's trash can keep it.";
+    : await effectOn(bucket, entry.key).catch(() => "Unless versioning is enabled, this deletes it permanently.");
   confirmChange({
     title: entry.version ? "Delete a version" : "Delete an object",
     verb: entry.version ? "Delete permanently" : "Delete",
@@ -38,9 +56,20 @@ export async function undelete(bucket, marker) {
   try {
     await erase(bucket, marker);
     // An older delete marker may now be the latest.
-    const isBack = await send({ method: "HEAD", bucket, key: marker.key }).then(Boolean, () => false);
+    const current = await send({ method: "HEAD", bucket, key: marker.key }).catch(() => undefined);
     const name = visible(marker.key);
-    toast(isBack ? `Restored ${name}.` : `Removed one delete marker of ${name}.`, isBack ? "good" : "warn");
+    if (!current) {
+      toast(`Removed one delete marker of ${name}.`, "warn");
+    } else if (marker.version === "null") {
+      // It was put while versioning was suspended, and has replaced the null version if there was one.
+      const written = time(Date.parse(current.header("last-modified")));
+      toast(
+        `The version of ${written} is now current for ${name}. It may be older than the one that was deleted.`,
+        "warn",
+      );
+    } else {
+      toast(`Restored ${name}.`, "good");
+    }
   } catch (error) {
     toast(`Cannot undelete ${visible(marker.key)}: ${messageOf(error)}`, "bad");
   }

@@ -210,6 +210,24 @@ describe("the object browser", () => {
     assert.equal(await page.title(), "demo · Holdfast");
   });
 
+  it("promises no undo while versioning is suspended, and calls no older version restored", async () => {
+    const setVersioning = (/** @type {string} */ status) =>
+      curl("/demo?versioning=", `<VersioningConfiguration><Status>${status}</Status></VersioningConfiguration>`);
+    curl("/demo/drafts/a", "older");
+    setVersioning("Suspended");
+    curl("/demo/drafts/a", "deleted");
+    await visit("drafts/");
+    await button(row("a"), "Delete").click();
+    await see(page.getByRole("dialog"), "Versioning is suspended, so this deletes it permanently");
+    await confirm(page, "Delete");
+    await see(objects, "This folder is empty");
+    await button(page, "Versions").click();
+    await button(page, "Undelete").click();
+    await see(page, "It may be older than the one that was deleted");
+    assert.equal(curl("/demo/drafts/a"), "older");
+    setVersioning("Enabled");
+  });
+
   it("deletes and undeletes, and shows the retention that forbids a deletion", async () => {
     const rule = "<Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>1</Days></DefaultRetention></Rule>";
     curl("/demo/notes/a", "free");
@@ -220,6 +238,7 @@ describe("the object browser", () => {
     curl("/demo/notes/a", "retained");
     await visit("notes/");
     await button(row("a"), "Delete").click();
+    await see(page.getByRole("dialog"), "You can undo this");
     await confirm(page, "Delete");
     await see(objects, "This folder is empty");
     await button(page, "Versions").click();

@@ -77,6 +77,14 @@ pub fn name_before(name: &str) -> String {
     format!("{:016x}", u64::from_str_radix(name, 16).map_or(u64::MAX, |number| number.saturating_sub(1)))
 }
 
+/// The version ID of a file that a mount has written, and with `-1` its ETag. The times tell apart what a restored table numbers alike.
+#[must_use]
+pub fn fingerprint(attr: &crate::meta::Attr) -> String {
+    let words =
+        [attr.inode, attr.data_version, attr.size_bytes, attr.btime_ns.cast_unsigned(), attr.mtime_ns.cast_unsigned()];
+    hex::encode(&holdfast_common::checksum::hash_words(&words)[..16])
+}
+
 /// The meaning of a path for S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {

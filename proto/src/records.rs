@@ -8,6 +8,8 @@ use crate::snapshots::CLONE_PREFIX;
 
 /// The field number of `Record.moved_ns`.
 const MOVED_FIELD: u32 = 320;
+/// That of `Record.version`.
+const VERSION_FIELD: u32 = 2;
 
 impl Record {
     /// An invalid record counts as an empty one.
@@ -24,17 +26,27 @@ impl Record {
 
     /// Sets `moved_ns` in a stored record; `None` if that is invalid. Other fields stay byte for byte, so every release gets the same result.
     #[must_use]
-    pub fn with_move_time(mut stored: &[u8], moved_ns: i64) -> Option<Vec<u8>> {
+    pub fn with_move_time(stored: &[u8], moved_ns: i64) -> Option<Vec<u8>> {
+        Self { moved_ns, ..Self::default() }.replace_field(MOVED_FIELD, stored)
+    }
+
+    /// The same for `version`.
+    #[must_use]
+    pub fn with_version(stored: &[u8], version: String) -> Option<Vec<u8>> {
+        Self { version, ..Self::default() }.replace_field(VERSION_FIELD, stored)
+    }
+
+    fn replace_field(&self, replaced: u32, mut stored: &[u8]) -> Option<Vec<u8>> {
         let mut changed = Vec::new();
         while !stored.is_empty() {
             let field = stored;
             let (number, wire_type) = decode_key(&mut stored).ok()?;
             skip_field(wire_type, number, &mut stored, DecodeContext::default()).ok()?;
-            if number != MOVED_FIELD {
+            if number != replaced {
                 changed.extend_from_slice(&field[..field.len() - stored.len()]);
             }
         }
-        changed.extend(Self { moved_ns, ..Self::default() }.encode_to_vec());
+        changed.extend(self.encode_to_vec());
         Some(changed)
     }
 

@@ -103,6 +103,12 @@ pub fn strip_crc32c(bytes: &[u8]) -> Option<&[u8]> {
     (crc32c(covered) == u32::from_le_bytes(*crc)).then_some(covered)
 }
 
+/// The BLAKE3 hash of little-endian words.
+#[must_use]
+pub fn hash_words(words: &[u64]) -> [u8; 32] {
+    blake3::hash(&Vec::from_iter(words.iter().flat_map(|word| word.to_le_bytes()))).into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

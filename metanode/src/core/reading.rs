@@ -423,7 +423,7 @@ fn look(
     }
     // Each name beyond those that the grant lists would be looked up by itself.
     let listed_max = if request.list_after.is_some() { listed_max(request) } else { usize::MAX };
-    let found = find(leases.table, op, listed_max, response);
+    let found = find(leases.table, session, op, listed_max, response);
     leases.table.access(limits).redact(op, response);
     if let Op::Lookup(op) = op {
         wait_for(leases.may_look(session, InodeId(op.parent)))?;
@@ -449,9 +449,9 @@ fn look(
     found
 }
 
-fn find(table: &Table, op: &Op, listed_max: usize, response: &mut ReadResponse) -> Outcome {
+fn find(table: &Table, session: SessionId, op: &Op, listed_max: usize, response: &mut ReadResponse) -> Outcome {
     match op {
-        Op::Lookup(op) => response.attr = Some(table.lookup(InodeId(op.parent), &op.name)?),
+        Op::Lookup(op) => response.attr = Some(table.lookup_for(session, InodeId(op.parent), &op.name)?),
         Op::GetAttr(op) => response.attr = Some(table.get_attr(InodeId(op.inode))?),
         Op::Walk(op) => {
             response.attr = Some(table.get_attr(InodeId(op.inode))?);
@@ -459,7 +459,13 @@ fn find(table: &Table, op: &Op, listed_max: usize, response: &mut ReadResponse) 
         }
         Op::ReadDirectory(op) => {
             let max_entries = usize::try_from(op.max_entries).unwrap_or(usize::MAX).min(listed_max);
-            let page = table.read_directory(InodeId(op.inode), op.after_cookie, max_entries, op.with_attributes)?;
+            let page = table.read_directory_for(
+                session,
+                InodeId(op.inode),
+                op.after_cookie,
+                max_entries,
+                op.with_attributes,
+            )?;
             response.entries = page.entries;
             response.end_of_directory = page.end;
             response.next_cookie = page.next_cookie;

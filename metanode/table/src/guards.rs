@@ -5,6 +5,7 @@ pub(crate) mod crossing;
 mod flags;
 pub(crate) mod modes;
 pub(crate) mod object_lock;
+mod store;
 
 use crate::{Denial, Table};
 use holdfast_common::SessionId;
@@ -27,6 +28,7 @@ impl Table {
         self.access_of(session).check_change(op)?;
         modes::check(self.view(), &self.quotas, effects, session, was_buffered)?;
         flags::check(self.view(), effects)?;
+        self.scratch.store.iter().try_for_each(|it| store::check(self.view(), it.directory, effects))?;
         object_lock::check(self.lock_guard(), effects, session)
     }
 

@@ -27,8 +27,10 @@ pub(crate) mod snapshots;
 pub(crate) mod storage;
 pub(crate) mod transact;
 pub(crate) mod trash;
+pub(crate) mod versions;
 pub(crate) mod xattr;
 
+use crate::queries::bucket::Store;
 use crate::state::{Footprint, is_tenure_refusal};
 use crate::{Broken, Fault, Outcome, Table, broken, refusal};
 use holdfast_common::{InodeId, OrderedMap, OrderedSet, SessionId};
@@ -44,6 +46,7 @@ impl Table {
         let (ignores_quotas, effects) = (self.volume.is_rolling_back(session), op.effects());
         let before = (self.is_limited(&effects) && !ignores_quotas).then(|| self.clone());
         self.scratch.ignores_quotas = ignores_quotas;
+        self.scratch.store = self.store_hidden_from(session, InodeId::ROOT);
         let outcome = self.dispatch(op, &effects, session, now_ns);
         let Scratch { footprints, trashed, actor, .. } = std::mem::take(&mut self.scratch);
         self.scratch.actor = actor;
@@ -144,6 +147,10 @@ pub(crate) struct Scratch {
     pub(crate) is_relocating: bool,
     /// Of a transaction whose sender knows Object Lock.
     pub(crate) locking: Option<Box<Locking>>,
+    /// The bucket's `.s3`, if its author knows only files.
+    pub(crate) store: Option<Store>,
+    /// The extents that it has copied into versions.
+    pub(crate) copied_count: usize,
     /// The inodes in the trash that it has changed.
     pub(crate) trashed: OrderedSet<InodeId>,
     /// The entry belongs to a rollback, which has checked its final usage.

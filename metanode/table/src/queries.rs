@@ -1,5 +1,6 @@
 //! Reads that span several owners. The caller has passed a read barrier.
 
+pub(crate) mod bucket;
 pub(crate) mod check;
 pub(crate) mod chunks;
 pub(crate) mod facts;

@@ -41,6 +41,7 @@ mod storage;
 mod subtrees;
 mod tenure;
 mod trash;
+mod versions;
 
 use super::{COMMAND_VERSION, FEATURE_LEVEL, Table};
 use holdfast_common::limits::PAGE_BYTES;

@@ -12,10 +12,16 @@ async fn has_record(fs: &FileSystem, directory: InodeId) -> bool {
     found.is_ok_and(|page| page.entries.iter().any(|entry| !entry.record.is_empty()))
 }
 
+/// A mount's lookup does not find `.s3`.
+async fn is_bucket(fs: &FileSystem) -> bool {
+    let found = fs.resolve(Resolve { inode: InodeId::ROOT.0, names: vec![".s3".into()], ..Resolve::default() }).await;
+    found.is_ok_and(|page| page.entries.len() > 1)
+}
+
 /// Changes nothing in a volume that S3 does not use. A mount without the right to set the attribute goes on without it.
 pub(super) async fn pin(fs: &FileSystem, directory: InodeId) {
     if directory != fs.root().0
-        && (has_record(fs, directory).await || fs.lookup(InodeId::ROOT, b".s3").await.is_ok())
+        && (has_record(fs, directory).await || is_bucket(fs).await)
         && let Err(error) = fs.set_xattr(directory, MOUNTED_XATTR, Default::default(), XattrMode::Create).await
     {
         tracing::debug!(%error, "did not mark the mounted directory");

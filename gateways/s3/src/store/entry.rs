@@ -1,6 +1,7 @@
 //! Inodes as objects. Pure.
 
 use holdfast_common::Owner;
+use holdfast_proto::bucket::fingerprint;
 use holdfast_proto::meta::{Attr, KeyEntry, Kind};
 use holdfast_proto::object::{Checksum, Record};
 
@@ -47,6 +48,9 @@ impl From<KeyEntry> for Entry {
             let etag = fingerprint(&attr) + "-1";
             let headers = sync_headers::after_edit(headers, &etag);
             record = Record { etag, version, headers, tags, moved_ns, ..Record::default() };
+        } else if record.etag.strip_suffix("-1") == Some(record.version.as_str()) {
+            // The table has kept such a file as a version, with all its headers.
+            record.headers = sync_headers::after_edit(record.headers, &record.etag);
         }
         if attr.kind() == Kind::Directory && record.settings.is_none() {
             attr.size_bytes = 0;
@@ -58,13 +62,6 @@ impl From<KeyEntry> for Entry {
         let (name, moved_ns) = (String::new(), record.moved_ns);
         Self { key, name, attr, moved_ns, record, is_empty, is_modified, is_retained, may_be_outdated, store_layout }
     }
-}
-
-/// The times tell apart what a restored table numbers alike.
-fn fingerprint(attr: &Attr) -> String {
-    let words =
-        [attr.inode, attr.data_version, attr.size_bytes, attr.btime_ns.cast_unsigned(), attr.mtime_ns.cast_unsigned()];
-    hex::encode(&blake3::hash(words.map(u64::to_le_bytes).as_flattened()).as_bytes()[..16])
 }
 
 impl Entry {

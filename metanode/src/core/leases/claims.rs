@@ -136,7 +136,8 @@ impl Lessor<'_> {
             let mut grant = self.grant(session, inode, if opens { Rights::of_open(true) } else { Rights::empty() });
             let shown = self.table.shown(session, inode);
             if !names.is_empty() && self.table.access_of(session).may_search(shown.inode) {
-                grant.names = names.iter().map(|name| shown.entry(self.table.entry(shown.inode, name))).collect();
+                grant.names =
+                    names.iter().map(|name| shown.entry(self.table.entry_for(session, shown.inode, name))).collect();
             }
             grant.is_unsettled = is_unsettled;
             grants.grants.push(grant);

@@ -66,6 +66,7 @@ impl Lessor<'_> {
         // A mount cannot predict the refusals of Object Lock.
         if Rights::from_bits_truncate(grant.rights).contains(Rights::CACHE)
             && !self.table.is_retained(inode)
+            && self.table.is_predictable(session, inode)
             && self.table.access_of(session).may_defer(inode)
             && self.is_alone(session, inode)
         {

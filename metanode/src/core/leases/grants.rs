@@ -42,7 +42,7 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         }
         let unleased_count = if lists_only_names { grant.names.len() } else { 0 };
         let prefetch = request.prefetch.as_deref().filter(|_| grant.listed_through == u64::MAX && !lists_only_names);
-        grant.names.extend(name.map(|name| shown.entry(self.table.entry(shown.inode, name))));
+        grant.names.extend(name.map(|name| shown.entry(self.table.entry_for(session, shown.inode, name))));
         let named = grant.names[unleased_count..].iter().filter(|entry| entry.inode != 0);
         grants.grants.extend(named.map(|entry| self.grant(session, InodeId(entry.inode), Rights::empty())));
         grants.grants.push(grant);
@@ -57,7 +57,7 @@ impl<L: LeaseAccess> Lessor<'_, L> {
     /// Lists the names behind a cookie in the grant of their directory.
     pub(super) fn add_page(&self, session: SessionId, grant: &mut Grant, after: u64, names_max: usize) {
         let shown = self.table.shown(session, InodeId(grant.inode));
-        let Ok(page) = self.table.read_directory(shown.inode, after, names_max, false) else { return };
+        let Ok(page) = self.table.read_directory_for(session, shown.inode, after, names_max, false) else { return };
         let last = page.entries.last().filter(|_| !page.end);
         (grant.listed_after, grant.listed_through) = (after, last.map_or(u64::MAX, |entry| entry.cookie));
         grant.names = page.entries.into_iter().map(|entry| shown.entry(entry)).collect();

@@ -44,9 +44,12 @@ impl Table {
             let unseen = if removes { pages.end - free.reached } else { 0 };
             self.may_allocate(free.count() + unseen, op.available_bytes)?;
         }
+        let whole_pages = op.offset.div_ceil(PAGE)..end / PAGE;
         if removes {
-            let whole_pages = op.offset.div_ceil(PAGE)..end / PAGE;
             self.thin_allocated(id, whole_pages.clone())?;
+        }
+        self.before_edit(id, self.harm_from(id, if removes { op.offset } else { u64::MAX }), now_ns)?;
+        if removes {
             self.unmap(id, op.offset, end, now_ns)?;
             self.edit_map(id, &mut Vec::new(), |map| map.deallocate(whole_pages))?;
         }

@@ -1,6 +1,7 @@
 //! Attributes and truncation.
 
 use super::namespace::with_attr;
+use super::versions::Harm;
 use crate::records::Inode;
 use crate::state::PAGE;
 use crate::{Outcome, Table};
@@ -84,6 +85,7 @@ impl Table {
         if size_bytes <= former_bytes {
             self.thin_allocated(id, size_bytes.div_ceil(PAGE)..u64::MAX)?;
         }
+        self.before_edit(id, if size_bytes == 0 { Harm::Empties } else { self.harm_from(id, size_bytes) }, now_ns)?;
         if size_bytes < former_bytes {
             self.unmap(id, size_bytes, u64::MAX, now_ns)?;
         }

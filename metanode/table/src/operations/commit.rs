@@ -24,6 +24,9 @@ impl Table {
         }
         for file in &op.files {
             self.extents.may_cut(InodeId(file.inode), self.pieces_max.0)?;
+            if self.scratch.store.is_some() && self.access_of(session).check_write(file.inode).is_ok() {
+                self.prepare_content(InodeId(file.inode), self.harm_of_commit(file), now_ns)?;
+            }
         }
         let mut budget = self.pieces_budget();
         let mut verdicts = Verdicts::new();
@@ -101,6 +104,7 @@ impl Table {
         let ranges = file.extents.iter().map(|extent| (extent.file_offset, extent.file_offset + extent.length_bytes));
         check_commit(self.view(), &self.extents, session, file)?;
         self.consume_quota(session, file)?;
+        self.keep_content(id, self.harm_of_commit(file), now_ns)?;
         let mut inlines = file.inlines().filter(|_| file.inline.is_some());
         for extent in &file.extents {
             let length_bytes = u32::try_from(extent.length_bytes).map_err(|_| Code::Invalid)?;

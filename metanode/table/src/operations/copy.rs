@@ -23,16 +23,9 @@ impl Table {
             return Ok(with_attr(self.namespace.known(id)?.attr(id)));
         }
         let end = op.offset + covered_bytes;
+        self.before_edit(id, self.harm_from(id, op.offset), now_ns)?;
         self.unmap(id, op.offset, end, now_ns)?;
-        for (offset, mut run) in runs {
-            if let Some(inline) = self.chunks.inline_of(run.chunk).cloned() {
-                run.chunk = self.chunks.add_inline(id, offset..run.end(offset), inline);
-            }
-            // The range is empty now: nothing more is taken away.
-            self.edit_map(id, &mut Vec::new(), |map| map.map(offset, run, &mut 0))?;
-            self.edit_map(id, &mut Vec::new(), |map| map.deallocate(offset / PAGE..run.end(offset).div_ceil(PAGE)))?;
-        }
-        self.note_lender(live(InodeId(op.from_inode)));
+        self.share_runs(InodeId(op.from_inode), id, runs)?;
         self.kill_capability(id);
         let mut inode = self.known_mut(id)?;
         inode.size_bytes = inode.size_bytes.max(end);
@@ -41,6 +34,20 @@ impl Table {
         }
         inode.touch(now_ns);
         Ok(MutateResponse { covered_bytes, ..with_attr(inode.attr(id)) })
+    }
+
+    /// Maps extents of `from` into an empty range of a file.
+    pub(super) fn share_runs(&mut self, from: InodeId, id: InodeId, runs: Vec<(u64, Run)>) -> Outcome<()> {
+        for (offset, mut run) in runs {
+            if let Some(inline) = self.chunks.inline_of(run.chunk).cloned() {
+                run.chunk = self.chunks.add_inline(id, offset..run.end(offset), inline);
+            }
+            // The range is empty now: nothing more is taken away.
+            self.edit_map(id, &mut Vec::new(), |map| map.map(offset, run, &mut 0))?;
+            self.edit_map(id, &mut Vec::new(), |map| map.deallocate(offset / PAGE..run.end(offset).div_ceil(PAGE)))?;
+        }
+        self.note_lender(live(from));
+        Ok(())
     }
 
     /// Checks everything. Answers the new extents by their offsets in the target, and the length of their range.

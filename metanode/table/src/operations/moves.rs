@@ -10,7 +10,7 @@ use holdfast_proto::meta::Rename;
 use holdfast_proto::object::Record;
 
 /// A data version that no file has: one without a record still counts as modified.
-const NO_VERSION: [u8; 8] = [u8::MAX; 8];
+pub(super) const NO_VERSION: [u8; 8] = [u8::MAX; 8];
 
 impl Table {
     /// The directory `.s3`, if the bucket has lifecycle rules.

@@ -1,5 +1,6 @@
 //! Creates, links and unlinks, and the changes of names and inodes that other operations share.
 
+use super::versions::{Harm, Leaving};
 use crate::level::LIMITS_LEVEL;
 use crate::records::{Body, Dentry, Inode, NameKey, NameProbe, Part, dentry_probe, root_directory};
 use crate::state::missing_inode;
@@ -58,7 +59,7 @@ impl Table {
     }
 
     /// Makes an inode with what its directory passes on.
-    fn add_inode(&mut self, op: &CreateNode, reserved: Option<InodeId>, now_ns: i64) -> Outcome<InodeId> {
+    pub(super) fn add_inode(&mut self, op: &CreateNode, reserved: Option<InodeId>, now_ns: i64) -> Outcome<InodeId> {
         let parent = self.view().directory(InodeId(op.parent))?;
         if parent.nlink == 0 {
             return Err(Code::NotFound.into());
@@ -151,6 +152,9 @@ impl Table {
             (true, true) if !self.view().is_removable(dentry.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
+        let leaving =
+            || vec![Leaving { parent: parent_id, name: op.name.clone(), harm: Harm::Removes, is_replaced: false }];
+        self.keep_names(leaving, now_ns)?;
         self.remove_name(parent_id, &probe, now_ns)?;
         self.trash_name(parent_id, &op.name, dentry.inode, Cause::Unlink(op.remover.as_ref()), now_ns);
         let attr = self.drop_link(dentry.inode, parent_id, now_ns)?;

@@ -1,10 +1,12 @@
 //! Rename as Linux has it: replacing, NOREPLACE, EXCHANGE, WHITEOUT, never a directory into itself.
 
 use super::namespace::{Cause, with_attr};
+use super::versions::{Harm, Leaving};
 use crate::guards::crossing::crossed_quotas;
 use crate::records::{Body, Dentry, NameProbe, dentry_probe};
 use crate::sabotage::Sabotage;
 use crate::{Broken, Outcome, Table, broken};
+use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, OwnerIds, Rename};
 
@@ -12,6 +14,13 @@ use holdfast_proto::meta::{Code, CreateNode, Kind, MutateResponse, OwnerIds, Ren
 struct Place {
     parent: InodeId,
     probe: NameProbe,
+}
+
+impl Place {
+    fn leaving(&self, harm: Harm, successor: Option<Dentry>) -> Leaving {
+        let is_replaced = successor.is_some_and(|it| it.kind == Kind::File);
+        Leaving { parent: self.parent, name: Bytes::copy_from_slice(self.probe.name()), harm, is_replaced }
+    }
 }
 
 impl Table {
@@ -62,6 +71,7 @@ impl Table {
     }
 
     fn rename_to_new_name(&mut self, from: &Place, to: &Place, source: Dentry, now_ns: i64) -> Outcome<MutateResponse> {
+        self.keep_names(|| vec![from.leaving(Harm::Moves, None)], now_ns)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
         assert!(!self.breaks(Sabotage::RenamePanics), "injected bug");
         self.add_name(to.parent, to.probe.to_key(), source.inode, source.kind, now_ns)?;
@@ -88,6 +98,7 @@ impl Table {
             (true, true) if !self.view().is_removable(target.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
+        self.keep_names(|| vec![from.leaving(Harm::Moves, None), to.leaving(Harm::Removes, Some(source))], now_ns)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
         // The kinds agree, so the new parent keeps its count: the replaced directory goes, the moved one comes.
         self.redirect(to, source, now_ns)?;
@@ -111,6 +122,10 @@ impl Table {
             let attr = self.namespace.known(source.inode)?.attr(source.inode);
             return Ok(MutateResponse { other_attr: Some(attr), ..with_attr(attr) });
         }
+        self.keep_names(
+            || vec![from.leaving(Harm::Moves, Some(target)), to.leaving(Harm::Moves, Some(source))],
+            now_ns,
+        )?;
         self.redirect(from, target, now_ns)?;
         self.redirect(to, source, now_ns)?;
         match (source.kind == Kind::Directory, target.kind == Kind::Directory) {

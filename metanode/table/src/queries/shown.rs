@@ -51,7 +51,7 @@ impl Table {
     /// `.snapshots` changes without a recall, and the live tree of a replica may be half received.
     pub fn is_leasable(&self, session: SessionId, shown: Shown) -> bool {
         match tag_of(shown.inode) {
-            0 => !self.volume.is_replica_for(session),
+            0 => !self.volume.is_replica_for(session) && !self.receives_versions(shown.inode),
             tag => tag != INDEX_TAG,
         }
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_common::{InodeId, OrderedSet, SessionId};
 use holdfast_proto::Wire as _;
 use holdfast_proto::meta::{Attr, Code, Kind};
-use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::snapshots::{live, tag_of};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Removal, Report, Requester, TreeEntry, TreeListing, Usage};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -67,6 +67,8 @@ struct Page<'a> {
     scope: Scope<'a>,
     sums_files: bool,
     counts_stores: bool,
+    /// The `.s3` in the top, if the session does not see it.
+    hidden: Option<InodeId>,
     bytes: usize,
 }
 
@@ -140,6 +142,9 @@ impl Page<'_> {
     }
 
     fn add(&mut self, listing: &mut TreeListing, name: &[u8], cookie: u64, attr: &Attr) {
+        if self.hidden == Some(live(InodeId(attr.inode))) {
+            return;
+        }
         self.scope.read.push(InodeId(attr.inode));
         let is_directory = attr.kind() == Kind::Directory;
         let has_other_names = !is_directory && attr.nlink > 1;
@@ -171,7 +176,8 @@ impl Table {
         }
         let sums_files = matches!(query.subject, Some(Subject::TreeUsage(_)));
         let (scope, counts_stores) = (Scope::new(by, top), query.counts_stores);
-        let mut page = Page { table: self, view: self.view(), scope, sums_files, counts_stores, bytes: 0 };
+        let hidden = self.store_hidden_from(session, top).map(|it| live(it.directory));
+        let mut page = Page { table: self, view: self.view(), scope, sums_files, counts_stores, hidden, bytes: 0 };
         let mut report = Report { next_inode: self.next_inode().0, ..Report::default() };
         for position in &query.positions {
             let directory = self.shown(session, InodeId(position.directory));

@@ -9,6 +9,7 @@ const SERVERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/conda")
 
 const CLAIMS: &[Claim] = &claims![
     420 => objects_are_files_and_the_api_behaves_as_s3,
+    420 => mounts_keep_versions_and_uploads_keep_permissions,
     420 => every_valid_key_is_stored_and_listed,
     420 => versions_lifecycle_policies_and_events_work,
     420 => acls_public_access_conditions_and_encryption_work,
@@ -46,6 +47,10 @@ fn pytest(name: &str) {
 
 fn objects_are_files_and_the_api_behaves_as_s3(_: &mut Room) {
     pytest("objects");
+}
+
+fn mounts_keep_versions_and_uploads_keep_permissions(_: &mut Room) {
+    pytest("mounts");
 }
 
 fn every_valid_key_is_stored_and_listed(_: &mut Room) {

@@ -41,7 +41,10 @@ impl Chunks {
             ensure(chunk.inline.verified().is_some(), || format!("inline chunk {id} is damaged"))?;
         }
         let bytes: u64 = self.inline.iter().map(|(_, chunk)| weight(&chunk.inline)).sum();
-        ensure(bytes == self.inline_bytes && bytes <= INLINE_ROOM_BYTES, || format!("inline chunks take {bytes} bytes"))
+        // The versions that one entry keeps may duplicate what there is, and what it adds.
+        ensure(bytes == self.inline_bytes && bytes <= 3 * INLINE_ROOM_BYTES, || {
+            format!("inline chunks take {bytes} bytes")
+        })
     }
 
     pub(crate) fn check_chunks(&self, progress: &CheckProgress) -> Check {

@@ -16,7 +16,7 @@ from urllib.parse import quote
 from support import Bucket, refused
 
 from model import DEFAULT_SETTINGS, Named
-from tree import TOP, Acl, Node
+from tree import ANY_ETAG, TOP, Acl, Node
 from world import USERS, Site
 
 GET_FLAGS, IMMUTABLE = 0x80086601, 0x10
@@ -96,7 +96,7 @@ def check_tree(directory: Path, top: Node, is_root: bool, is_writable: bool = Fa
         assert statuses.setdefault(node.identity, found).st_ino == found.st_ino, f"{path} is no longer a hard link"
         if is_root and node is top:
             # The gateway changes the root's time when it creates .s3.
-            assert set(os.listdir(path)) - {".s3"} == set(node.entries), path
+            assert set(os.listdir(path)) == set(node.entries), path
             continue
         if node.is_directory:
             assert set(os.listdir(path)) == set(node.entries), path
@@ -166,13 +166,13 @@ def check_objects(site: Site) -> None:
     listed = [it for it in rows if "Size" in it and not it["Key"].endswith("/")]
     versions = [(key, node) for key in sorted(wanted) for node in wanted[key] if node]
     assert [(it["Key"], it["Size"]) for it in listed] == [(key, len(node.data)) for key, node in versions]
-    # A rename through a mount can bring an ID to a key that has it. Only the newest of those can be read.
+    # A link through a mount can bring an ID to a key that has it. Only the newest of those can be read.
     readable = {(it["Key"], it["VersionId"]): it for it in reversed(listed)}
     for row, (key, node) in zip(listed, versions):
         if readable[key, row["VersionId"]] is row and (node.metadata or root.find(PurePath(key)) is not node):
             found = bucket.get_object(Key=key, VersionId=row["VersionId"])
             assert (found["Body"].read(), found["Metadata"]) == (node.data, node.metadata), key
-            assert node.etag in (None, found["ETag"]), key
+            assert node.etag in (None, ANY_ETAG, found["ETag"]), key
 
 
 def check_bucket_settings(site: Site) -> None:

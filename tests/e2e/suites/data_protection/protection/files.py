@@ -51,14 +51,22 @@ def write(world: World) -> None:
         except OSError as error:
             assert error.errno == errno.EDQUOT
             count = 0
+        if site.model.bucket.is_versioned:
+            os.fsync(file)
     assert (count < len(data)) == bool(whole.exceeded_since(before))
+    if count:
+        site.model.keep_content(path)
+    # A version is kept even beyond a quota.
+    kept = site.model.copy()
     site.model.root[path].write(offset, data[:count])
-    assert not site.model.exceeded_since(before)
+    assert not site.model.exceeded_since(kept)
 
 
 def truncate(world: World) -> None:
-    site, after, path = world.source, world.source.model.copy(), world.path(lambda it: it.is_file)
-    after.root[path].truncate(size := world.size())
+    site, path, size = world.source, world.path(lambda it: it.is_file), world.size()
+    site.model.keep_content(path, empties=size == 0)
+    after = site.model.copy()
+    after.root[path].truncate(size)
     call(site, after, os.truncate, site.mount / path, size)
 
 
@@ -76,20 +84,23 @@ def rename(world: World) -> None:
     require(not new.is_relative_to(old) and after.root.find(new) is not node)
     require(all(len(path.parts) <= DEPTH_MAX + 2 for path, _ in node.walk(new)))
     error = errno.EXDEV if node.is_directory and after.quotas_over(old) != after.quotas_over(new) else 0
+    versions = after.versions_of(old, moves=True) | after.versions_of(new, is_replaced=True)
     after.link(new, after.unlink(old))
     call(site, after, os.rename, site.mount / old, site.mount / new, error=error)
+    after.add_versions(versions)
 
 
 def delete(world: World) -> None:
     site, after = world.source, world.source.model.copy()
     path = world.path(lambda top: not any(it.is_immutable for it in top.links()))
-    node = after.root[path]
+    node, versions = after.root[path], after.versions_of(path)
     after.delete(path)
     require(len(after.root.links()) >= NAMES_COUNT_MIN)
     if after.orphans():
         call(site, after, os.rmdir, site.mount / path, error=errno.ENOTEMPTY)
     else:
         call(site, after, shutil.rmtree if node.is_directory else os.unlink, site.mount / path)
+        after.add_versions(versions)
 
 
 def chown(world: World) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import NamedTuple, Self
 
-from tree import PAGE_BYTES, Node
+from tree import ANY_ETAG, PAGE_BYTES, Node
 
 # "user" or "group" and its number, or "directory" and its identity.
 Account = tuple[str, int]
@@ -105,16 +105,45 @@ class Volume:
                 node.mtime_ns = None
         self.link(path, top)
 
+    def add_versions(self, versions: dict[PurePath, list[Node | None]]) -> None:
+        for key, nodes in versions.items():
+            self.root.versions[key] = [*nodes, *self.root.versions.get(key, [])]
+
+    def keep_content(self, path: PurePath, empties: bool = False) -> None:
+        """Precedes a mount's change of a file's content. No test runs for the hour after which more is kept."""
+        node = self.root[path]
+        version = node.as_version()
+        for nodes in self.root.versions.values():
+            nodes[:] = [version if it is node else it for it in nodes]
+        if self.bucket.is_versioned and (node.etag or (empties and node.data)):
+            self.add_versions({key: [version] for key, it in self.root.walk() if it is node})
+
+    def versions_of(
+        self, path: PurePath, moves: bool = False, is_replaced: bool = False
+    ) -> dict[PurePath, list[Node | None]]:
+        """What the keys at and below a path get when a mount takes their names."""
+        top = self.root.find(path) if self.bucket.is_versioned else None
+        return {
+            key: [node.as_version()] if is_replaced else [None, node.as_version()]
+            for key, node in (top.walk(path) if top else [])
+            if node.is_file and (node.etag or key in self.root.versions or (node.data and not moves))
+        }
+
     def retire_object(self, key: PurePath) -> None:
         if self.root.find(key) and self.bucket.is_versioned:
-            self.root.versions.setdefault(key, []).insert(0, self.unlink(key))
+            node = self.unlink(key)
+            node.etag = node.etag or ANY_ETAG
+            self.add_versions({key: [node]})
         elif self.root.find(key):
             self.delete(key)
 
     def put_object(self, key: PurePath, body: bytes) -> Node:
+        former = self.root.find(key)
         self.retire_object(key)
         node, parent = self.create(key, stat.S_IFREG), self.root[key.parent]
         node.uid, node.gid = parent.uid, parent.gid
+        if former:
+            node.uid, node.gid, node.mode, node.acl = former.uid, former.gid, former.mode & 0o777, former.acl
         node.write(0, body)
         return node
 

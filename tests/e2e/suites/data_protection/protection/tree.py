@@ -9,6 +9,8 @@ from pathlib import PurePath
 
 TOP = PurePath()
 PAGE_BYTES = 4096
+# The ETag of a file that a mount has written, once it is a version.
+ANY_ETAG = "any"
 IDENTITIES = itertools.count()
 
 
@@ -109,6 +111,11 @@ class Node:
         for node in clone.links():
             node.renew()
         return clone
+
+    def as_version(self) -> "Node":
+        version = self.clone()
+        version.etag, version.is_immutable = self.etag or ANY_ETAG, False
+        return version
 
     def renew(self) -> None:
         self.identity, self.number = next(IDENTITIES), None

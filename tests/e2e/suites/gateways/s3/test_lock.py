@@ -169,23 +169,22 @@ def test_root_on_a_mount_and_the_trash_cannot_take_it(cluster: Cluster, demo: Bu
     (cluster.mount / "root/dir").mkdir(parents=True)
     versions, other = [put(demo, "root/dir/file") for _ in range(2)], cluster.mount / "root/dir/other"
     other.write_bytes(b"other")
-    [older] = (cluster.mount / ".s3/versions" / (b"root/dir/file".hex() + "-")).iterdir()
-    for path in [cluster.mount / "root/dir/file", older]:
-        above = [it for it in path.parents if cluster.mount in it.parents]
-        for change, *arguments in [
-            (os.unlink, path),
-            (os.open, path, os.O_WRONLY),
-            (os.open, path, os.O_RDONLY | os.O_TRUNC),
-            (os.truncate, path, 0),
-            (os.chmod, path, 0),
-            (os.utime, path, (0, 0)),
-            (os.setxattr, path, "user.a", b""),
-            (os.link, path, other.with_name("link")),
-            (os.rename, other, path),
-            *[(os.rename, it, it.with_name("moved")) for it in [path, *above]],
-        ]:
-            with pytest.raises(PermissionError):
-                change(*arguments)
+    path = cluster.mount / "root/dir/file"
+    above = [it for it in path.parents if cluster.mount in it.parents]
+    for change, *arguments in [
+        (os.unlink, path),
+        (os.open, path, os.O_WRONLY),
+        (os.open, path, os.O_RDONLY | os.O_TRUNC),
+        (os.truncate, path, 0),
+        (os.chmod, path, 0),
+        (os.utime, path, (0, 0)),
+        (os.setxattr, path, "user.a", b""),
+        (os.link, path, other.with_name("link")),
+        (os.rename, other, path),
+        *[(os.rename, it, it.with_name("moved")) for it in [path, *above]],
+    ]:
+        with pytest.raises(PermissionError):
+            change(*arguments)
     cluster.ask("clone", cluster.mount / "root", cluster.mount / "clone")
     assert "ObjectLockMode" not in demo.head_object(Key="clone/dir/file")
     assert is_removed(cluster.mount / "clone/dir/file") and is_removed(other)

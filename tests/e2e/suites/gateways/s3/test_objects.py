@@ -115,7 +115,8 @@ def test_completion_shares_the_chunks_of_the_parts(cluster, demo):
     ]
     assert [part["Size"] for part in demo.listed("list_parts", "Parts", MaxParts=1, **upload)] == [8 * MIB, 4 * MIB]
     assert demo.list_multipart_uploads(Delimiter="/")["CommonPrefixes"] == [{"Prefix": "big/"}]
-    before = chunks(*cluster.mount.glob(".s3/parts/*/*"))
+    parts_directory = f":/demo/.s3/parts/{created['UploadId']}"
+    before = chunks(f"{parts_directory}/00002", f"{parts_directory}/00010")
     with refused("InvalidPart"):
         demo.complete_multipart_upload(MultipartUpload={"Parts": [parts[0] | {"PartNumber": 10}]}, **upload)
     for _ in range(2):
@@ -129,7 +130,9 @@ def test_completion_shares_the_chunks_of_the_parts(cluster, demo):
     assert "PartsCount" not in whole
     demo.delete_object(Key="one-part")
     assert (demo.get("big/file"), demo.get("big/file", PartNumber=2)) == (b"".join(pieces), pieces[1])
-    assert list(cluster.mount.glob(".s3/*/*")) == []
+    for directory in (parts_directory, f":/demo/.s3/uploads/{b'big/file'.hex()}-"):
+        assert cluster.run("du", directory).returncode != 0
+    assert cluster.run("du", ":/demo/.s3").returncode == 0
 
 
 def test_only_an_empty_bucket_is_deleted_and_other_gateways_follow(cluster, bucket):

@@ -355,8 +355,9 @@ def test_listings_end_in_spite_of_duplicate_ids_and_fsck_repairs_them(cluster, d
     for key in ["damaged/a", "damaged/c"]:
         demo.put(key, b"second")
         demo.delete_object(Key=key)
-    os.rename(cluster.mount / "damaged/b", cluster.mount / "damaged/a")
-    os.rename(cluster.mount / "link", cluster.mount / "damaged/c")
+    # Unlike a rename, a link brings its version ID along.
+    os.link(cluster.mount / "damaged/b", cluster.mount / "damaged/a")
+    os.link(cluster.mount / "link", cluster.mount / "damaged/c")
     pages = demo.listed("list_object_versions", "Versions", Prefix="damaged/a", PaginationConfig={"PageSize": 1})
     assert [it["VersionId"] == "null" for it in pages] == [True, False, True]
     ended = cluster.run("fsck", "demo")
@@ -364,6 +365,7 @@ def test_listings_end_in_spite_of_duplicate_ids_and_fsck_repairs_them(cluster, d
     assert all(it["repaired"] for it in cluster.ask("fsck", "demo", "--repair")["histories"]["duplicates"])
     assert histories(demo, "damaged/") == {
         "a": [b"damaged/b", None, b"second", b"damaged/a"],
+        "b": [b"damaged/b"],
         "c": [b"damaged/c", None, b"second"],
     }
     assert "the histories of 2 S3 keys are intact" in text(cluster, "fsck", "demo")

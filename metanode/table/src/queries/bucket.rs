@@ -1,0 +1,87 @@
+//! A bucket as the clients of its files see it: without `.s3`, so that programs which empty or mirror the root succeed and leave it alone.
+
+use crate::Table;
+use crate::level::BUCKET_LEVEL;
+use crate::state::DirectoryPage;
+use bytes::Bytes;
+use holdfast_common::{InodeId, SessionId};
+use holdfast_proto::bucket::STORE;
+use holdfast_proto::meta::{Attr, Code, DirectoryEntry, SessionKind};
+use holdfast_proto::object::Versioning;
+use holdfast_proto::snapshots::live;
+
+/// The `.s3` that a gateway has made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Store {
+    pub(crate) directory: InodeId,
+    pub(crate) versioning: Versioning,
+}
+
+impl Table {
+    /// `None` unless the directory is the root, live or in a snapshot.
+    fn store_in(&self, directory: InodeId) -> Option<Store> {
+        let root = Some(directory).filter(|it| live(*it) == InodeId::ROOT && self.feature_level() >= BUCKET_LEVEL)?;
+        let dentry = self.view().dentry(root, STORE.as_bytes())?;
+        let versioning = self.view().directory_record(&dentry).ok()?.settings?.versioning();
+        Some(Store { directory: dentry.inode, versioning })
+    }
+
+    /// The same, if the session knows only files. Gateways and commands maintain `.s3` and its versions themselves.
+    pub(crate) fn store_hidden_from(&self, session: SessionId, directory: InodeId) -> Option<Store> {
+        use SessionKind::{Library, Mount, Nbd};
+        self.store_in(directory).filter(|_| matches!(self.session_kind(session), Some(Mount | Library | Nbd)))
+    }
+
+    fn hides(&self, session: SessionId, parent: InodeId, name: &[u8]) -> bool {
+        name == STORE.as_bytes() && self.store_hidden_from(session, parent).is_some()
+    }
+
+    /// [`Self::lookup`] for a session.
+    pub fn lookup_for(&self, session: SessionId, parent: InodeId, name: &[u8]) -> Result<Attr, Code> {
+        if self.hides(session, parent, name) { Err(Code::NotFound) } else { self.lookup(parent, name) }
+    }
+
+    /// [`Self::entry`] for a session.
+    pub fn entry_for(&self, session: SessionId, parent: InodeId, name: &Bytes) -> DirectoryEntry {
+        match self.hides(session, parent, name) {
+            true => DirectoryEntry { name: name.clone(), ..DirectoryEntry::default() },
+            false => self.entry(parent, name),
+        }
+    }
+
+    /// [`Self::read_directory`] for a session.
+    pub fn read_directory_for(
+        &self,
+        session: SessionId,
+        directory: InodeId,
+        after_cookie: u64,
+        max_entries: usize,
+        with_attributes: bool,
+    ) -> Result<DirectoryPage, Code> {
+        let mut page = self.read_directory(directory, after_cookie, max_entries, with_attributes)?;
+        let hidden = page.entries.iter().position(|it| self.hides(session, directory, &it.name));
+        match hidden.map(|index| page.entries.remove(index)) {
+            // An empty page would end the listing.
+            Some(it) if page.entries.is_empty() => {
+                self.read_directory(directory, it.cookie, max_entries, with_attributes)
+            }
+            _ => Ok(page),
+        }
+    }
+
+    /// Whether a mount can predict the changes of an inode. It cannot tell that the name `.s3` is taken, nor what keeping a version takes.
+    pub fn is_predictable(&self, session: SessionId, inode: InodeId) -> bool {
+        self.store_hidden_from(session, InodeId::ROOT)
+            .is_none_or(|store| store.versioning == Versioning::Unversioned && inode != InodeId::ROOT)
+    }
+
+    /// Whether it is a directory in which the table itself adds versions. No lease is recalled for that.
+    pub(crate) fn receives_versions(&self, inode: InodeId) -> bool {
+        self.view().store_directory().is_some_and(|store| {
+            self.view().directory(inode).is_ok()
+                && self.namespace.ancestry().upward(inode).skip(1).any(|above| above == store)
+                && self.replica().is_none()
+                && self.store_in(InodeId::ROOT).is_some_and(|it| it.versioning != Versioning::Unversioned)
+        })
+    }
+}

@@ -1,0 +1,293 @@
+//! What a mount can do to a bucket: nothing to `.s3`, and nothing that loses a version.
+
+use super::{Fixture, ROOT, chunk, create, file_commit};
+use crate::FEATURE_LEVEL;
+use crate::state::PiecesMax;
+use holdfast_common::{FileOffset, InodeId, Order as _, SessionId};
+use holdfast_proto::bucket::{fingerprint, history_of};
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{self, Code, Commit, Extent, FileCommit, Kind, Rename, SessionKind, SetAttr, step};
+use holdfast_proto::object::{Record, Settings, Versioning};
+use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::{Account, AccountKind, Policy, Quota};
+
+const HOUR_NS: i64 = 3_600_000_000_000;
+
+/// A bucket with the object `d/k`, of the version `v`, and the object `other`. The fixture's own session acts as the gateway.
+struct Bucket {
+    fixture: Fixture,
+    mount: u64,
+    store: u64,
+    directory: u64,
+    file: u64,
+    other: u64,
+}
+
+fn unlink(parent: u64, name: &'static str) -> Op {
+    Op::Unlink(meta::Unlink { parent, name: name.into(), ..Default::default() })
+}
+
+fn moving(parent: u64, name: &'static str, new_parent: u64, new_name: &'static str) -> Rename {
+    Rename { parent, name: name.into(), new_parent, new_name: new_name.into(), ..Rename::default() }
+}
+
+fn truncate(inode: u64, size_bytes: u64) -> Op {
+    Op::SetAttr(SetAttr { inode, size_bytes: Some(size_bytes), ..SetAttr::default() })
+}
+
+impl Bucket {
+    fn new(level: u32, versioning: Versioning) -> Self {
+        let mut fixture = Fixture::at_level(level, 0);
+        let opening =
+            meta::OpenSession { client_key: "m".into(), kind: SessionKind::Mount.into(), ..Default::default() };
+        let mount = fixture.lead(Op::OpenSession(opening)).session;
+        let [store, directory] = [b".s3".as_slice(), b"d"].map(|name| fixture.create(ROOT, name, Kind::Directory));
+        let (file, other) = (fixture.create(directory, b"k", Kind::File), fixture.create(ROOT, b"other", Kind::File));
+        let mut bucket = Self { fixture, mount, store, directory, file, other };
+        for (inode, version) in [(file, "v"), (other, "")] {
+            bucket.write(inode, 0);
+            bucket.record(inode, &Record { etag: "e".into(), version: version.into(), ..Record::default() });
+        }
+        let settings = Some(Settings { versioning: versioning.into(), ..Settings::default() });
+        bucket.record(store, &Record { settings, ..Record::default() });
+        bucket
+    }
+
+    fn versioned() -> Self {
+        Self::new(FEATURE_LEVEL, Versioning::Enabled)
+    }
+
+    fn record(&mut self, inode: u64, record: &Record) {
+        let change = Some(step::Change::Record(meta::SetRecord { inode, record: record.to_bytes() }));
+        self.fixture.ok(Op::Transact(meta::Transact { steps: vec![meta::Step { change }], ..Default::default() }));
+    }
+
+    /// A command of the mount. No lease covers what it changes in `.s3`.
+    fn run(&mut self, op: Op) -> meta::MutateResponse {
+        let mut command = self.fixture.next_command(op);
+        command.session = self.mount;
+        let response = self.fixture.table.apply(&command).unwrap();
+        self.fixture.table.check().unwrap();
+        response
+    }
+
+    fn ok(&mut self, op: Op) {
+        assert_eq!(self.run(op).code(), Code::Ok);
+    }
+
+    fn writing(&mut self, inode: u64, offset: u64) -> Op {
+        let id = self.run(Op::ReserveChunks(meta::ReserveChunks { count: 1 })).first_chunk;
+        let truncate_generation = self.fixture.attr(inode).truncate_generation;
+        let file = FileCommit { truncate_generation, mtime_ns: i64::MAX, ..file_commit(inode, offset, 100, id) };
+        Op::Commit(Commit { chunks: vec![chunk(id, 100)], files: vec![file], closed: Vec::new() })
+    }
+
+    fn write(&mut self, inode: u64, offset: u64) {
+        let op = self.writing(inode, offset);
+        assert_eq!(self.run(op).commits[0].code(), Code::Ok);
+    }
+
+    fn content(&self, inode: u64) -> (u64, Vec<Extent>) {
+        let (attr, map) = self.fixture.table.read_map(InodeId(inode), FileOffset(0), u64::MAX, 0).unwrap();
+        (attr.size_bytes, map.extents)
+    }
+
+    /// The older versions of a key, the newest first.
+    fn history(&self, key: &str) -> Vec<(u64, Record)> {
+        let (table, path) = (&self.fixture.table, history_of(key));
+        let descend = |at, name: &str| table.lookup(InodeId(at), name.as_bytes()).ok().map(|it| it.inode);
+        let Some(directory) = path.split_terminator('/').try_fold(ROOT, descend) else { return Vec::new() };
+        let mut entries = table.read_directory(InodeId(directory), 0, 100, false).unwrap().entries;
+        entries.order_by(|a, b| a.name.cmp(&b.name));
+        let read = |inode| {
+            let entry = table.view().key_entry(InodeId(inode)).unwrap();
+            assert!(!entry.is_modified);
+            (inode, Record::read(entry.record))
+        };
+        entries.iter().map(|it| read(it.inode)).collect()
+    }
+}
+
+type Harm = fn(&mut Bucket) -> Op;
+
+/// Each with whether it leaves the key without a file.
+const HARMS: [(Harm, bool); 12] = [
+    (|it| it.writing(it.file, 0), false),
+    (|it| it.writing(it.file, 100), false),
+    (|it| truncate(it.file, 0), false),
+    (|it| truncate(it.file, 100), false),
+    (|it| Op::Fallocate(meta::Fallocate { inode: it.file, length_bytes: 9, mode: 1, ..Default::default() }), false),
+    (|it| Op::Fallocate(meta::Fallocate { inode: it.file, length_bytes: 9000, ..Default::default() }), false),
+    (
+        |it| {
+            Op::CopyRange(meta::CopyRange {
+                inode: it.file,
+                from_inode: it.other,
+                length_bytes: 9,
+                ..Default::default()
+            })
+        },
+        false,
+    ),
+    (|it| Op::Rename(moving(ROOT, "other", it.directory, "k")), false),
+    (|it| Op::Rename(Rename { exchange: true, ..moving(ROOT, "other", it.directory, "k") }), false),
+    (|it| Op::Rename(moving(it.directory, "k", ROOT, "new")), true),
+    (|_| Op::Rename(moving(ROOT, "d", ROOT, "new")), true),
+    (|it| unlink(it.directory, "k"), true),
+];
+
+fn assert_kept(bucket: &mut Bucket, op: Op, has_marker: bool) {
+    let (content, attr) = (bucket.content(bucket.file), bucket.fixture.attr(bucket.file));
+    let store = bucket.fixture.attr(bucket.store);
+    bucket.ok(op);
+    bucket.fixture.settle();
+    let mut history = bucket.history("d/k");
+    let (kept, record) = history.pop().unwrap();
+    assert_eq!((bucket.content(kept), &record.version[..], &record.etag[..]), (content, "v", "e"));
+    let permissions = |it: meta::Attr| (it.uid, it.gid, it.mode, it.mtime_ns);
+    assert_eq!(permissions(bucket.fixture.attr(kept)), permissions(attr));
+    assert_eq!(Vec::from_iter(history.iter().map(|it| it.1.is_delete_marker)), [true][..usize::from(has_marker)]);
+    assert_eq!(bucket.fixture.attr(bucket.store).ctime_ns, store.ctime_ns);
+}
+
+#[test]
+fn every_change_of_an_object_keeps_its_version_whatever_else_the_volume_keeps() {
+    for (harm, has_marker) in HARMS {
+        for (versioning, is_protected) in [(Versioning::Enabled, false), (Versioning::Suspended, true)] {
+            let mut bucket = Bucket::new(FEATURE_LEVEL, versioning);
+            if is_protected {
+                let account = Some(Account { kind: AccountKind::User.into(), id: 5 });
+                bucket.fixture.manage(Change::SetQuota(Quota { account, limit_inodes: 1, ..Quota::default() }));
+                bucket.fixture.set_policy(Policy { trash_s: 60, ..Policy::default() });
+                bucket.fixture.take_snapshot(ROOT);
+            }
+            let op = harm(&mut bucket);
+            assert_kept(&mut bucket, op, has_marker);
+        }
+    }
+}
+
+#[test]
+fn nothing_is_kept_below_the_level_or_without_versioning() {
+    for (harm, _) in HARMS {
+        for (level, versioning) in [(24, Versioning::Enabled), (25, Versioning::Unversioned)] {
+            let mut bucket = Bucket::new(level, versioning);
+            let op = harm(&mut bucket);
+            bucket.ok(op);
+            assert!(bucket.fixture.table.view().is_empty_directory(InodeId(bucket.store)));
+        }
+    }
+}
+
+#[test]
+fn deferred_changes_keep_versions_and_no_more_are_deferred() {
+    for (harm, has_marker) in [2, 7, 9, 10, 11].map(|index| HARMS[index]) {
+        let mut bucket = Bucket::versioned();
+        bucket.ok(Op::ReserveInodes(meta::ReserveInodes { count: 3 }));
+        let mutation = Some(meta::Mutation { op: Some(harm(&mut bucket)), uid: None });
+        let changes = vec![meta::Deferred { mutation, time_ns: bucket.fixture.time_ns, new_inode: 0 }];
+        assert_kept(&mut bucket, Op::Batch(meta::Batch { changes, ..Default::default() }), has_marker);
+        assert!(!bucket.fixture.table.is_predictable(SessionId(bucket.mount), InodeId(bucket.directory)));
+    }
+}
+
+#[test]
+fn a_file_gets_a_version_for_each_finished_content_and_not_for_each_write() {
+    let mut bucket = Bucket::versioned();
+    let file = bucket.file;
+    [0, 0, 100, 50].into_iter().for_each(|offset| bucket.write(file, offset));
+    assert_eq!(bucket.history("d/k").len(), 1);
+    bucket.fixture.time_ns += HOUR_NS;
+    bucket.write(file, 200);
+    assert_eq!(bucket.history("d/k").len(), 1);
+    bucket.fixture.time_ns += HOUR_NS;
+    for (count, harm) in [(2, HARMS[0].0), (3, HARMS[2].0)] {
+        let (shown, content) = (fingerprint(&bucket.fixture.attr(file)), bucket.content(file));
+        let op = harm(&mut bucket);
+        bucket.ok(op);
+        bucket.write(file, 0);
+        let history = bucket.history("d/k");
+        assert_eq!((history.len(), bucket.content(history[0].0)), (count, content));
+        assert_eq!((&history[0].1.version, &history[0].1.etag), (&shown, &format!("{shown}-1")));
+    }
+    let temporary = bucket.fixture.create(ROOT, b"temporary", Kind::File);
+    bucket.write(temporary, 0);
+    bucket.ok(Op::Rename(moving(ROOT, "temporary", bucket.directory, "k")));
+    assert_eq!([bucket.history("temporary").len(), bucket.history("d/k").len()], [0, 4]);
+}
+
+#[test]
+fn a_refused_change_keeps_nothing() {
+    let mut bucket = Bucket::versioned();
+    let Op::Commit(mut commit) = bucket.writing(bucket.file, 0) else { unreachable!() };
+    commit.files[0].truncate_generation += 1;
+    assert_eq!(bucket.run(Op::Commit(commit)).commits[0].code(), Code::Truncated);
+    assert_eq!(bucket.run(Op::Rename(moving(ROOT, "d", ROOT, "other"))).code(), Code::NotDirectory);
+    assert!(bucket.fixture.table.view().is_empty_directory(InodeId(bucket.store)));
+}
+
+#[test]
+fn an_object_that_returns_to_its_key_has_another_id() {
+    let mut bucket = Bucket::versioned();
+    bucket.ok(Op::Rename(moving(ROOT, "other", ROOT, "away")));
+    bucket.ok(Op::Rename(moving(ROOT, "away", ROOT, "other")));
+    let current = bucket.fixture.table.view().stored_record(InodeId(bucket.other));
+    assert_eq!(current.etag, "e");
+    assert!(bucket.history("other").iter().all(|(_, older)| older.version != current.version));
+}
+
+#[test]
+fn a_large_file_is_copied_in_steps_and_only_when_its_content_changes() {
+    for is_removed in [false, true] {
+        let mut bucket = Bucket::versioned();
+        let file = bucket.fixture.create(ROOT, b"large", Kind::File);
+        (0..7).for_each(|index| bucket.write(file, index * 8192));
+        bucket.record(file, &Record { etag: "e".into(), version: "v".into(), ..Record::default() });
+        bucket.fixture.table.pieces_max = PiecesMax(2);
+        let content = bucket.content(file);
+        if is_removed {
+            bucket.ok(unlink(ROOT, "large"));
+            assert_eq!(bucket.history("large")[1].0, file);
+        }
+        // A descriptor can still be open after the removal.
+        let op = bucket.writing(file, 0);
+        let codes = [(); 4].map(|()| bucket.run(op.clone()).code());
+        assert_eq!(codes, [Code::Unavailable, Code::Unavailable, Code::Unavailable, Code::Ok]);
+        assert_ne!(bucket.content(file), content);
+        bucket.fixture.settle();
+        let (kept, record) = bucket.history("large").pop().unwrap();
+        assert_eq!((bucket.content(kept), &record.version[..]), (content, "v"));
+        let parts = bucket.fixture.table.lookup(InodeId(bucket.store), b"parts").unwrap();
+        assert!(bucket.fixture.table.view().is_empty_directory(InodeId(parts.inode)));
+    }
+}
+
+#[test]
+fn a_mount_neither_sees_nor_changes_the_store() {
+    let mut bucket = Bucket::new(FEATURE_LEVEL, Versioning::Unversioned);
+    let (store, mount) = (bucket.store, SessionId(bucket.mount));
+    let task = bucket.fixture.create(store, b"sweep", Kind::File);
+    for op in [
+        unlink(store, "sweep"),
+        create(store, b"new", Kind::File),
+        create(ROOT, b".s3", Kind::Directory),
+        Op::Rename(moving(ROOT, ".s3", ROOT, "new")),
+        Op::Rename(moving(ROOT, "other", store, "sweep")),
+        Op::Rename(moving(store, "sweep", ROOT, "new")),
+        Op::Link(meta::Link { inode: task, parent: store, name: "new".into() }),
+        Op::SetAttr(SetAttr { inode: store, mode: Some(0o777), ..SetAttr::default() }),
+    ] {
+        assert_eq!(bucket.run(op).code(), Code::NotPermitted);
+    }
+    bucket.write(task, 0);
+    let snapshot = holdfast_proto::snapshots::tagged(bucket.fixture.take_snapshot(ROOT), InodeId::ROOT);
+    let table = &bucket.fixture.table;
+    assert_eq!(table.lookup(InodeId(store), b"sweep").unwrap().size_bytes, 0);
+    for root in [InodeId::ROOT, snapshot] {
+        let first = |session| table.read_directory_for(session, root, 0, 1, false).unwrap().entries[0].name.clone();
+        assert_eq!([mount, SessionId(bucket.fixture.session)].map(first), ["d", ".s3"]);
+        assert_eq!(table.lookup_for(mount, root, b".s3"), Err(Code::NotFound));
+        assert_eq!(table.entry_for(mount, root, &".s3".into()).inode, 0);
+    }
+    assert_eq!([ROOT, bucket.directory].map(|it| table.is_predictable(mount, InodeId(it))), [false, true]);
+}

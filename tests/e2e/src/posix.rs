@@ -81,7 +81,10 @@ pub fn write_sharded(path: &Path, bytes: &[u8]) {
     let mut file = File::create(path).expect("a file can be created");
     file.write_all(bytes).expect("a file can be written");
     // As `holdfast sync` does. A child process would close its copy of the descriptor first.
-    crate::attribute::get(path, b"system.holdfast.sync").expect("the mount can be flushed");
+    // SAFETY: the name is a C string, and a size of 0 needs no buffer.
+    let length =
+        unsafe { libc::fgetxattr(file.as_raw_fd(), c"system.holdfast.sync".as_ptr(), std::ptr::null_mut(), 0) };
+    assert!(length >= 0, "the mount cannot be flushed: {}", io::Error::last_os_error());
 }
 
 /// On a mount with `asyncdirs`, writes and closes a new file whose name is durable, and whose data is still buffered.

@@ -10,7 +10,8 @@ use tokio::time::timeout;
 const HOUR: Duration = Duration::from_secs(3600);
 
 async fn mount_hard(cluster: &Cluster) -> Result<FileSystem, Error> {
-    let (runtime, network) = (Arc::new(crate::handover::Process(tokio::time::Instant::now())), Arc::new(cluster.clone()));
+    let (runtime, network) =
+        (Arc::new(crate::handover::Process(tokio::time::Instant::now())), Arc::new(cluster.clone()));
     FileSystem::builder(config("hard")).timeout(Duration::MAX).mount_in(runtime, &cluster.volume(), network, 1).await
 }
 

@@ -235,7 +235,10 @@ fn mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root(_: &m
     );
     host.ok(&nobody("mount /mnt/part; echo mine > /mnt/part/own"));
     host.refuses("ls /mnt/part", "Permission denied");
-    assert_eq!(host.ok("findmnt -rno SOURCE,FSTYPE /mnt/part").replace("fuseblk", "fuse"), "localhost,127.0.0.1/demo/a/b fuse.holdfast\n");
+    assert_eq!(
+        host.ok("findmnt -rno SOURCE,FSTYPE /mnt/part").replace("fuseblk", "fuse"),
+        "localhost,127.0.0.1/demo/a/b fuse.holdfast\n"
+    );
     host.ok(&nobody("umount /mnt/part"));
     assert_eq!(host.ok(&format!("echo user_allow_other > /etc/fuse.conf; {for_all}; cat /mnt/part/own")), "mine\n");
 }

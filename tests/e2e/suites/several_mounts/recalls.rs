@@ -185,7 +185,9 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
     lock_bytes(&locked, libc::F_SETLK, libc::F_WRLCK, (0, 0)).unwrap();
     let mut unclosed = open(&two.join("unclosed"));
     unclosed.write_all(b"unasked").unwrap();
-    wait::for_state("written data goes by itself", seconds(30), || count(&two, "layer=\"shards\",operation=\"put") >= 3);
+    wait::for_state("written data goes by itself", seconds(30), || {
+        count(&two, "layer=\"shards\",operation=\"put") >= 3
+    });
     write_synced(&two.join("emptied"), b"former").unwrap();
     let mut round = |number: u8| {
         log.write_all(&[number; 5000])?;
@@ -214,7 +216,10 @@ fn a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks(room: &mut Roo
         left.len() as u64 >= shown_bytes && left.iter().enumerate().all(|(at, byte)| usize::from(*byte) == at / 5000)
     );
     assert!(file == [file[0]; 5000] && usize::from(file[0]) >= rounds_count.load(SeqCst));
-    assert_eq!(["unclosed", "emptied", "closed"].map(|name| fs::read_to_string(one.join(name)).unwrap()), ["unasked", "last", "new"]);
+    assert_eq!(
+        ["unclosed", "emptied", "closed"].map(|name| fs::read_to_string(one.join(name)).unwrap()),
+        ["unasked", "last", "new"]
+    );
 }
 
 /// More than a session has sequence numbers.

@@ -14,7 +14,8 @@ const MIB: u64 = 1 << 20;
 
 fn mount(cluster: &Cluster, volume: &str) -> Mounted {
     // A run skips small files until they have left the metanodes.
-    cluster.mount_with(volume, &["-o", "noinline", "--credential", cluster.admin_credential().unwrap().to_str().unwrap()])
+    cluster
+        .mount_with(volume, &["-o", "noinline", "--credential", cluster.admin_credential().unwrap().to_str().unwrap()])
 }
 
 /// Mounts a new volume as `m`, with two copies of the local file `image`, which is compressible.

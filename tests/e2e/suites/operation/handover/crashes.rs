@@ -142,7 +142,8 @@ fn a_script_fails_at_its_next_output_after_a_loss(room: &mut Room) {
     let gate = locked(&kept.site.path().join("gate"));
     let running = without_datanodes(room.cluster(), || {
         let running = scripts.map(|(name, script)| {
-            kept.site.spawn(&format!("bash -ec 'pause() {{ sync m; echo paused; flock gate true; }}; f=m/{name}; {script}'"))
+            kept.site
+                .spawn(&format!("bash -ec 'pause() {{ sync m; echo paused; flock gate true; }}; f=m/{name}; {script}'"))
         });
         for script in &running {
             script.wait_for_line("paused");

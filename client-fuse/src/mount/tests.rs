@@ -100,11 +100,11 @@ fn a_mount_is_shown_as_ours_works_and_ends_by_unmount() {
     let entry = entry_at(&point).expect("it is mounted");
     assert_eq!((entry.kind.as_str(), entry.source.to_str()), (FILE_SYSTEM_TYPE, Some(SOURCE)));
     let shown = std::fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
-    let line = shown.lines().find(|line| line.contains(FILE_SYSTEM_TYPE)).unwrap();
+    let line = shown.lines().find(|line| line.contains(".holdfast ")).unwrap();
     assert!(line.contains("default_permissions") && line.contains("allow_other"), "{line}");
     assert!(line.contains("nosuid,nodev"), "{line}");
     assert_eq!(std::fs::read(point.path().join("file")).unwrap(), tiny::CONTENT);
-    let read_ahead = std::fs::read_to_string(format!("/sys/class/bdi/0:{}/read_ahead_kb", mount.place.device.minor));
+    let read_ahead = std::fs::read_to_string(mount.place.device.read_ahead_file());
     assert_eq!(read_ahead.unwrap().trim(), "256");
     unmount_unused(&mount);
     assert_eq!(wait(mount.wait_unmounted()), SessionEnd::Unmounted);

@@ -62,6 +62,7 @@ fn a_close_waits_for_its_flush_and_gives_up_early_only_on_a_host_that_shuts_down
         }
         bench.written(handle, 0, 1);
         let close = bench.begin(Call::Flush { handle, closing: true });
+        bench.held.push("KeepAlive");
         bench.core.session.make_unsure();
         bench.step(Input::Tick);
         assert_eq!(bench.done(close).map(|it| it.is_ok()), outcome, "{expects_outage} {is_host_stopping}");

@@ -118,6 +118,8 @@ fn loses_steps_while_frozen(room: &mut Room, attempt: u32) -> bool {
     let survived = surviving_steps(&seen, PERFORMED);
     let is_lost = survived < PERFORMED;
     assert!(reported == Err(Some(libc::EIO)) || (reported.is_ok() && !is_lost), "{reported:?} with {survived} steps");
+    // Until then, this process could change nothing.
+    drop(locked);
     directory.sync_all().unwrap();
     assert_eq!(surviving_steps(&top, PERFORMED), survived, "the mount still shows what it lost");
     perform(&top, survived..PERFORMED);

@@ -48,8 +48,7 @@ fn random_calls_end_as_on_ext4(room: &mut Room) {
 }
 
 fn random_calls_on_two_mounts_end_as_on_ext4(room: &mut Room) {
-    let (one, two, _second) = room.directory_twice();
-    like_ext4::compare(&[one, two], &room.local_directory(), sequences());
+    like_ext4::compare_on_two_mounts(room, sequences());
 }
 
 /// Returns a local directory with `source/tree` and its archive, `tree.tar`.

@@ -37,15 +37,26 @@ fn random_calls_end_as_on_ext4(room: &mut Room) {
 }
 
 fn random_calls_on_two_mounts_end_as_on_ext4(room: &mut Room) {
-    let (one, two, _second) = room.directory_twice();
-    compare(&[one, two], &room.local_directory(), sequences());
+    compare_on_two_mounts(room, sequences());
+}
+
+/// With `sharedmaps`, so that every descriptor can be mapped, and then with no options.
+pub(crate) fn compare_on_two_mounts(room: &mut Room, sequences_count: u64) {
+    let [(_, one, _first), (_, two, _second)] = [(); 2].map(|()| room.directory_twice_with(&["-o", "sharedmaps"]));
+    compare_with(&[one, two], true, &room.local_directory(), sequences_count);
+    let (one, two, _third) = room.directory_twice();
+    compare(&[one, two], &room.local_directory(), sequences_count / 2);
 }
 
 pub(crate) fn compare(ours: &[PathBuf], local: &Path, sequences_count: u64) {
+    compare_with(ours, false, local, sequences_count);
+}
+
+fn compare_with(ours: &[PathBuf], shares_maps: bool, local: &Path, sequences_count: u64) {
     Run::shell("mkfs.ext4 -q -b 4096 image 256M; mkdir ext4; mount -o loop image ext4").within(local).ok();
     let ext4 = vec![local.join("ext4"); ours.len()];
     let difference = |steps: &[u64]| {
-        let [wanted, seen] = [&ext4, ours].map(|bases| Sequence::run(bases, steps));
+        let [wanted, seen] = [&ext4, ours].map(|bases| Sequence::run(bases, shares_maps, steps));
         let at = wanted.iter().zip(&seen).position(|(wanted, seen)| wanted != seen)?;
         Some(format!("{}\next4: {}\nours: {}", wanted[..at].join("\n"), wanted[at], seen[at]))
     };
@@ -59,7 +70,7 @@ pub(crate) fn compare(ours: &[PathBuf], local: &Path, sequences_count: u64) {
             eprintln!("{number} of {sequences_count} sequences agree");
         }
     }
-    Run::shell("umount ext4").within(local).ok();
+    Run::shell("umount ext4; rm -r ext4 image").within(local).ok();
 }
 
 /// Leaves out each step without which there is still a difference, and answers the last one found.
@@ -79,6 +90,8 @@ struct Sequence {
     files: Vec<File>,
     /// The same directory on each mount.
     roots: Vec<PathBuf>,
+    /// The mounts have the option `sharedmaps`.
+    shares_maps: bool,
     /// The mount of the present step, and that of each file.
     mount: usize,
     mounts: Vec<usize>,
@@ -117,7 +130,7 @@ fn describe(path: &Path, lines: &mut Vec<String>) {
 }
 
 impl Sequence {
-    fn run(bases: &[PathBuf], steps: &[u64]) -> Vec<String> {
+    fn run(bases: &[PathBuf], shares_maps: bool, steps: &[u64]) -> Vec<String> {
         let roots: Vec<_> = bases.iter().map(|base| base.join("s")).collect();
         let root = &roots[0].clone();
         for directory in [root, &root.join("d")] {
@@ -129,6 +142,7 @@ impl Sequence {
             random: Random::new(0),
             files: Vec::new(),
             roots,
+            shares_maps,
             mount: 0,
             mounts: Vec::new(),
             line: String::new(),
@@ -244,7 +258,7 @@ impl Sequence {
                 // An exception of docs/reference/semantics.md: without a look the kernel ends the copy where it last saw the source end.
                 shown(file.metadata().and_then(|_| posix::copy_range((file, at), (&self.files[other], to), length)))
             }
-            "map" if file.metadata().unwrap().len() >= length as u64 => {
+            "map" if self.may_map(file) && file.metadata().unwrap().len() >= length as u64 => {
                 shown(Mapping::new(file, length, true).and_then(|mut map| {
                     map.bytes().copy_from_slice(&bytes);
                     if self.roots.len() > 1 { map.sync() } else { Ok(()) }
@@ -252,6 +266,12 @@ impl Sequence {
             }
             _ => shown(content(file)),
         }
+    }
+
+    /// The exceptions of docs/access/mappings.md: a descriptor that appends, or whose file another mount may be writing.
+    fn may_map(&self, file: &File) -> bool {
+        let flags = nix::fcntl::fcntl(file, nix::fcntl::FcntlArg::F_GETFL).unwrap();
+        self.shares_maps || (self.roots.len() == 1 && flags & libc::O_APPEND == 0)
     }
 
     fn on_handles(&mut self) -> String {

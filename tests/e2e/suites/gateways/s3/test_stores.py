@@ -133,6 +133,8 @@ def test_data_ages_out_is_read_and_deleted_and_drains_back(tier):
 
     count = len(tier.objects())
     (tier.mount / "junk").unlink()
+    [kept] = demo.list_object_versions(Prefix="junk")["Versions"]
+    demo.delete_object(Key="junk", VersionId=kept["VersionId"])
     until(lambda: len(tier.objects()) <= count - 3)
     assert b"uses this store" in cluster.run("store", "remove", "cold").stderr
     cluster.ask("store", "drain", "cold")

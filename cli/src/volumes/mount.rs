@@ -1,5 +1,7 @@
 //! `holdfast mount`, `umount` and `upgrade-mount`.
 
+mod fstab;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -50,6 +52,8 @@ Mount options:
   [no]dev, [no]suid, [no]exec
                      Allow device files, set-user-ID bits and execution; see mount(8)
                      [default: nodev, nosuid, exec]
+  allow_dev, allow_suid
+                     The same as dev and suid, which 'mount -o' does not pass on
   [no]sharedmaps     Allow shared mappings of files that another mount has open for writing; the
                      programs must then keep to their own pages, or take turns [default: off]
   [no]symfollow      Follow symbolic links; see mount(8) [default: symfollow]
@@ -181,7 +185,13 @@ pub(crate) fn run(args: MountArgs) -> Result<()> {
     if args.options.iter().any(|option| option == REMOUNT) {
         return remount(&args);
     }
-    let MountArgs { source, target, options, sloppy, worker, .. } = args;
+    let MountArgs { source, target, mut options, sloppy, worker, .. } = args;
+    if worker.is_none() {
+        // After `defaults`, which would reset them. An explicit opposite wins.
+        let mut omitted = fstab::omitted_options(&source, &target);
+        omitted.retain(|option| !options.contains(&format!("no{option}")));
+        options.append(&mut omitted);
+    }
     let credential = options.iter().rev().find_map(|option| option.strip_prefix("credential="));
     let source = match split_prefix(&source) {
         // A directory on a mount may have a name like the prefix.

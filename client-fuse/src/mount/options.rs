@@ -41,7 +41,7 @@ pub struct MountOptions {
 pub enum OptionError {
     /// Nobody knows it.
     #[error(
-        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, [no]exec, [no]symfollow, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]syncfs, [no]asyncdirs, [no]idmap, [no]sharedmaps, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
+        "unknown mount option '{0}'; supported options: ro, rw, [no]dev, [no]suid, allow_dev, allow_suid, [no]exec, [no]symfollow, [no]atime, [no]diratime, relatime, strictatime, [no]lazytime, sync, async, dirsync, [no]syncfs, [no]asyncdirs, [no]idmap, [no]sharedmaps, acl, user_xattr, [no]allow_other, default_permissions, max_read=SIZE, readahead=SIZE, fuse_threads=N, transport=auto|dev|uring, and those in 'holdfast mount --help'"
     )]
     Unknown(String),
     /// The number of threads is out of range.
@@ -115,9 +115,9 @@ impl MountOptions {
             "ro" => self.flags |= MsFlags::MS_RDONLY,
             "rw" => self.flags -= MsFlags::MS_RDONLY,
             "nodev" => self.flags |= MsFlags::MS_NODEV,
-            "dev" => self.flags -= MsFlags::MS_NODEV,
+            "dev" | "allow_dev" => self.flags -= MsFlags::MS_NODEV,
             "nosuid" => self.flags |= MsFlags::MS_NOSUID,
-            "suid" => self.flags -= MsFlags::MS_NOSUID,
+            "suid" | "allow_suid" => self.flags -= MsFlags::MS_NOSUID,
             "noexec" => self.flags |= MsFlags::MS_NOEXEC,
             "exec" => self.flags -= MsFlags::MS_NOEXEC,
             "noatime" => self.flags = (self.flags - ATIMES) | MsFlags::MS_NOATIME,
@@ -247,6 +247,7 @@ mod tests {
     fn devices_and_suid_work_only_if_asked_for() {
         assert_eq!(MountOptions::parse("").unwrap().flags, MsFlags::MS_NODEV | MsFlags::MS_NOSUID);
         assert_eq!(MountOptions::parse("suid,dev").unwrap().flags, MsFlags::empty());
+        assert_eq!(MountOptions::parse("allow_suid,allow_dev"), MountOptions::parse("suid,dev"));
         assert_eq!(
             MountOptions::parse("nodev,nosuid,noexec").unwrap().flags,
             MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC

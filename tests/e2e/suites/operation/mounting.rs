@@ -284,9 +284,9 @@ fn the_type_fuse_mounts_like_the_others(room: &mut Room) {
     let host = hosts.host(1);
     let listed = || host.ok("findmnt -rno SOURCE,FSTYPE,VFS-OPTIONS /mnt/a").replace("fuseblk", "fuse");
     host.ok(UP);
-    host.ok("mount -t fuse holdfast#localhost/demo /mnt/a -o nosymfollow,noexec,silent,memory=64M,retry=1min
+    host.ok("mount -t fuse holdfast#localhost/demo /mnt/a -o nosymfollow,noexec,allow_dev,silent,memory=64M,retry=1min
         mkdir -m 777 /mnt/a/part; echo text > /mnt/a/part/file; holdfast info /mnt/a/part/file; holdfast upgrade-mount /mnt/a");
-    assert_eq!(listed(), "holdfast#localhost/demo fuse.holdfast rw,nosuid,nodev,noexec,relatime,nosymfollow\n");
+    assert_eq!(listed(), "holdfast#localhost/demo fuse.holdfast rw,nosuid,noexec,relatime,nosymfollow\n");
     host.refuses("mount -t fuse holdfast#localhost/demo /mnt/a", "already mounted");
     host.ok("mount -o remount,ro /mnt/a; umount holdfast#localhost/demo");
     host.refuses("mount -t fuse holdfast#localhost/demo /mnt/a -o odd", "unknown mount option 'odd'");

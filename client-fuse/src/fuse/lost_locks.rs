@@ -68,13 +68,16 @@ impl LostLocks {
     }
 
     /// Applies [`Self::guard`] to a change.
-    pub(super) fn guard_work(self: &Arc<Self>, call: &Call, work: Work) -> Work {
+    pub(super) fn guard_work(self: &Arc<Self>, call: &Call, mut work: Work) -> Work {
         if !CHANGES.contains(&call.operation()) {
             return work;
         }
-        let (locks, thread) = (Arc::clone(self), call.thread());
-        // Work that is dropped answers EIO.
-        Box::pin(async move { _ = locks.guard(thread, work).await })
+        let (locks, call) = (Arc::clone(self), call.clone());
+        Box::pin(async move {
+            if let Err(errno) = locks.guard(call.thread(), &mut work).await {
+                call.fail(errno);
+            }
+        })
     }
 
     /// Runs a thread's change, or fails with EIO. It checks again after every wait, in which the lock may have been lost.

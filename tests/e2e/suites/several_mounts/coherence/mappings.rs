@@ -52,6 +52,8 @@ fn a_mapping_that_outlives_its_session_gives_way_to_another_mounts(room: &mut Ro
     let files = ["taken", "kept"].map(|name| open(&here.join(name)));
     files.iter().for_each(|file| file.set_len(4096).unwrap());
     let [mut taken, mut kept] = files.each_ref().map(|file| Mapping::new(file, 4096, true).unwrap());
+    // A child that inherits them would wait for the stopped mount when it closes them.
+    drop(files);
     let processes = [mount.pid(), mount.worker()];
     processes.iter().for_each(|pid| assert!(processes::signal(*pid, Signal::SIGSTOP)));
     let clients = room.cluster().admin_json(&["client", "list", "demo", "--json"]);

@@ -6,19 +6,17 @@
 
 use holdfast_common::OrderedSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use holdfast_client_fuse::source::split_prefix;
+use anyhow::Result;
 use holdfast_client_fuse_daemon::processes::retry;
 use holdfast_client_fuse_daemon::systemd::{guard, unit_name};
 use holdfast_common::limits::{FLUSH_DEADLINE_MS, REQUEST_DEADLINE_MS};
 use holdfast_process::systemd::SERVICE;
 use holdfast_process::units::parse_duration;
-use serde::Deserialize;
 
 use crate::config::{CONFIG_DEFAULT, directories_of_host};
+use crate::fstab::{self, Entry};
 
 /// Wait of a mount that holds up the boot or a program. NFS waits as long.
 const RETRY_BLOCKING: Duration = Duration::from_secs(120);
@@ -27,27 +25,13 @@ const RETRY_NOFAIL: Duration = Duration::from_secs(24 * 3600);
 /// The longest flush, and time to close the session.
 const UNMOUNT_MAX: Duration = Duration::from_millis((FLUSH_DEADLINE_MS + REQUEST_DEADLINE_MS) as u64);
 
-/// Output of findmnt(8).
-#[derive(Deserialize)]
-struct Fstab {
-    filesystems: Vec<Entry>,
-}
-
-#[derive(Deserialize)]
-struct Entry {
-    source: Option<String>,
-    fstype: String,
-    target: PathBuf,
-    options: Option<String>,
-}
-
 /// Calls `write` with the path and content of each file.
 pub fn write_drop_ins(directory: &Path, write: fn(&Path, &[u8]) -> Result<()>) -> Result<()> {
     if let Some(text) = service_drop_in(&directories_of_host()) {
         write(&directory.join(format!("{SERVICE}.d/disks.conf")), text.as_bytes())?;
     }
     let guard_service = guard::service_settings(&std::env::current_exe()?).join("\n");
-    for Entry { target, options, .. } in entries()? {
+    for Entry { target, options, .. } in fstab::volumes()? {
         let Some(text) = drop_in(&options.unwrap_or_default()) else {
             eprintln!("holdfast: add the option _netdev to the fstab line of {}", target.display());
             continue;
@@ -60,19 +44,6 @@ pub fn write_drop_ins(directory: &Path, write: fn(&Path, &[u8]) -> Result<()>) -
         write(&directory.join(format!("{unit}.d/holdfast.conf")), text.as_bytes())?;
     }
     Ok(())
-}
-
-fn entries() -> Result<Vec<Entry>> {
-    let arguments =
-        ["--fstab", "--json", "--types", "holdfast,fuse.holdfast,fuse", "--output", "SOURCE,FSTYPE,TARGET,OPTIONS"];
-    let listed = Command::new("findmnt").args(arguments).output().context("cannot run findmnt")?.stdout;
-    // It prints nothing if no line matches.
-    if listed.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut entries = serde_json::from_slice::<Fstab>(&listed).context("unexpected output of findmnt")?.filesystems;
-    entries.retain(|it| it.fstype != "fuse" || it.source.as_ref().is_some_and(|it| !split_prefix(it).0.is_empty()));
-    Ok(entries)
 }
 
 /// `None` without `_netdev`: systemd orders such a mount before every service, and the drop-in would create a cycle.

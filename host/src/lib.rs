@@ -21,6 +21,7 @@ mod duties;
 pub mod enrollment;
 pub mod features;
 pub mod format;
+pub mod fstab;
 pub mod gateways;
 pub mod generator;
 pub mod job;

@@ -1,7 +1,5 @@
 //! `holdfast mount`, `umount` and `upgrade-mount`.
 
-mod fstab;
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -188,7 +186,7 @@ pub(crate) fn run(args: MountArgs) -> Result<()> {
     let MountArgs { source, target, mut options, sloppy, worker, .. } = args;
     if worker.is_none() {
         // After `defaults`, which would reset them. An explicit opposite wins.
-        let mut omitted = fstab::omitted_options(&source, &target);
+        let mut omitted = holdfast_host::fstab::omitted_options(&source, &target);
         omitted.retain(|option| !options.contains(&format!("no{option}")));
         options.append(&mut omitted);
     }

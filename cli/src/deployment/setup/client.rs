@@ -16,7 +16,7 @@ use holdfast_process::systemd;
 use holdfast_proto::control::ShowVolumeRequest;
 use holdfast_security::Credential;
 use holdfast_volume::{Opener, SessionKind};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::steps::{Steps, create_file, execute, is_empty, systemctl, warn_of_broken_paths};
 
@@ -117,13 +117,12 @@ async fn check_access(volmgrs: &str, volume: &str, directory: &str, identity: Mo
 
 /// Whether fstab has this entry. Fails if it has another for the mount point.
 fn is_listed(source: &str, point: &str, options: &str) -> Result<bool> {
-    let arguments = ["--fstab", "--json", "--output", "SOURCE,OPTIONS", "--mountpoint", point];
-    let listed = Command::new("findmnt").args(arguments).output().context("cannot run findmnt")?.stdout;
+    let listed = holdfast_host::fstab::at(point)?;
     if listed.is_empty() {
         return Ok(false);
     }
-    let listed: Value = serde_json::from_slice(&listed).context("unexpected output of findmnt")?;
-    let is_same = listed["filesystems"] == json!([{ "source": source, "options": options }]);
+    let is_same =
+        matches!(&listed[..], [it] if it.source.as_deref() == Some(source) && it.options.as_deref() == Some(options));
     ensure!(is_same, "{FSTAB} has a different entry for {point}; edit or remove it");
     Ok(true)
 }

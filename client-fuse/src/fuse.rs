@@ -18,6 +18,7 @@ mod entries;
 mod handover;
 mod lock_wait;
 mod lost_locks;
+mod mapping;
 mod nodes;
 mod ownership;
 mod page_cache;
@@ -84,6 +85,8 @@ pub(crate) struct Adapter {
     sync_writes: bool,
     allows_id_mapping: bool,
     shares_mappings: bool,
+    /// When an open last waited for the right to map its file, and did not get it.
+    waited_in_vain_at: Mutex<Option<std::time::Instant>>,
     /// Those that the kernel offers.
     capabilities: Capabilities,
     access_times: Arc<AccessTimes>,
@@ -117,6 +120,7 @@ impl Adapter {
             runtime,
             sync_writes: policy.sync_writes,
             shares_mappings: policy.shares_mappings,
+            waited_in_vain_at: Mutex::default(),
             capabilities: Capabilities::empty(),
             access_times,
             directories,
@@ -297,7 +301,11 @@ impl Operations for Adapter {
         } else {
             Box::pin(self.file_system.open_program(inode)).await
         };
-        self.opened(call, file.map_err(errno)?, flags)
+        let file = file.map_err(errno)?;
+        if mode.read && mode.write && flags & (libc::O_APPEND | libc::O_DIRECT) == 0 {
+            Box::pin(self.await_mapping_right(file, inode)).await;
+        }
+        self.opened(call, file, flags)
     }
 
     async fn create(&self, call: &Call, Create { name, mode, umask, open }: Create) -> Result<(Entry, Opened)> {

@@ -11,7 +11,7 @@ use super::resizing::Resize;
 use bytes::Bytes;
 use holdfast_client::kernel::Paging;
 use holdfast_client::{Attributes, FileHandle, OpenMode, WriteAt};
-use holdfast_common::{InodeFlags, InodeId};
+use holdfast_common::InodeFlags;
 use holdfast_fuse::answer::{OpenFlags, Opened};
 use holdfast_fuse::request::{Allocate, CopyRange, Read, Write};
 use holdfast_fuse::{Call, Capabilities, Errno, Handle, NodeId, Result};
@@ -23,7 +23,7 @@ const KEPT_BYTES_MIN: u64 = 1 << 20;
 
 impl Adapter {
     /// Whether handles that bypass the page cache can be mapped, and the kernel writes dirty pages back before their transfers.
-    fn maps_direct_handles(&self) -> bool {
+    pub(super) fn maps_direct_handles(&self) -> bool {
         self.capabilities.contains(Capabilities::DIRECT_IO_ALLOW_MMAP)
     }
 
@@ -53,19 +53,6 @@ impl Adapter {
         self.lost_locks.openers.lock().insert(file.0, (known.inode.0, call.thread()));
         self.file_system.label_handle(file, Label::new(call.number(), access).opened_with(flags).0);
         Ok(opened)
-    }
-
-    /// A mapping outlives its session, and so its right. It may go on unless another mount has opened the file for writing.
-    async fn check_mapping_right(&self, file: FileHandle, inode: InodeId) -> Result<()> {
-        if self.maps_direct_handles() || self.file_system.take_mapping_right(file) {
-            return Ok(());
-        }
-        self.file_system.get_attributes(inode).await.map_err(errno)?;
-        if self.file_system.take_mapping_right(file) {
-            return Ok(());
-        }
-        tracing::warn!(inode = inode.0, "refusing stores through a mapping: another mount has taken the file over");
-        Err(Errno::EIO)
     }
 
     /// The mount hears of no read from kept pages. If a read would set the access time, those of a small file go. Of a large one the open

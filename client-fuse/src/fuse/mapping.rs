@@ -1,0 +1,51 @@
+//! Takes the right to map a file for writing, which one mount has at a time (decision 24).
+
+use super::Adapter;
+use super::convert::errno;
+use holdfast_client::FileHandle;
+use holdfast_common::InodeId;
+use holdfast_fuse::{Errno, Result};
+use std::time::{Duration, Instant};
+
+/// The pauses of an open that waits for another mount to report a close.
+const CLOSE_PAUSES_MS: [u64; 5] = [1, 2, 4, 16, 40];
+/// No open waits for this long after one has waited in vain, so that files with several writers still open quickly.
+const WAIT_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Adapter {
+    /// Follows the open of a handle that could be mapped. A kernel reports the last close only after close(2) has returned, so the
+    /// other writer that the leader knows may be gone.
+    pub(super) async fn await_mapping_right(&self, file: FileHandle, inode: InodeId) {
+        if self.maps_direct_handles()
+            || self.file_system.take_mapping_right(file)
+            || self.waited_in_vain_at.lock().is_some_and(|at| at.elapsed() < WAIT_INTERVAL)
+        {
+            return;
+        }
+        for pause_ms in CLOSE_PAUSES_MS {
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            if self.ask_for_mapping_right(file, inode).await != Ok(false) {
+                return;
+            }
+        }
+        *self.waited_in_vain_at.lock() = Some(Instant::now());
+    }
+
+    /// A mapping outlives its session, and so its right. It may go on unless another mount has opened the file for writing.
+    pub(super) async fn check_mapping_right(&self, file: FileHandle, inode: InodeId) -> Result<()> {
+        if self.maps_direct_handles()
+            || self.file_system.take_mapping_right(file)
+            || self.ask_for_mapping_right(file, inode).await?
+        {
+            return Ok(());
+        }
+        tracing::warn!(inode = inode.0, "refusing stores through a mapping: another mount has taken the file over");
+        Err(Errno::EIO)
+    }
+
+    /// The grant that comes with the attributes tells of other writers.
+    async fn ask_for_mapping_right(&self, file: FileHandle, inode: InodeId) -> Result<bool> {
+        self.file_system.get_attributes(inode).await.map_err(errno)?;
+        Ok(self.file_system.take_mapping_right(file))
+    }
+}

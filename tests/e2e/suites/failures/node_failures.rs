@@ -170,7 +170,8 @@ fn a_lost_write_is_reported_to_its_writer_although_a_reader_closed_first(room: &
     // The keeper would replace a worker that is frozen alone.
     let mount = [second.pid(), second.worker()];
     assert!(mount.iter().all(|pid| processes::signal(*pid, SIGSTOP)));
-    assert_eq!(std::fs::metadata(cluster.mount().join("reported")).expect("the file exists").len(), 0);
+    // An open ends the session. A stat would not.
+    assert_eq!(std::fs::read(cluster.mount().join("reported")).expect("the file exists"), b"");
     assert!(mount.iter().all(|pid| processes::signal(*pid, SIGCONT)));
     drop(reader);
     let lost = writer.sync_all().expect_err("what was written is lost, and fsync says that all is well");

@@ -28,6 +28,10 @@ impl Table {
         self.access_of(session).check_change(op)?;
         modes::check(self.view(), &self.quotas, effects, session, was_buffered)?;
         flags::check(self.view(), effects)?;
+        // A mount of an earlier release may have deferred it.
+        if !was_buffered && self.knows_only_files(session) {
+            store::check_name(effects)?;
+        }
         self.scratch.store.iter().try_for_each(|it| store::check(self.view(), it.directory, effects))?;
         object_lock::check(self.lock_guard(), effects, session)
     }

@@ -254,5 +254,6 @@ pub(super) fn file_commit(inode: u64, file_offset: u64, length_bytes: u64, chunk
         inline: None,
         more_inline: Vec::new(),
         uid: None,
+        is_first_overwrite: false,
     }
 }

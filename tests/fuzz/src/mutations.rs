@@ -168,6 +168,7 @@ fn single(input: &mut Input<'_>, choice: u8) -> Op {
             keep_size: input.is_set(),
             available_bytes: input.maybe(),
             kill_suid_sgid: true,
+            is_first_overwrite: true,
         }),
         9 => Op::SetXattr(SetXattr {
             inode: input.inode(),
@@ -206,6 +207,7 @@ fn of_level_8(input: &mut Input<'_>) -> Op {
             from_offset: offset(input),
             kill_suid_sgid: true,
             length_bytes: offset(input),
+            is_first_overwrite: true,
         }),
     }
 }
@@ -258,6 +260,7 @@ fn set_attr(input: &mut Input<'_>) -> Op {
         mtime_now: input.is_set(),
         kill_suid_sgid: input.is_set(),
         if_owner: input.is_set().then_some(OwnerIds { uid: 3, gid: 4 }),
+        is_first_overwrite: true,
     })
 }
 
@@ -316,6 +319,7 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         more_inline: Vec::new(),
         payer: None,
         uid: None,
+        is_first_overwrite: true,
     };
     // Chunk 0 stands for inline data. It is too short for a long extent.
     let mut inlines = file.extents.iter().take_while(|extent| extent.chunk == 0).map(|extent| {

@@ -2,6 +2,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod charges;
+mod edit;
 mod handles;
 mod handover;
 pub(crate) mod inode;
@@ -95,7 +96,10 @@ impl Files {
         let inode = self.inodes.entry(id).or_insert_with(|| Inode::new(attributes, self.sabotage));
         inode.refresh(attributes);
         inode.handles.insert(handle);
-        inode.is_just_opened |= mode.write;
+        if mode.write {
+            inode.is_just_opened = true;
+            inode.edit.begin(inode.size_bytes());
+        }
         let error = inode.loss.as_ref().map(|loss| loss.error.clone());
         let is_inherited = error.is_some();
         if is_inherited {

@@ -290,8 +290,8 @@ impl FileSystem {
                 length_bytes,
                 mode,
                 keep_size,
-                available_bytes: None,
                 kill_suid_sgid,
+                ..Fallocate::default()
             };
             let changed = self.change_after_writes(inode, mutation::Op::Fallocate(op)).await;
             if changed.is_err() && at > offset {
@@ -320,8 +320,15 @@ impl FileSystem {
         let from_inode = self.open_file(from.0)?.1.inode.0;
         self.run(Call::Commit(InodeId(from_inode))).await?;
         self.flush(from.0).await?;
-        let op =
-            CopyRange { inode: inode.0, offset: to.1, from_inode, from_offset: from.1, length_bytes, kill_suid_sgid };
+        let op = CopyRange {
+            inode: inode.0,
+            offset: to.1,
+            from_inode,
+            from_offset: from.1,
+            length_bytes,
+            kill_suid_sgid,
+            ..CopyRange::default()
+        };
         Ok(self.change_after_writes(inode, mutation::Op::CopyRange(op)).await?.covered_bytes)
     }
 

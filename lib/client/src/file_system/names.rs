@@ -79,6 +79,7 @@ impl FileSystem {
             mtime_now,
             kill_suid_sgid: set.kill_suid_sgid,
             if_owner: set.if_owner.map(ids_of),
+            is_first_overwrite: false,
         };
         // A truncate is a barrier for data written before (R9); so is a time, which later flushes must not move, and a mode,
         // which a later commit must not strip of suid.

@@ -1,4 +1,4 @@
-//! Keeps the clients of a bucket's files from changing `.s3`.
+//! Keeps the clients of a bucket's files from changing `.s3`, and those of any volume from taking its name.
 
 use super::Check;
 use crate::Denial;
@@ -8,11 +8,26 @@ use holdfast_proto::bucket::STORE;
 use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::meta::Code;
 
+fn is_store(parent: u64, name: &[u8]) -> bool {
+    parent == InodeId::ROOT.0 && name == STORE.as_bytes()
+}
+
+/// Any volume can become a bucket, and a gateway cannot serve one in which the name is taken.
+pub(super) fn check_name(effects: &[Effect<'_>]) -> Check {
+    let takes_name = |effect: &Effect<'_>| match *effect {
+        Effect::Create(op) => is_store(op.parent, &op.name),
+        Effect::AddName(parent, name) => is_store(parent, name),
+        Effect::Rename(op) => is_store(op.new_parent, &op.new_name),
+        Effect::Restore(op) => is_store(op.parent, &op.name),
+        _ => false,
+    };
+    Denial::unless(!effects.iter().any(takes_name), Code::NotPermitted, "the name .s3 is reserved for the S3 gateway")
+}
+
 /// A file in `.s3` may also be open or have other names. Changing its content is allowed, and leaves a copy in its place there.
 pub(super) fn check(view: View<'_>, store: InodeId, effects: &[Effect<'_>]) -> Check {
     let is_outside = |inode| !view.namespace.ancestry().is_within(InodeId(inode), store);
-    let is_free =
-        |parent: u64, name: &[u8]| is_outside(parent) && (parent != InodeId::ROOT.0 || name != STORE.as_bytes());
+    let is_free = |parent: u64, name: &[u8]| is_outside(parent) && !is_store(parent, name);
     let is_allowed = |effect: &Effect<'_>| match *effect {
         Effect::Inode(inode, how) => match how {
             Use::Record(_) | Use::Lock => is_outside(inode),

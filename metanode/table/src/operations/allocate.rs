@@ -48,7 +48,7 @@ impl Table {
         if removes {
             self.thin_allocated(id, whole_pages.clone())?;
         }
-        self.before_edit(id, self.harm_from(id, if removes { op.offset } else { u64::MAX }), now_ns)?;
+        self.before_edit(id, self.harm_from(id, op.offset, removes && op.is_first_overwrite), now_ns)?;
         if removes {
             self.unmap(id, op.offset, end, now_ns)?;
             self.edit_map(id, &mut Vec::new(), |map| map.deallocate(whole_pages))?;

@@ -1,7 +1,6 @@
 //! Attributes and truncation.
 
 use super::namespace::with_attr;
-use super::versions::Harm;
 use crate::records::Inode;
 use crate::state::PAGE;
 use crate::{Outcome, Table};
@@ -34,7 +33,7 @@ impl Table {
             self.extents.may_cut(id, self.pieces_max.0)?;
         }
         if let Some(size_bytes) = op.size_bytes {
-            self.truncate(id, size_bytes, now_ns)?;
+            self.truncate(id, size_bytes, op.is_first_overwrite, now_ns)?;
         }
         if op.size_bytes.is_some() || op.uid.is_some() || op.gid.is_some() {
             self.kill_capability(id);
@@ -80,12 +79,13 @@ impl Table {
     }
 
     /// Sets the size of a file. Bytes cut off are gone: growing again shows zeros.
-    fn truncate(&mut self, id: InodeId, size_bytes: u64, now_ns: i64) -> Outcome<()> {
+    fn truncate(&mut self, id: InodeId, size_bytes: u64, is_first_overwrite: bool, now_ns: i64) -> Outcome<()> {
         let former_bytes = self.namespace.known(id)?.size_bytes;
         if size_bytes <= former_bytes {
             self.thin_allocated(id, size_bytes.div_ceil(PAGE)..u64::MAX)?;
         }
-        self.before_edit(id, if size_bytes == 0 { Harm::Empties } else { self.harm_from(id, size_bytes) }, now_ns)?;
+        // All of the content is discarded, even if this edit has written it.
+        self.before_edit(id, self.harm_from(id, size_bytes, is_first_overwrite || size_bytes == 0), now_ns)?;
         if size_bytes < former_bytes {
             self.unmap(id, size_bytes, u64::MAX, now_ns)?;
         }

@@ -103,8 +103,10 @@ impl Table {
         }
         let ranges = file.extents.iter().map(|extent| (extent.file_offset, extent.file_offset + extent.length_bytes));
         check_commit(self.view(), &self.extents, session, file)?;
+        let harm = self.harm_of_commit(file);
+        self.may_keep_content(id, harm)?;
         self.consume_quota(session, file)?;
-        self.keep_content(id, self.harm_of_commit(file), now_ns)?;
+        self.keep_content(id, harm, now_ns)?;
         let mut inlines = file.inlines().filter(|_| file.inline.is_some());
         for extent in &file.extents {
             let length_bytes = u32::try_from(extent.length_bytes).map_err(|_| Code::Invalid)?;

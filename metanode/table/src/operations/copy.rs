@@ -23,7 +23,7 @@ impl Table {
             return Ok(with_attr(self.namespace.known(id)?.attr(id)));
         }
         let end = op.offset + covered_bytes;
-        self.before_edit(id, self.harm_from(id, op.offset), now_ns)?;
+        self.before_edit(id, self.harm_from(id, op.offset, op.is_first_overwrite), now_ns)?;
         self.unmap(id, op.offset, end, now_ns)?;
         self.share_runs(InodeId(op.from_inode), id, runs)?;
         self.kill_capability(id);

@@ -1,6 +1,6 @@
 //! Creates, links and unlinks, and the changes of names and inodes that other operations share.
 
-use super::versions::{Harm, Leaving};
+use super::versions::Leaving;
 use crate::level::LIMITS_LEVEL;
 use crate::records::{Body, Dentry, Inode, NameKey, NameProbe, Part, dentry_probe, root_directory};
 use crate::state::missing_inode;
@@ -152,8 +152,7 @@ impl Table {
             (true, true) if !self.view().is_removable(dentry.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
-        let leaving =
-            || vec![Leaving { parent: parent_id, name: op.name.clone(), harm: Harm::Removes, is_replaced: false }];
+        let leaving = || vec![Leaving { parent: parent_id, name: op.name.clone(), is_replaced: false }];
         self.keep_names(leaving, now_ns)?;
         self.remove_name(parent_id, &probe, now_ns)?;
         self.trash_name(parent_id, &op.name, dentry.inode, Cause::Unlink(op.remover.as_ref()), now_ns);

@@ -1,7 +1,7 @@
 //! Rename as Linux has it: replacing, NOREPLACE, EXCHANGE, WHITEOUT, never a directory into itself.
 
 use super::namespace::{Cause, with_attr};
-use super::versions::{Harm, Leaving};
+use super::versions::Leaving;
 use crate::guards::crossing::crossed_quotas;
 use crate::records::{Body, Dentry, NameProbe, dentry_probe};
 use crate::sabotage::Sabotage;
@@ -17,9 +17,9 @@ struct Place {
 }
 
 impl Place {
-    fn leaving(&self, harm: Harm, successor: Option<Dentry>) -> Leaving {
+    fn leaving(&self, successor: Option<Dentry>) -> Leaving {
         let is_replaced = successor.is_some_and(|it| it.kind == Kind::File);
-        Leaving { parent: self.parent, name: Bytes::copy_from_slice(self.probe.name()), harm, is_replaced }
+        Leaving { parent: self.parent, name: Bytes::copy_from_slice(self.probe.name()), is_replaced }
     }
 }
 
@@ -71,7 +71,7 @@ impl Table {
     }
 
     fn rename_to_new_name(&mut self, from: &Place, to: &Place, source: Dentry, now_ns: i64) -> Outcome<MutateResponse> {
-        self.keep_names(|| vec![from.leaving(Harm::Moves, None)], now_ns)?;
+        self.keep_names(|| vec![from.leaving(None)], now_ns)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
         assert!(!self.breaks(Sabotage::RenamePanics), "injected bug");
         self.add_name(to.parent, to.probe.to_key(), source.inode, source.kind, now_ns)?;
@@ -98,7 +98,7 @@ impl Table {
             (true, true) if !self.view().is_removable(target.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
-        self.keep_names(|| vec![from.leaving(Harm::Moves, None), to.leaving(Harm::Removes, Some(source))], now_ns)?;
+        self.keep_names(|| vec![from.leaving(None), to.leaving(Some(source))], now_ns)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
         // The kinds agree, so the new parent keeps its count: the replaced directory goes, the moved one comes.
         self.redirect(to, source, now_ns)?;
@@ -122,10 +122,7 @@ impl Table {
             let attr = self.namespace.known(source.inode)?.attr(source.inode);
             return Ok(MutateResponse { other_attr: Some(attr), ..with_attr(attr) });
         }
-        self.keep_names(
-            || vec![from.leaving(Harm::Moves, Some(target)), to.leaving(Harm::Moves, Some(source))],
-            now_ns,
-        )?;
+        self.keep_names(|| vec![from.leaving(Some(target)), to.leaving(Some(source))], now_ns)?;
         self.redirect(from, target, now_ns)?;
         self.redirect(to, source, now_ns)?;
         match (source.kind == Kind::Directory, target.kind == Kind::Directory) {

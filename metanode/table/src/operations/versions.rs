@@ -13,29 +13,22 @@ use crate::{Denial, Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::limits::LINKS_MAX;
 use holdfast_common::{InodeId, Order as _};
-use holdfast_proto::meta::{FileCommit, Kind};
+use holdfast_proto::meta::{Code, FileCommit, Kind};
 use holdfast_proto::object::{Record, Versioning};
 use std::ops::Bound::Included;
 
-/// Content that a client has written counts as finished after this long. The table does not learn of closes.
-const SETTLED_NS: i64 = 3_600_000_000_000;
-/// The names of a changed file that get a version.
-const NAMES_MAX: usize = 256;
-/// The names that the rename of a directory visits, and the versions that it keeps.
+/// The names that the rename of a directory visits.
 const VISITED_MAX: usize = 16_384;
+/// The versions that one change keeps.
 const KEPT_MAX: usize = 1024;
 
 /// What a change does to the object under a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
-    /// Changes it behind its end.
-    Extends,
-    /// Replaces or removes a part of it.
+    /// Changes it behind its end, or continues an edit whose first overwrite has kept it.
+    Continues,
+    /// Replaces or removes a part of what it held when its writer opened it.
     Overwrites,
-    /// Truncates it to nothing.
-    Empties,
-    /// Takes it to another key.
-    Moves,
     /// Takes its name.
     Removes,
 }
@@ -44,7 +37,6 @@ pub(crate) enum Harm {
 pub(super) struct Leaving {
     pub(super) parent: InodeId,
     pub(super) name: Bytes,
-    pub(super) harm: Harm,
     /// A file takes the name, so the key needs no delete marker.
     pub(super) is_replaced: bool,
 }
@@ -58,19 +50,18 @@ struct Plan {
 }
 
 impl Table {
-    /// The harm of a change of content from this offset on.
-    pub(super) fn harm_from(&self, id: InodeId, offset: u64) -> Harm {
-        let is_within = self.scratch.store.is_some() && self.view().inode(id).is_ok_and(|it| offset < it.size_bytes);
-        if is_within { Harm::Overwrites } else { Harm::Extends }
+    /// The harm of a change of content from this offset on. Only the client knows where an edit begins.
+    pub(super) fn harm_from(&self, id: InodeId, offset: u64, is_first_overwrite: bool) -> Harm {
+        let is_within = || self.view().inode(id).is_ok_and(|it| offset < it.size_bytes);
+        if is_first_overwrite && is_within() { Harm::Overwrites } else { Harm::Continues }
     }
 
     pub(super) fn harm_of_commit(&self, file: &FileCommit) -> Harm {
         let first = file.extents.first().filter(|_| !file.appends);
-        self.harm_from(InodeId(file.inode), first.map_or(u64::MAX, |it| it.file_offset))
+        self.harm_from(InodeId(file.inode), first.map_or(u64::MAX, |it| it.file_offset), file.is_first_overwrite)
     }
 
-    /// `history` is the directory of the key's older versions.
-    fn is_worth_keeping(&self, store: Store, id: InodeId, history: Option<InodeId>, harm: Harm, now_ns: i64) -> bool {
+    fn is_worth_keeping(&self, store: Store, id: InodeId, has_history: bool, harm: Harm) -> bool {
         let (Ok(entry), Ok(inode)) = (self.view().key_entry(id), self.view().inode(id)) else { return false };
         let written_ns = inode.mtime_ns.max(inode.btime_ns);
         let is_versioned = match store.versioning {
@@ -82,39 +73,47 @@ impl Table {
             }
             Versioning::Suspended => !Record::read(entry.record).version.is_empty(),
         };
-        // A client may set the file's time back between its writes.
-        let kept_ns = history.and_then(|it| self.view().inode(it).ok()).map_or(i64::MIN, |it| it.mtime_ns);
-        let (is_settled, has_data) =
-            (now_ns.saturating_sub(written_ns.max(kept_ns)) >= SETTLED_NS, inode.size_bytes > 0);
         is_versioned
             && match harm {
                 _ if !entry.is_modified => true,
-                Harm::Extends => false,
-                Harm::Overwrites => is_settled,
-                Harm::Empties => has_data,
-                // A temporary name gets no history.
-                Harm::Moves => history.is_some() || (has_data && is_settled),
-                Harm::Removes => history.is_some() || has_data,
+                Harm::Continues => false,
+                Harm::Overwrites => true,
+                Harm::Removes => has_history || inode.size_bytes > 0,
             }
     }
 
     /// The key of a file's name, if that needs a version.
-    fn key_to_keep(&self, store: Store, id: InodeId, at: (InodeId, &[u8]), harm: Harm, now_ns: i64) -> Option<String> {
+    fn key_to_keep(&self, store: Store, id: InodeId, at: (InodeId, &[u8]), harm: Harm) -> Option<String> {
         let key = self.key_at(at.0, at.1)?;
-        self.is_worth_keeping(store, id, self.history(store, &key), harm, now_ns).then_some(key)
+        self.is_worth_keeping(store, id, self.history(store, &key).is_some(), harm).then_some(key)
     }
 
-    fn plan_edit(&self, id: InodeId, harm: Harm, now_ns: i64) -> Option<(Store, Plan)> {
+    /// Refuses a change of content that would need more versions than an entry may keep.
+    pub(super) fn may_keep_content(&self, id: InodeId, harm: Harm) -> Result<(), Denial> {
+        let is_beyond = self.scratch.store.is_some_and(|store| {
+            self.view().inode(id).is_ok_and(|it| it.kind == Kind::File && it.nlink as usize > KEPT_MAX)
+                && self.is_worth_keeping(store, id, false, harm)
+        });
+        let is_bounded = self.scratch.batch_ns.is_none();
+        Denial::unless(
+            !(is_beyond && is_bounded),
+            Code::TooManyLinks,
+            "the file has too many names to keep their versions",
+        )
+    }
+
+    fn plan_edit(&self, id: InodeId, harm: Harm) -> Option<(Store, Plan)> {
+        self.may_keep_content(id, harm).ok()?;
         let store = self.scratch.store.filter(|_| self.kind_of(id) == Some(Kind::File))?;
         // Spares most commits the search for their keys.
-        let may_keep = self.is_worth_keeping(store, id, None, harm, now_ns);
+        let may_keep = self.is_worth_keeping(store, id, false, harm);
         let (ancestry, mut plan) = (self.namespace.ancestry(), Plan::default());
-        for link in ancestry.links(id, Link::default()).take(NAMES_MAX) {
+        for link in ancestry.links(id, Link::default()) {
             let name = Bytes::copy_from_slice(self.namespace.cookies().get(&link)?.name());
             if ancestry.is_within(link.0, store.directory) {
                 plan.stored.push((link.0, name));
             } else if may_keep {
-                plan.keys.extend(self.key_to_keep(store, id, (link.0, &name), harm, now_ns));
+                plan.keys.extend(self.key_to_keep(store, id, (link.0, &name), harm));
             }
         }
         // A key can be both a path and escaped, but needs one version.
@@ -125,21 +124,22 @@ impl Table {
 
     /// Answers `UNAVAILABLE` until [`Self::keep_content`] has little left to do. A batch cannot be repeated, and does all at once.
     pub(super) fn prepare_content(&mut self, id: InodeId, harm: Harm, now_ns: i64) -> Outcome<()> {
-        match self.plan_edit(id, harm, now_ns).filter(|_| self.scratch.batch_ns.is_none()) {
+        match self.plan_edit(id, harm).filter(|_| self.scratch.batch_ns.is_none()) {
             Some((store, _)) => self.beyond_quotas(|table| table.stage_copy(store, id, now_ns)),
             None => Ok(()),
         }
     }
 
-    /// Both steps, for an operation on one file.
+    /// All three steps, for an operation on one file.
     pub(super) fn before_edit(&mut self, id: InodeId, harm: Harm, now_ns: i64) -> Outcome<()> {
+        self.may_keep_content(id, harm)?;
         self.prepare_content(id, harm, now_ns)?;
         self.keep_content(id, harm, now_ns)
     }
 
     /// Must precede a change of a file's content.
     pub(super) fn keep_content(&mut self, id: InodeId, harm: Harm, now_ns: i64) -> Outcome<()> {
-        let Some((store, Plan { keys, stored })) = self.plan_edit(id, harm, now_ns) else { return Ok(()) };
+        let Some((store, Plan { keys, stored })) = self.plan_edit(id, harm) else { return Ok(()) };
         self.beyond_quotas(|table| {
             let slots = keys.iter().map(|key| table.next_slot(store, key, now_ns)).collect::<Outcome<Vec<_>>>()?;
             let copy = table.take_copy(store, id, now_ns)?;
@@ -162,31 +162,28 @@ impl Table {
         let Some(store) = self.scratch.store.filter(|it| it.versioning != Versioning::Unversioned) else {
             return Ok(());
         };
-        for (id, key, is_replaced) in self.plan_names(store, names(), now_ns)? {
+        for (id, key, is_replaced) in self.plan_names(store, names())? {
             self.beyond_quotas(|table| table.retire(store, id, &key, is_replaced, now_ns))?;
         }
         Ok(())
     }
 
-    fn plan_names(&self, store: Store, mut names: Vec<Leaving>, now_ns: i64) -> Outcome<Vec<(InodeId, String, bool)>> {
+    fn plan_names(&self, store: Store, mut names: Vec<Leaving>) -> Outcome<Vec<(InodeId, String, bool)>> {
         // Only a mount that began to defer before versioning was enabled sends such a batch, and it cannot be refused.
         let (visited_max, kept_max) =
             if self.scratch.batch_ns.is_some() { (usize::MAX, usize::MAX) } else { (VISITED_MAX, KEPT_MAX) };
         let (mut kept, mut visited_count) = (Vec::new(), 0);
-        while let Some(Leaving { parent, name, harm, is_replaced }) = names.pop() {
+        while let Some(Leaving { parent, name, is_replaced }) = names.pop() {
             let Some(dentry) = self.view().dentry(parent, &name) else { continue };
             let id = dentry.inode;
             if dentry.kind == Kind::File {
-                kept.extend(self.key_to_keep(store, id, (parent, &name), harm, now_ns).map(|it| (id, it, is_replaced)));
+                kept.extend(
+                    self.key_to_keep(store, id, (parent, &name), Harm::Removes).map(|it| (id, it, is_replaced)),
+                );
             } else if dentry.kind == Kind::Directory {
                 let (first, last) = ((id, 0), (id, u64::MAX));
                 for (_, key) in self.namespace.cookies().range(Included(&first), Included(&last)).take(visited_max) {
-                    names.push(Leaving {
-                        parent: id,
-                        name: Bytes::copy_from_slice(key.name()),
-                        harm,
-                        is_replaced: false,
-                    });
+                    names.push(Leaving { parent: id, name: Bytes::copy_from_slice(key.name()), is_replaced: false });
                     visited_count += 1;
                 }
             }

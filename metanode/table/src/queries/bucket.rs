@@ -28,8 +28,12 @@ impl Table {
 
     /// The same, if the session knows only files. Gateways and commands maintain `.s3` and its versions themselves.
     pub(crate) fn store_hidden_from(&self, session: SessionId, directory: InodeId) -> Option<Store> {
+        self.store_in(directory).filter(|_| self.knows_only_files(session))
+    }
+
+    pub(crate) fn knows_only_files(&self, session: SessionId) -> bool {
         use SessionKind::{Library, Mount, Nbd};
-        self.store_in(directory).filter(|_| matches!(self.session_kind(session), Some(Mount | Library | Nbd)))
+        self.feature_level() >= BUCKET_LEVEL && matches!(self.session_kind(session), Some(Mount | Library | Nbd))
     }
 
     fn hides(&self, session: SessionId, parent: InodeId, name: &[u8]) -> bool {

@@ -55,7 +55,7 @@ fn saved_holes_end_a_read_and_from_their_level_on_a_copy() {
                 from_inode: old.0,
                 from_offset: offset,
                 length_bytes: 100,
-                kill_suid_sgid: false,
+                ..CopyRange::default()
             };
             let covered_bytes = fixture.ok(Op::CopyRange(copy)).covered_bytes;
             assert!(covered_bytes > 0);
@@ -117,7 +117,7 @@ fn a_change_of_one_extent_over_many_saved_pieces_takes_bounded_entries() {
                 from_inode,
                 from_offset: offset,
                 length_bytes: 100,
-                kill_suid_sgid: false,
+                ..CopyRange::default()
             })
         };
         let (op, wanted) = match change {

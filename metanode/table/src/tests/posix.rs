@@ -21,7 +21,7 @@ fn write(fixture: &mut Fixture, inode: u64, offset: u64, length_bytes: u32) {
 }
 
 fn copy((from_inode, from_offset): (u64, u64), (inode, offset): (u64, u64), length_bytes: u64) -> Op {
-    Op::CopyRange(CopyRange { inode, offset, from_inode, from_offset, length_bytes, kill_suid_sgid: false })
+    Op::CopyRange(CopyRange { inode, offset, from_inode, from_offset, length_bytes, ..CopyRange::default() })
 }
 
 /// The place of every thousandth byte of a file's first 100,000.

@@ -286,6 +286,7 @@ impl Run {
             46..54 => self.random_set_attr(),
             54..60 => Op::Fallocate(Fallocate {
                 kill_suid_sgid: false,
+                is_first_overwrite: false,
                 inode: self.inode(),
                 offset: self.random.offset(FILE_BYTES),
                 length_bytes: self.random.offset(9000),

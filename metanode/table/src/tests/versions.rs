@@ -11,8 +11,6 @@ use holdfast_proto::object::{Record, Settings, Versioning};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Account, AccountKind, Policy, Quota};
 
-const HOUR_NS: i64 = 3_600_000_000_000;
-
 /// A bucket with the object `d/k`, of the version `v`, and the object `other`. The fixture's own session acts as the gateway.
 struct Bucket {
     fixture: Fixture,
@@ -191,29 +189,89 @@ fn deferred_changes_keep_versions_and_no_more_are_deferred() {
     }
 }
 
+/// The same change as the first overwrite after an open.
+fn first(mut op: Op) -> Op {
+    match &mut op {
+        Op::Commit(it) => it.files[0].is_first_overwrite = true,
+        Op::SetAttr(it) => it.is_first_overwrite = true,
+        Op::Fallocate(it) => it.is_first_overwrite = true,
+        Op::CopyRange(it) => it.is_first_overwrite = true,
+        _ => {}
+    }
+    op
+}
+
 #[test]
-fn a_file_gets_a_version_for_each_finished_content_and_not_for_each_write() {
+fn a_file_gets_a_version_for_each_edit_and_not_for_each_write() {
+    let in_place: [Harm; 4] =
+        [HARMS[0].0, |it| truncate(it.file, it.fixture.attr(it.file).size_bytes - 1), HARMS[4].0, HARMS[6].0];
     let mut bucket = Bucket::versioned();
     let file = bucket.file;
     [0, 0, 100, 50].into_iter().for_each(|offset| bucket.write(file, offset));
+    let append = first(bucket.writing(file, 200));
+    bucket.ok(append);
     assert_eq!(bucket.history("d/k").len(), 1);
-    bucket.fixture.time_ns += HOUR_NS;
-    bucket.write(file, 200);
-    assert_eq!(bucket.history("d/k").len(), 1);
-    bucket.fixture.time_ns += HOUR_NS;
-    for (count, harm) in [(2, HARMS[0].0), (3, HARMS[2].0)] {
+    for (count, harm) in (2..).zip(in_place.into_iter().chain([HARMS[2].0])) {
         let (shown, content) = (fingerprint(&bucket.fixture.attr(file)), bucket.content(file));
-        let op = harm(&mut bucket);
+        let op = first(harm(&mut bucket));
         bucket.ok(op);
         bucket.write(file, 0);
+        for harm in in_place {
+            let op = harm(&mut bucket);
+            bucket.ok(op);
+        }
         let history = bucket.history("d/k");
         assert_eq!((history.len(), bucket.content(history[0].0)), (count, content));
         assert_eq!((&history[0].1.version, &history[0].1.etag), (&shown, &format!("{shown}-1")));
     }
-    let temporary = bucket.fixture.create(ROOT, b"temporary", Kind::File);
-    bucket.write(temporary, 0);
-    bucket.ok(Op::Rename(moving(ROOT, "temporary", bucket.directory, "k")));
-    assert_eq!([bucket.history("temporary").len(), bucket.history("d/k").len()], [0, 4]);
+}
+
+#[test]
+fn a_new_file_that_is_renamed_leaves_a_version_unless_it_is_empty() {
+    let mut bucket = Bucket::versioned();
+    let [file, _] = [b"a", b"e"].map(|name| bucket.fixture.create(ROOT, name, Kind::File));
+    bucket.write(file, 0);
+    bucket.ok(Op::Rename(moving(ROOT, "a", ROOT, "b")));
+    bucket.ok(Op::Rename(moving(ROOT, "e", ROOT, "f")));
+    let [(_, marker), (kept, _)] = &bucket.history("a")[..] else { panic!("not a marker and a version") };
+    assert!(marker.is_delete_marker && bucket.history("e").is_empty());
+    assert_eq!(bucket.content(*kept), bucket.content(file));
+}
+
+#[test]
+fn a_change_keeps_a_version_for_every_name_or_is_refused() {
+    let mut bucket = Bucket::versioned();
+    let (file, content) = (bucket.file, bucket.content(bucket.file));
+    for name in 0..1024 {
+        let link = Op::Link(meta::Link { inode: file, parent: ROOT, name: name.to_string().into() });
+        let command = bucket.fixture.next_command(link);
+        assert_eq!(bucket.fixture.table.apply(&command).unwrap().code(), Code::Ok);
+    }
+    let write = bucket.writing(file, 0);
+    assert_eq!(bucket.run(write).commits[0].code(), Code::TooManyLinks);
+    assert_eq!(bucket.run(truncate(file, 0)).code(), Code::TooManyLinks);
+    assert_eq!(bucket.content(file), content);
+    bucket.ok(unlink(bucket.directory, "k"));
+    bucket.ok(truncate(file, 0));
+    assert!((0..1024).all(|name| bucket.content(bucket.history(&name.to_string())[0].0) == content));
+}
+
+#[test]
+fn a_mount_cannot_take_the_name_of_the_store_in_any_volume() {
+    for (level, code) in [(24, Code::Ok), (25, Code::NotPermitted)] {
+        let changes: [Harm; 3] = [
+            |_| create(ROOT, b".s3", Kind::Directory),
+            |_| Op::Rename(moving(ROOT, "other", ROOT, ".s3")),
+            |it| Op::Link(meta::Link { inode: it.file, parent: ROOT, name: ".s3".into() }),
+        ];
+        for change in changes {
+            let mut bucket = Bucket::new(level, Versioning::Unversioned);
+            bucket.fixture.ok(Op::Rename(moving(ROOT, ".s3", ROOT, "former")));
+            let op = change(&mut bucket);
+            assert_eq!(bucket.run(op).code(), code);
+            bucket.ok(create(bucket.directory, b".s3", Kind::Directory));
+        }
+    }
 }
 
 #[test]

@@ -126,7 +126,7 @@ impl Volume {
                 from_inode,
                 from_offset: offset,
                 length_bytes: last + PAGE,
-                kill_suid_sgid: false,
+                ..meta::CopyRange::default()
             };
             let covered_bytes = self.apply(Op::CopyRange(copy))?.covered_bytes;
             ensure!(covered_bytes > 0, "the clone stops at byte {offset}");

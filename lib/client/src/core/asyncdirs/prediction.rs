@@ -12,6 +12,7 @@ use bytes::Bytes;
 use holdfast_common::limits::{DIRECTORY_BYTES, LINKS_MAX, NAME_BYTES_MAX, SYMLINK_BYTES_MAX};
 use holdfast_common::mode::{SET_GID, without_suid_sgid};
 use holdfast_common::{InodeFlags, InodeId, Rights};
+use holdfast_proto::bucket::STORE;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Attr, CreateNode, DirectoryEntry, Kind, Link, OwnerIds, Rename, SetAttr, Unlink, Xattr};
 use holdfast_proto::snapshots::tag_of;
@@ -104,6 +105,7 @@ impl<'a> Predictor<'a> {
     fn find(&mut self, directory: u64, name: &[u8]) -> Outcome<(Option<&'a Facts>, u64)> {
         require(!matches!(name, b"" | b"." | b"..") && name.len() <= NAME_BYTES_MAX)?;
         require(!name.contains(&b'/') && !name.contains(&0))?;
+        require(directory != InodeId::ROOT.0 || name != STORE.as_bytes())?;
         let names = self.read(directory)?.names.as_ref().ok_or(Obstacle::Unsuitable)?;
         match names.get(name).ok_or(Obstacle::Unleased)? {
             InodeId(0) => Ok((None, names.next_cookie)),

@@ -6,7 +6,7 @@ use crate::Error;
 use crate::core::{Asker, Core, OpId, Response, Sabotage, State, Then};
 use holdfast_common::mode::SUID_SGID;
 use holdfast_common::{InodeId, Rights};
-use holdfast_proto::meta::mutation;
+use holdfast_proto::meta::{FallocateMode, SetAttr, mutation};
 use std::collections::VecDeque;
 
 /// A change of an inode that was sent.
@@ -52,6 +52,21 @@ impl Files {
     /// Removes a change that waits for its turn.
     pub(crate) fn cancel_change(&mut self, id: InodeId, op: OpId) {
         self.changes(id).waiting.retain(|waiting| *waiting != op);
+    }
+
+    /// Flags a change of content that begins an edit. A truncation by path is an edit by itself.
+    fn mark_overwrite(&mut self, id: InodeId, change: &mut mutation::Op) {
+        let (offset, flag) = match change {
+            mutation::Op::SetAttr(SetAttr { size_bytes: Some(size_bytes), is_first_overwrite, .. }) => {
+                (*size_bytes, is_first_overwrite)
+            }
+            mutation::Op::Fallocate(op) if op.mode() != FallocateMode::Allocate => {
+                (op.offset, &mut op.is_first_overwrite)
+            }
+            mutation::Op::CopyRange(op) => (op.offset, &mut op.is_first_overwrite),
+            _ => return,
+        };
+        *flag = !self.has_writer(id) || self.inode(id).is_none_or(|inode| inode.edit.overwrites(offset));
     }
 
     /// Updates open inodes with what the reply to a change will not say.
@@ -108,7 +123,7 @@ impl Core {
         let Some(State::Changing(_, change)) = self.operations.state_mut(op) else {
             return self.end_barrier(op, inode);
         };
-        let Some(change) = change.take() else { return self.end_barrier(op, inode) };
+        let Some(mut change) = change.take() else { return self.end_barrier(op, inode) };
         if let Some(error) = self.files.refuse_change(inode, &change) {
             self.finish(op, Err(error));
             return self.end_barrier(op, inode);
@@ -117,6 +132,7 @@ impl Core {
             // It is flushed, and may lie beyond the end after this change.
             self.cache.keep(inode, !Rights::HOLD_RANGE, 0);
         }
+        self.files.mark_overwrite(inode, &mut change);
         let sets_mtime = matches!(&*change, mutation::Op::SetAttr(set) if set.mtime_ns.is_some() || set.mtime_now);
         let overrules_ns = self.files.get(inode).filter(|_| sets_mtime).map(|state| state.mtime_ns);
         let size_bytes = if let mutation::Op::SetAttr(set) = &*change { set.size_bytes } else { None };
@@ -153,7 +169,10 @@ impl Core {
             self.files.note_truncation(inode, size_bytes);
         }
         match (&answer, self.files.inode(inode), overrules_ns) {
-            (Err(error), ..) => self.files.doubt_after(inode, error),
+            (Err(error), state, _) => {
+                state.into_iter().for_each(|state| state.edit.begin(state.size_bytes()));
+                self.files.doubt_after(inode, error);
+            }
             (Ok(_), Some(state), Some(through_ns)) => state.forget_write_times(through_ns),
             _ => {}
         }

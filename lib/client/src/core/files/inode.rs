@@ -12,6 +12,7 @@ mod waiters;
 pub(crate) use generations::{Dropped, Freeze, Frozen, Waiter, Written};
 
 use super::charges::{Charges, Payer};
+use super::edit::Edit;
 use super::loss::Loss;
 use super::questions::{has_older_content, newest};
 use super::rhythm::Rhythm;
@@ -68,6 +69,7 @@ pub(crate) struct Inode {
     pub(crate) was_truncated: bool,
     /// Nothing was written since it was last opened for writing, so a truncation is probably that of O_TRUNC.
     pub(crate) is_just_opened: bool,
+    pub(crate) edit: Edit,
     pub(crate) losses_count: u64,
     /// A lost write that no fsync has told of: each handle that is opened tells it, too.
     pub(crate) loss: Option<Loss>,
@@ -197,6 +199,7 @@ impl Inode {
         }
         self.charges.add(offset, data.len() as u64, charged_bytes);
         self.is_just_opened = false;
+        self.edit.note_write(offset.0);
         let replaced_bytes = self.dirty.write(offset, data);
         self.mtime_ns = self.mtime_ns.max(mtime_ns);
         self.kill_suid_sgid |= kill_suid_sgid;
@@ -240,6 +243,7 @@ impl Inode {
                 ranges: Arc::new(ranges),
                 mtime_ns: self.mtime_ns,
                 kill_suid_sgid: std::mem::take(&mut self.kill_suid_sgid),
+                is_first_overwrite: self.edit.freeze(),
                 uid: self.dirty_uid,
                 charged_bytes,
                 tentative: None,
@@ -367,7 +371,7 @@ impl Inode {
             dropped.charged_bytes += frozen.charged_bytes;
         }
         (self.dirty, self.dirty_since, self.kill_suid_sgid) = (DirtyMap::default(), None, false);
-        self.is_dirty_due = false;
+        (self.is_dirty_due, self.edit) = (false, Edit::default());
         dropped
     }
 

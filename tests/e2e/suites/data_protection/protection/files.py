@@ -55,7 +55,7 @@ def write(world: World) -> None:
             os.fsync(file)
     assert (count < len(data)) == bool(whole.exceeded_since(before))
     if count:
-        site.model.keep_content(path)
+        site.model.keep_content(path, offset)
     # A version is kept even beyond a quota.
     kept = site.model.copy()
     site.model.root[path].write(offset, data[:count])
@@ -64,7 +64,7 @@ def write(world: World) -> None:
 
 def truncate(world: World) -> None:
     site, path, size = world.source, world.path(lambda it: it.is_file), world.size()
-    site.model.keep_content(path, empties=size == 0)
+    site.model.keep_content(path, size)
     after = site.model.copy()
     after.root[path].truncate(size)
     call(site, after, os.truncate, site.mount / path, size)
@@ -84,7 +84,7 @@ def rename(world: World) -> None:
     require(not new.is_relative_to(old) and after.root.find(new) is not node)
     require(all(len(path.parts) <= DEPTH_MAX + 2 for path, _ in node.walk(new)))
     error = errno.EXDEV if node.is_directory and after.quotas_over(old) != after.quotas_over(new) else 0
-    versions = after.versions_of(old, moves=True) | after.versions_of(new, is_replaced=True)
+    versions = after.versions_of(old) | after.versions_of(new, is_replaced=True)
     after.link(new, after.unlink(old))
     call(site, after, os.rename, site.mount / old, site.mount / new, error=error)
     after.add_versions(versions)

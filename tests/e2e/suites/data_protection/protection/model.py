@@ -109,24 +109,22 @@ class Volume:
         for key, nodes in versions.items():
             self.root.versions[key] = [*nodes, *self.root.versions.get(key, [])]
 
-    def keep_content(self, path: PurePath, empties: bool = False) -> None:
-        """Precedes a mount's change of a file's content. No test runs for the hour after which more is kept."""
+    def keep_content(self, path: PurePath, offset: int) -> None:
+        """Precedes a mount's change of a file's content from this offset on."""
         node = self.root[path]
         version = node.as_version()
         for nodes in self.root.versions.values():
             nodes[:] = [version if it is node else it for it in nodes]
-        if self.bucket.is_versioned and (node.etag or (empties and node.data)):
+        if self.bucket.is_versioned and (node.etag or offset < len(node.data)):
             self.add_versions({key: [version] for key, it in self.root.walk() if it is node})
 
-    def versions_of(
-        self, path: PurePath, moves: bool = False, is_replaced: bool = False
-    ) -> dict[PurePath, list[Node | None]]:
+    def versions_of(self, path: PurePath, is_replaced: bool = False) -> dict[PurePath, list[Node | None]]:
         """What the keys at and below a path get when a mount takes their names."""
         top = self.root.find(path) if self.bucket.is_versioned else None
         return {
             key: [node.as_version()] if is_replaced else [None, node.as_version()]
             for key, node in (top.walk(path) if top else [])
-            if node.is_file and (node.etag or key in self.root.versions or (node.data and not moves))
+            if node.is_file and (node.etag or key in self.root.versions or node.data)
         }
 
     def retire_object(self, key: PurePath) -> None:

@@ -4,6 +4,7 @@ import errno
 import os
 import struct
 import subprocess
+import sys
 
 import pytest
 import requests
@@ -96,6 +97,7 @@ CHANGES = {
     "renamed": "mv $0 $0-elsewhere",
     "removed": "rm -r $0",
 }
+MAPPED = 'import mmap, sys; f = open(sys.argv[1], "r+b"); m = mmap.mmap(f.fileno(), 0); m[0] = 1; m.flush()'
 
 
 def test_each_change_through_a_mount_keeps_one_version(cluster, versioned):
@@ -109,7 +111,29 @@ def test_each_change_through_a_mount_keeps_one_version(cluster, versioned):
     [marker] = versioned.listed("list_object_versions", "DeleteMarkers", Prefix="removed/")
     versioned.delete_object(Key="removed/f", VersionId=marker["VersionId"])
     assert marker["IsLatest"] and (cluster.mount / "removed/f").read_text() == "precious"
-    assert history(versioned, "replaced/temporary") == []
+    assert history(versioned, "replaced/temporary") == [b"new\n"]
+
+
+def test_each_change_of_a_file_that_a_mount_has_closed_keeps_one_version(cluster, versioned):
+    edits = {"cut": "truncate --size 2 $0/f", "mapped": f"{sys.executable} -c '{MAPPED}' $0/f"}
+    for name, command in (CHANGES | edits).items():
+        shell(cluster, f"mkdir own-{name}; printf precious >own-{name}/f")
+        shown = versioned.head_object(Key=f"own-{name}/f")
+        shell(cluster, command.replace("$0", f"own-{name}"))
+        if name == "appended":
+            assert history(versioned, "own-appended/f") == [b"precious" + b"new\n" * 3]
+            continue
+        assert versioned.get(f"own-{name}/f", VersionId=shown["VersionId"]) == b"precious", name
+        assert len(history(versioned, f"own-{name}/f")) == 1 + (cluster.mount / f"own-{name}/f").exists(), name
+
+
+def test_a_writer_keeps_nothing_of_its_own_unfinished_work(cluster, versioned):
+    for mode, writes in [("wb", [(b"a", 0), (b"b", 0)]), ("r+b", [(b"c", 1), (b"d", 1), (b"e", 0), (b"f", 0)])]:
+        with (cluster.mount / "work").open(mode, buffering=0) as file:
+            for data, offset in writes:
+                os.pwrite(file.fileno(), data, offset)
+                os.fsync(file.fileno())
+    assert history(versioned, "work") == [b"fd", b"bd"]
 
 
 def test_what_a_mount_has_written_keeps_its_id_and_etag(cluster, versioned):

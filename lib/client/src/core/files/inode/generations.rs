@@ -16,6 +16,7 @@ pub(crate) struct Frozen {
     pub(super) end: FileOffset,
     pub(crate) mtime_ns: i64,
     pub(crate) kill_suid_sgid: bool,
+    pub(crate) is_first_overwrite: bool,
     pub(crate) uid: Option<u32>,
     /// The table places it at the end of the file. Its offsets mean nothing, and nobody sees it before.
     pub(crate) appends: bool,
@@ -54,6 +55,7 @@ impl super::Inode {
         oldest.bytes += next.bytes;
         oldest.charged_bytes += next.charged_bytes;
         oldest.kill_suid_sgid |= next.kill_suid_sgid;
+        oldest.is_first_overwrite |= next.is_first_overwrite;
         true
     }
 }

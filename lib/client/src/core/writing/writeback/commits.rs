@@ -117,6 +117,7 @@ impl Core {
             inline: inlines.next(),
             more_inline: inlines.collect(),
             uid: frozen.uid,
+            is_first_overwrite: frozen.is_first_overwrite,
         }
     }
 
@@ -209,7 +210,10 @@ impl Core {
 
     /// Ends a generation without a commit, and without a loss to report.
     fn discard(&mut self, work: &Work) {
-        let ended = self.files.inode(work.inode).map(|inode| inode.end(work.generation));
+        let ended = self.files.inode(work.inode).map(|inode| {
+            inode.edit.begin(inode.size_bytes());
+            inode.end(work.generation)
+        });
         self.admission.release(self.files.get(work.inode), ended.unwrap_or_default());
     }
 

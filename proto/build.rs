@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.meta.ReadResponse.storage")
         .boxed(".holdfast.meta.ReadResponse.running")
         .boxed(".holdfast.meta.Batch.rename")
+        .boxed(".holdfast.meta.Batch.set_attr")
         .boxed(".holdfast.meta.Grant.scope")
         .boxed(".holdfast.meta.Transact.event")
         .boxed(".holdfast.meta.Transact.locking")

@@ -133,7 +133,13 @@ impl Op {
             Self::Batch(op) => {
                 let changed = each(op.inodes.iter().copied(), Use::Indirect);
                 let rename = op.rename.as_deref().map(Effect::Rename);
-                [Effect::Batch].into_iter().chain(changed).chain(commits(&op.files)).chain(rename).collect()
+                let set_attr = op.set_attr.as_deref().map(|it| Effect::Inode(it.inode, it.inode_use()));
+                [Effect::Batch]
+                    .into_iter()
+                    .chain(changed)
+                    .chain(commits(&op.files))
+                    .chain(rename.or(set_attr))
+                    .collect()
             }
             Self::Transact(op) => ([Effect::Transaction(op)].into_iter())
                 .chain(each(op.uncharged.iter().copied(), Use::Placement))

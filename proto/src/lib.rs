@@ -102,6 +102,13 @@ impl meta::Batch {
         let commit = || meta::Commit { chunks: Vec::new(), files: self.files.clone(), closed: Vec::new() };
         (!self.files.is_empty()).then(commit).map(meta::mutation::Op::Commit)
     }
+
+    /// The change that follows its commit.
+    #[must_use]
+    pub fn sequel(&self) -> Option<meta::mutation::Op> {
+        let rename = self.rename.as_deref().cloned().map(meta::mutation::Op::Rename);
+        rename.or_else(|| self.set_attr.as_deref().copied().map(meta::mutation::Op::SetAttr))
+    }
 }
 
 impl meta::mutation::Op {

@@ -346,6 +346,7 @@ impl<V: View> Reader<'_, V> {
         response.takes_batches = table.takes_batches();
         response.takes_first_syncs = table.takes_first_syncs();
         response.takes_ordered_batches = table.takes_ordered_batches();
+        response.takes_batched_attributes = table.takes_batched_attributes();
         let volume = self.view.volume();
         response.is_replicated =
             self.view.known(|known| known.assignment(volume).is_some_and(|it| it.replicas.len() > 1));
@@ -435,6 +436,7 @@ fn look(
         .chain(response.entries.iter().filter_map(|entry| entry.attr.as_ref()));
     let mut may = |inode| match op {
         Op::Open(open) if open.writes => leases.exclusively(|it| it.may_change(session, inode)).unwrap_or(false),
+        Op::GetAttr(op) if !op.is_stat && leases.may_have_open(session, inode) => leases.may_look(session, inode),
         Op::Lookup(_) | Op::GetAttr(_) => leases.may_stat(session, inode),
         Op::ReadDirectory(op) if op.inode != inode.0 => leases.may_stat(session, inode),
         _ => leases.may_look(session, inode),

@@ -87,6 +87,8 @@ pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
 /// Inline commits have several extents. A batch may have links, truncations, copies and extended attributes, and end with a rename.
 /// A quota's first limit on inodes raises a barrier.
 pub(crate) const ORDERED_LEVEL: u32 = 22;
+/// A batch may end with a change of attributes.
+const BATCHED_ATTRIBUTES_LEVEL: u32 = 25;
 /// Suspensions of sessions outlast their leader.
 pub(crate) const SUSPENSIONS_LEVEL: u32 = 25;
 /// The right to lock a file locally. A metanode that relays a watch must know the field that returns it.
@@ -151,6 +153,7 @@ impl Table {
             Op::Rename(op) if op.whiteout.is_some() => POSIX_LEVEL,
             Op::SetAcl(_) | Op::Protect(_) | Op::CopyRange(_) | Op::NoteAccesses(_) => POSIX_LEVEL,
             Op::ChangeHold(_) => HOLDS_LEVEL,
+            Op::Batch(op) if op.set_attr.is_some() => BATCHED_ATTRIBUTES_LEVEL,
             Op::Batch(Batch { files, .. }) | Op::Commit(Commit { files, .. })
                 if files.iter().any(|file| !file.more_inline.is_empty()) =>
             {
@@ -238,6 +241,11 @@ impl Table {
     /// Whether it allows all of level 22.
     pub fn takes_ordered_batches(&self) -> bool {
         self.feature_level() >= ORDERED_LEVEL
+    }
+
+    /// Whether it allows a batch to end with a change of attributes.
+    pub fn takes_batched_attributes(&self) -> bool {
+        self.feature_level() >= BATCHED_ATTRIBUTES_LEVEL
     }
 
     /// Whether the feature level allows modes, quotas, trash and snapshots.

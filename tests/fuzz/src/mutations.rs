@@ -74,6 +74,10 @@ pub(crate) fn of_client(input: &mut Input<'_>) -> Op {
                 inodes: Vec::new(),
                 files: if choice < 252 { input.list(2, file) } else { Vec::new() },
                 rename: if choice == 251 { single(input, 6).rename().cloned().map(Box::new) } else { None },
+                set_attr: match (choice == 250).then(|| set_attr(input)) {
+                    Some(Op::SetAttr(set)) => Some(set.into()),
+                    _ => None,
+                },
             })
         }
         choice => single(input, choice),

@@ -403,10 +403,10 @@ impl<A> Requests<A> {
             Verdict::Again => self.pause(id, now),
             Verdict::Anew => {
                 let used = self.requests.get_mut(&id).and_then(|request| {
-                    // Its rename waits for other mounts, which may be waiting for the rest (R17).
+                    // Its sequel waits for other mounts, which may be waiting for the rest (R17).
                     if let Body::Mutation(mutation::Op::Batch(batch)) = &mut request.body {
-                        batch.rename = None;
-                        // Only a session that defers changes may send a batch without a rename.
+                        (batch.rename, batch.set_attr) = (None, None);
+                        // Only a session that defers changes may send a batch without a sequel.
                         if let Some(commit) = batch.commit().filter(|_| batch.changes.is_empty()) {
                             request.body = Body::Mutation(commit);
                         }

@@ -39,7 +39,7 @@ impl Table {
         Ok(MutateResponse { first_inode, ..MutateResponse::default() })
     }
 
-    /// The commit and the rename of a batch are executed as if they were the next entries, so a refusal leaves in place what precedes
+    /// The commit and the sequel of a batch are executed as if they were the next entries, so a refusal leaves in place what precedes
     /// it (decision 18).
     pub(super) fn execute_with_commit(
         &mut self,
@@ -48,12 +48,17 @@ impl Table {
         now_ns: i64,
     ) -> Result<MutateResponse, Broken> {
         let Op::Batch(batch) = op else { return self.execute(op, session, now_ns) };
-        let rename = batch.rename.as_deref().filter(|_| self.takes_ordered_batches());
-        let mut response = match rename {
+        let sequel = batch.sequel().filter(|it| match it {
+            Op::Rename(_) => self.takes_ordered_batches(),
+            _ => self.takes_batched_attributes(),
+        });
+        let mut response = match sequel {
             None => self.execute(op, session, now_ns)?,
             Some(_) if batch.changes.is_empty() => MutateResponse::default(),
-            // The guards and the feed would see the rename too early.
-            Some(_) => self.execute(&Op::Batch(Batch { rename: None, ..batch.clone() }), session, now_ns)?,
+            // The guards and the feed would see the sequel too early.
+            Some(_) => {
+                self.execute(&Op::Batch(Batch { rename: None, set_attr: None, ..batch.clone() }), session, now_ns)?
+            }
         };
         let next_ns = |table: &Self| table.last_time_ns().saturating_add(1).max(now_ns);
         let Some(commit) = batch.commit().filter(|_| response.code() == Code::Ok && self.takes_first_syncs()) else {
@@ -65,10 +70,11 @@ impl Table {
         let shown_ns = written_ns.map_or(now_ns, |it| it.min(now_ns.saturating_add(DEFERRED_AHEAD_NS_MAX)));
         response.commits = self.execute(&commit, session, next_ns(self).max(shown_ns))?.commits;
         let committed_count = response.commits.iter().filter(|it| it.code() == Code::Ok).count();
-        if let Some(rename) = rename.filter(|_| committed_count == batch.files.len()) {
-            let renamed = self.execute(&Op::Rename(rename.clone()), session, next_ns(self))?;
-            (response.has_renamed, response.attr, response.other_attr) =
-                (renamed.code() == Code::Ok, renamed.attr, renamed.other_attr);
+        if let Some(sequel) = sequel.filter(|_| committed_count == batch.files.len()) {
+            let done = self.execute(&sequel, session, next_ns(self))?;
+            let (is_ok, is_rename) = (done.code() == Code::Ok, matches!(sequel, Op::Rename(_)));
+            (response.has_renamed, response.has_set_attr) = (is_ok && is_rename, is_ok && !is_rename);
+            (response.attr, response.other_attr) = (done.attr, done.other_attr);
         }
         Ok(response)
     }

@@ -98,6 +98,25 @@ fn the_rename_of_a_batch_depends_on_its_commit_and_its_refusal_undoes_nothing() 
 }
 
 #[test]
+fn the_attributes_of_a_batch_are_set_after_its_commit_and_their_refusal_undoes_nothing() {
+    let other_owner = Some(holdfast_proto::meta::OwnerIds { uid: 77, gid: 77 });
+    for (data, if_owner, size_bytes, is_set) in
+        [("data", None, 4, true), ("too long", None, 0, false), ("data", other_owner, 4, false)]
+    {
+        let (mut fixture, _) = with_reservation();
+        let inode = fixture.create(ROOT, b"file", Kind::File);
+        let inline = Some(Inline::of(data.into()));
+        let files = vec![FileCommit { inline, mtime_ns: i64::MAX, ..file_commit(inode, 0, 4, 0) }];
+        let set = SetAttr { inode, mtime_ns: Some(7), if_owner, ..SetAttr::default() };
+        let op = Op::Batch(Batch { files, set_attr: Some(set.into()), ..Batch::default() });
+        assert_eq!(Fixture::at_level(24, 0).table.check_level(&op), Err(Code::NotSupported));
+        let (response, attr) = (fixture.ok(op), fixture.attr(inode));
+        assert_eq!((response.has_set_attr, attr.mtime_ns == 7, attr.size_bytes), (is_set, is_set, size_bytes));
+        assert_eq!((response.has_renamed, response.attr), (false, is_set.then_some(attr)));
+    }
+}
+
+#[test]
 fn a_deferred_truncation_frees_chunks_at_the_time_of_its_entry() {
     let (mut fixture, _) = with_reservation();
     let inode = fixture.create(ROOT, b"a", Kind::File);

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 /// A change of an inode that was sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Change {
-    op: OpId,
+    pub(in crate::core) op: OpId,
     inode: InodeId,
     /// It sets the modification time, which overrides that of writes up to this time.
     overrules_ns: Option<i64>,
@@ -89,7 +89,15 @@ impl Core {
     /// Changes an inode after everything that was written to it before (R9).
     pub(in crate::core) fn begin_barrier(&mut self, op: OpId, inode: InodeId, change: Box<mutation::Op>) {
         let is_link = matches!(*change, mutation::Op::Link(_));
-        if self.may_overtake(inode, &change)
+        let may_overtake = self.may_overtake(inode, &change);
+        // The close would need a request of its own for the data.
+        if may_overtake && self.as_sequel(inode, &change).is_some() && self.fits_batch(inode) {
+            self.files.inode(inode).into_iter().for_each(|file| file.rhythm.was_fsynced = true);
+            self.flush(op, inode, Then::Change(inode, change));
+            self.start_jobs();
+            return self.commit_ready();
+        }
+        if may_overtake
             || (is_link && !self.files.has_changes(inode) && self.defers_with_data(inode, &change))
             || self.settings.sabotage == Sabotage::BarriersOvertake
         {
@@ -103,12 +111,27 @@ impl Core {
         self.flush(op, inode, Then::Change(inode, change));
     }
 
-    /// tar(1) and cp(1) set owner, mode and times of each new file. Its data waits for the close all the same, or is packed with others.
+    /// tar(1) and cp(1) set owner, mode and times of each new file. Its data need not precede that, because the close commits it.
     fn may_overtake(&self, inode: InodeId, change: &mutation::Op) -> bool {
         let mutation::Op::SetAttr(set) = change else { return false };
         let is_new = self.cache.last_attributes(inode).is_some_and(|attr| attr.size_bytes == 0);
         let is_harmless = set.size_bytes.is_none() && set.mode.unwrap_or(0) & SUID_SGID == 0;
         is_new && is_harmless && !self.may_change_quotas(set) && self.outlasts_close(inode)
+    }
+
+    /// A change of attributes that may share a request with the inline commit that it waits for (decision 18).
+    pub(in crate::core) fn as_sequel(&self, inode: InodeId, change: &mutation::Op) -> Option<SetAttr> {
+        let mutation::Op::SetAttr(set) = *change else { return None };
+        let is_plain = set.size_bytes.is_none() && !self.may_change_quotas(&set) && !self.files.has_changes(inode);
+        (is_plain && self.writeback.inlining.takes_attributes && !self.asyncdirs.is_on()).then_some(set)
+    }
+
+    /// What the reply to a change that is sent now must be applied with.
+    pub(in crate::core) fn describe_change(&self, op: OpId, inode: InodeId, change: &mutation::Op) -> Change {
+        let sets_mtime = matches!(change, mutation::Op::SetAttr(set) if set.mtime_ns.is_some() || set.mtime_now);
+        let overrules_ns = self.files.get(inode).filter(|_| sets_mtime).map(|state| state.mtime_ns);
+        let size_bytes = if let mutation::Op::SetAttr(set) = change { set.size_bytes } else { None };
+        Change { op, inode, overrules_ns, size_bytes }
     }
 
     /// Changes the inode when no other change or commit of it is under way (R8, R9).
@@ -133,10 +156,8 @@ impl Core {
             self.cache.keep(inode, !Rights::HOLD_RANGE, 0);
         }
         self.files.mark_overwrite(inode, &mut change);
-        let sets_mtime = matches!(&*change, mutation::Op::SetAttr(set) if set.mtime_ns.is_some() || set.mtime_now);
-        let overrules_ns = self.files.get(inode).filter(|_| sets_mtime).map(|state| state.mtime_ns);
-        let size_bytes = if let mutation::Op::SetAttr(set) = &*change { set.size_bytes } else { None };
-        self.submit(op, *change, Asker::Barrier(Change { op, inode, overrules_ns, size_bytes }));
+        let asker = Asker::Barrier(self.describe_change(op, inode, &change));
+        self.submit(op, *change, asker);
     }
 
     /// Sends the next change of an inode, unless a commit or another change is in flight.

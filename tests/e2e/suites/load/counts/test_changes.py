@@ -95,6 +95,27 @@ def test_a_small_file_takes_one_request_for_its_close(mount):
     assert_written(mount)
 
 
+@pytest.mark.parametrize("command", ["tar -xf {0}/archive.tar", "cp -a {0}/tree/. ."])
+def test_the_data_of_a_small_file_travels_with_its_attributes(mount, tmp_path, command):
+    mutations = {}
+    for data in [b"", DATA]:
+        source = tmp_path / str(len(data))
+        (source / "tree").mkdir(parents=True)
+        for path in (source / "tree" / name for name in NAMES):
+            path.write_bytes(data)
+            os.utime(path, (7, 7))
+        subprocess.run(["tar", "-cf", source / "archive.tar", "-C", source / "tree", *NAMES], check=True)
+        with mount() as it:
+            (it.path / source.name).mkdir()
+            with it.counting() as grown:
+                it.shell(f"cd {source.name}; {command.format(source)}")
+            mutations[data] = grown["metadata mutate"]
+    assert COUNT < mutations[DATA] <= mutations[b""] + 0.1 * COUNT
+    assert_written(mount, source.name)
+    with mount() as other:
+        assert {(other.path / source.name / name).stat().st_mtime for name in NAMES} == {7}
+
+
 @pytest.mark.parametrize(
     ("options", "is_closed", "requests"), [("asyncdirs", True, 1), ("noasyncdirs", False, 2), ("noasyncdirs", True, 3)]
 )

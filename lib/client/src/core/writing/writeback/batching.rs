@@ -1,10 +1,10 @@
-//! Inline commits that share an entry with the deferred changes before them, and with a rename after them (decision 18).
+//! Inline commits that share an entry with the deferred changes before them, and with one change after them (decision 18).
 
 use super::inline::extents_of;
-use super::jobs::Work;
+use super::jobs::{Sequel, Work};
 use crate::core::asyncdirs::journal::Data;
-use crate::core::{Asker, Core, JobId, OpId, Sabotage, State, Then};
-use holdfast_proto::meta::{Batch, Rename, mutation};
+use crate::core::{Asker, Core, JobId, Response, Sabotage, State, Then};
+use holdfast_proto::meta::{Batch, MutateResponse, mutation};
 
 impl Core {
     /// Position that a batch must reach to carry the inline commit of these works. All of their files must have changes in it: the
@@ -47,8 +47,9 @@ impl Core {
         self.commit(id, Some(batch));
     }
 
-    /// A rename that waits for nothing but this commit, and the batch that carries it, if any.
-    pub(super) fn rename_after(&self, works: &[Work], is_in_batch: bool) -> Option<(OpId, Box<Rename>)> {
+    /// Ends a batch with a change that waits for nothing but this commit and the batch's deferred changes, if there is one.
+    pub(super) fn add_sequel(&self, works: &[Work], batch: &mut Option<Batch>) -> Option<Sequel> {
+        let is_in_batch = batch.is_some();
         let journal = &self.asyncdirs.journal;
         let is_last = if is_in_batch { !journal.is_unsent(journal.end()) } else { journal.has_applied(journal.end()) };
         if !self.writeback.inlining.takes_ordered
@@ -62,9 +63,25 @@ impl Core {
         });
         ops.find_map(|op| match self.operations.state(op)? {
             State::Flushing { then: Then::Secured(_, Some(rename)), .. } if !self.asyncdirs.lost.may_refuse(op) => {
-                Some((op, rename.clone()))
+                batch.get_or_insert_default().rename = Some(rename.clone());
+                Some(Sequel::Rename(op))
+            }
+            State::Flushing { then: Then::Change(inode, change), .. } => {
+                let set = self.as_sequel(*inode, change)?;
+                batch.get_or_insert_default().set_attr = Some(set.into());
+                Some(Sequel::Attributes(self.describe_change(op, *inode, change)))
             }
             _ => None,
         })
+    }
+
+    /// If the table has not made the change, the operation goes on after its flush, and sends the change by itself.
+    pub(super) fn sequel_answered(&mut self, sequel: Sequel, response: MutateResponse) {
+        let asker = match sequel {
+            Sequel::Rename(op) if response.has_renamed => Asker::Op(op),
+            Sequel::Attributes(change) if response.has_set_attr => Asker::Barrier(change),
+            _ => return,
+        };
+        self.deliver(asker, Ok(Response::Mutate(Box::new(response))));
     }
 }

@@ -5,7 +5,7 @@ use super::jobs::{Job, JobState, Payload, Work};
 use crate::Error;
 use crate::core::cluster::depth::LARGE_JOBS_MIN;
 use crate::core::files::inode::Inode;
-use crate::core::{Answer, Asker, Core, Files, JobId, MutateResult, ReadResult, Recalls, Response, Sabotage, code_of};
+use crate::core::{Answer, Asker, Core, Files, JobId, MutateResult, ReadResult, Recalls, Sabotage, code_of};
 use holdfast_common::Rights;
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
 use holdfast_proto::meta::{
@@ -78,21 +78,21 @@ impl Core {
         }
     }
 
-    pub(super) fn commit(&mut self, id: JobId, batch: Option<Batch>) {
+    pub(super) fn commit(&mut self, id: JobId, mut batch: Option<Batch>) {
         let Some(job) = self.writeback.jobs.job(id) else { return };
         job.state = JobState::Committing;
         let (works, is_inline, extents, chunks) = (job.works.clone(), job.is_inline(), job.extents(), job.records());
         let files =
             works.iter().zip(extents).map(|(work, extents)| self.file_commit(work, extents, is_inline)).collect();
         works.iter().for_each(|work| self.files.set_committing(work.inode, true));
-        let (renaming, rename) = is_inline.then(|| self.rename_after(&works, batch.is_some())).flatten().unzip();
-        self.writeback.jobs.job(id).into_iter().for_each(|job| job.renaming = renaming);
         let asker = if batch.is_some() { Asker::Batch(Some(id)) } else { Asker::Commit(id) };
-        let change = match batch.or_else(|| renaming.map(|_| Batch::default())) {
-            Some(batch) => mutation::Op::Batch(Batch { files, rename, ..batch }),
+        let sequel = if is_inline { self.add_sequel(&works, &mut batch) } else { None };
+        self.writeback.jobs.job(id).into_iter().for_each(|job| job.sequel = sequel);
+        let change = match batch {
+            Some(batch) => mutation::Op::Batch(Batch { files, ..batch }),
             None => mutation::Op::Commit(Commit { chunks, files, closed: Vec::new() }),
         };
-        self.mutate_as(renaming.and_then(|op| self.operations.uid(op)), change, asker);
+        self.mutate_as(sequel.and_then(|it| self.operations.uid(it.op())), change, asker);
     }
 
     fn file_commit(&self, work: &Work, extents: Vec<Extent>, is_inline: bool) -> FileCommit {
@@ -124,7 +124,7 @@ impl Core {
     pub(in crate::core) fn commit_answered(&mut self, id: JobId, answer: MutateResult) {
         let Some(job) = self.writeback.jobs.job(id) else { return };
         let (works, is_inline, extents, chunks) = (job.works.clone(), job.is_inline(), job.extents(), job.records());
-        let renaming = job.renaming.take();
+        let sequel = job.sequel.take();
         works.iter().for_each(|work| self.files.set_committing(work.inode, false));
         let answer = match answer {
             // A metanode's disk may be full. The datanodes take the data then.
@@ -147,9 +147,8 @@ impl Core {
                         again.push((*work, result));
                     }
                 }
-                // Otherwise the operation goes on after its flush, and sends the rename by itself.
-                if let Some(op) = renaming.filter(|_| response.has_renamed) {
-                    self.deliver(Asker::Op(op), Ok(Response::Mutate(Box::new(response))));
+                if let Some(sequel) = sequel {
+                    self.sequel_answered(sequel, response);
                 }
             }
             Err(error) => works.iter().for_each(|work| self.lose(*work, &error)),
@@ -241,7 +240,7 @@ impl Core {
                 JobState::Refused { until, questions: unknown.len(), groups: self.cluster.is_fetching_groups() };
         }
         for inode in unknown {
-            self.ask(read_request::Op::GetAttr(GetAttr { inode: inode.0 }), Asker::Refused(id));
+            self.ask(read_request::Op::GetAttr(GetAttr { inode: inode.0, is_stat: false }), Asker::Refused(id));
         }
     }
 

@@ -8,6 +8,7 @@
 
 use super::packer::PlannedChunk;
 use crate::core::cluster::depth::LARGE_JOBS_MIN;
+use crate::core::files::changes::Change;
 use crate::core::files::inode::{Frozen, Inode};
 use crate::core::{JobId, Moment, OpId};
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX};
@@ -89,8 +90,24 @@ pub(crate) struct Job {
     pub(super) lane: u32,
     is_in_range: bool,
     pub(super) pauses: Pauses,
-    /// The operation whose rename was sent with the last commit.
-    pub(super) renaming: Option<OpId>,
+    /// The change that was sent with the last commit.
+    pub(super) sequel: Option<Sequel>,
+}
+
+/// A caller's change that ends a batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Sequel {
+    Rename(OpId),
+    Attributes(Change),
+}
+
+impl Sequel {
+    pub(super) fn op(self) -> OpId {
+        match self {
+            Self::Rename(op) => op,
+            Self::Attributes(change) => change.op,
+        }
+    }
 }
 
 impl Job {
@@ -274,7 +291,7 @@ impl Jobs {
             lane,
             is_in_range,
             pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
-            renaming: None,
+            sequel: None,
         };
         (id, self.jobs.entry(id).or_insert(job))
     }

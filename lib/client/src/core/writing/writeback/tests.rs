@@ -1,5 +1,6 @@
 //! Write-back: what is frozen when, what is committed when, and what becomes of what was refused or lost.
 
+mod attributes;
 mod chunks;
 mod inline;
 mod merging;

@@ -16,10 +16,10 @@ use holdfast_proto::meta::{
 };
 use std::time::Duration;
 
-const FILE: InodeId = InodeId(5);
+pub(super) const FILE: InodeId = InodeId(5);
 
 /// A file that this mount has alone, before its first sync.
-fn held(bench: &mut Bench) -> FileHandle {
+pub(super) fn held(bench: &mut Bench) -> FileHandle {
     held_file(bench, FILE)
 }
 
@@ -340,7 +340,7 @@ fn a_first_sync_goes_inline_unless_the_table_is_crowded_and_a_later_one_even_the
     }
 }
 
-fn batch_of(send: &Send) -> Batch {
+pub(super) fn batch_of(send: &Send) -> Batch {
     let mutation::Op::Batch(batch) = change_of(send) else { panic!("a batch: {send:?}") };
     batch.clone()
 }

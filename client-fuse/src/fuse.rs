@@ -227,8 +227,14 @@ impl Operations for Adapter {
         Ok(self.named(call, &name, entry))
     }
 
-    async fn getattr(&self, call: &Call, _: Option<Handle>) -> Result<answer::Attributes> {
-        let shown = match self.file_system.get_attributes(self.inode(call.node())).await.map_err(errno) {
+    /// The kernel names a handle when it looks for the end of an open file, and none for stat(2) and fstat(2).
+    async fn getattr(&self, call: &Call, handle: Option<Handle>) -> Result<answer::Attributes> {
+        let (fs, inode) = (&self.file_system, self.inode(call.node()));
+        let found = match handle {
+            Some(_) => fs.get_attributes_for_io(inode).await,
+            None => fs.get_attributes(inode).await,
+        };
+        let shown = match found.map_err(errno) {
             Ok(found) => self.show(&found).await.attributes,
             Err(error) => self.vanished(call, error).await?,
         };

@@ -112,6 +112,11 @@ impl<P: Platform> Context<P> {
         self.loaded(volume).map(|hosted| hosted.attendance.read().leases.suspended().collect()).unwrap_or_default()
     }
 
+    /// Sessions for whose unflushed data the leader of a table no longer makes a stat wait.
+    pub fn stalled(&self, volume: VolumeId) -> Vec<SessionId> {
+        self.loaded(volume).map(|hosted| hosted.attendance.read().leases.stalled().collect()).unwrap_or_default()
+    }
+
     /// Whether the leader of a table is putting badly split files in order.
     pub fn is_ordering(&self, volume: VolumeId) -> bool {
         self.loaded(volume).is_some_and(|hosted| hosted.is_ordering.load(Ordering::Relaxed))

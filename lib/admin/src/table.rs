@@ -251,7 +251,7 @@ impl Table {
 
     /// The attributes of an inode.
     pub async fn attributes(&mut self, inode: u64) -> Result<Attr> {
-        self.ask(Op::GetAttr(GetAttr { inode })).await?.attr.ok_or(Error::BadResponse("attributes"))
+        self.ask(Op::GetAttr(GetAttr { inode, is_stat: false })).await?.attr.ok_or(Error::BadResponse("attributes"))
     }
 
     /// The directory that these names lead to from the volume's root. Symbolic links are not followed.

@@ -175,6 +175,7 @@ pub(crate) struct Leases {
     outage: barrier::Outage,
     scarcity: scarcity::Scarcity,
     suspensions: suspension::Suspensions,
+    stalled: OrderedSet<SessionId>,
     recorded: succession::Recorded,
     bypass: bypass::Bypass,
     census: census::Census,
@@ -328,6 +329,7 @@ impl Lessor<'_> {
         self.all.local_locks.tidy(now_ms);
         self.tidy_scarcity();
         self.tidy_suspensions();
+        self.all.stalled = self.all.find_stalled(now_ms);
         self.all.directories.tidy(now_ms);
         if self.all.leases.count() > self.all.limit.0 / 8 * 7
             && let Some(&session) = self.all.holders.keys().max_by_key(|session| self.all.leases.count_of(**session))

@@ -44,7 +44,7 @@ pub(super) fn redirect(
     if let Some(Op::Lookup(op)) = &request.op
         && let Some(InodeId(inode)) = special(table, op, limits)
     {
-        request.op = Some(Op::GetAttr(GetAttr { inode }));
+        request.op = Some(Op::GetAttr(GetAttr { inode, is_stat: false }));
     }
     Ok(Some((request, shown)))
 }

@@ -107,7 +107,7 @@ async fn a_create_repeated_at_the_next_leader_happens_once() {
     until("it caught up", || applied(&cluster, former) >= applied(&cluster, next)).await;
     cluster.stop(next).await;
     assert_eq!(client.read(&cluster, lookup(b"file")).await.code(), Code::NotFound);
-    let attr = client.read(&cluster, read_request::Op::GetAttr(GetAttr { inode })).await;
+    let attr = client.read(&cluster, read_request::Op::GetAttr(GetAttr { inode, is_stat: false })).await;
     assert_eq!(attr.code(), Code::Ok, "it is open, and its session has not attached");
 }
 
@@ -125,7 +125,7 @@ async fn an_unlinked_file_lives_until_its_last_opener_lets_go() {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
     let mut code_of = async |inode| {
         assert!(std::time::Instant::now() < deadline);
-        reader.read(&cluster, read_request::Op::GetAttr(GetAttr { inode })).await.code()
+        reader.read(&cluster, read_request::Op::GetAttr(GetAttr { inode, is_stat: false })).await.code()
     };
     while code_of(gone).await != Code::Stale {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
@@ -134,7 +134,9 @@ async fn an_unlinked_file_lives_until_its_last_opener_lets_go() {
     assert_eq!(code_of(inode).await, Code::Ok);
     writer.read(&cluster, keep_alive(vec![inode], None)).await;
     reader.read(&cluster, keep_alive(vec![inode], None)).await;
-    while reader.read(&cluster, read_request::Op::GetAttr(GetAttr { inode })).await.code() != Code::Stale {
+    while reader.read(&cluster, read_request::Op::GetAttr(GetAttr { inode, is_stat: false })).await.code()
+        != Code::Stale
+    {
         assert!(std::time::Instant::now() < deadline);
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }

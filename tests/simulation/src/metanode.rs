@@ -335,6 +335,7 @@ impl Role for MetanodeRole {
         shunned.for_each(|session| truth.leases.shun(session.0, true_now));
         if self.leads() {
             truth.follow_suspensions(&self.node.suspended(self.identity.volume), true_now);
+            truth.follow_stalls(&self.node.stalled(self.identity.volume), true_now);
         }
         outputs.into_iter().for_each(|output| self.put_out(output, &mut truth));
         if self.node.is_failed() {

@@ -77,7 +77,7 @@ impl Core {
             }
             HandoverStep::Refresh(inode) => {
                 self.ask(
-                    read_request::Op::GetAttr(GetAttr { inode: inode.0 }),
+                    read_request::Op::GetAttr(GetAttr { inode: inode.0, is_stat: false }),
                     Asker::Refresh(op, inode, self.session.losses_count()),
                 );
             }

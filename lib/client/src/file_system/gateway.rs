@@ -79,7 +79,7 @@ impl FileSystem {
 
     /// Attributes with the data version. They may come from the cache.
     pub async fn raw_attributes(&self, inode: InodeId) -> Result<Attr, Error> {
-        self.ask(Op::GetAttr(GetAttr { inode: inode.0 })).await?.attr.ok_or_else(missing)
+        self.ask(Op::GetAttr(GetAttr { inode: inode.0, is_stat: false })).await?.attr.ok_or_else(missing)
     }
 }
 

@@ -112,8 +112,10 @@ impl FileSystem {
 
     async fn examine(&self, files: &mut [LostFile]) {
         for files in files.chunks_mut(INODES_AT_ONCE) {
-            let questions: Vec<_> =
-                files.iter().map(|file| self.ask(read_request::Op::GetAttr(GetAttr { inode: file.inode.0 }))).collect();
+            let questions: Vec<_> = files
+                .iter()
+                .map(|file| self.ask(read_request::Op::GetAttr(GetAttr { inode: file.inode.0, is_stat: false })))
+                .collect();
             for (answer, file) in join_all(questions).await.into_iter().zip(files) {
                 match answer.map(|response| response.attr) {
                     Ok(Some(attr)) => {

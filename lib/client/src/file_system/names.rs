@@ -57,9 +57,14 @@ impl FileSystem {
         shown(self.ask(read_request::Op::Lookup(op)).await?.attr)
     }
 
-    /// An inode's attributes.
+    /// An inode's attributes. Of a client that is cut off, they show only the committed changes.
     pub async fn get_attributes(&self, inode: InodeId) -> Result<Attributes, Error> {
-        shown(self.ask(read_request::Op::GetAttr(GetAttr { inode: inode.0 })).await?.attr)
+        shown(self.ask(read_request::Op::GetAttr(GetAttr { inode: inode.0, is_stat: true })).await?.attr)
+    }
+
+    /// The attributes of an open file whose end a read, write or seek must find. Like a read, this can end another client's session.
+    pub async fn get_attributes_for_io(&self, inode: InodeId) -> Result<Attributes, Error> {
+        shown(self.ask(read_request::Op::GetAttr(GetAttr { inode: inode.0, is_stat: false })).await?.attr)
     }
 
     /// Changes attributes; truncates if the size is among them.

@@ -159,6 +159,7 @@ impl Lessor<'_> {
     pub(super) fn is_committed(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
         if self.recall_buffers(session, inode, bytes) {
             self.buffering(session, inode, bytes).into_iter().for_each(|holder| self.need(holder));
+            self.all.await_recalls(session, inode);
             return false;
         }
         !self.awaits_absent(session, inode)
@@ -172,7 +173,6 @@ impl Lessor<'_> {
         if must_wait {
             self.recall(session, inode, Rights::HOLD_BACK);
             self.all.contests.want(session, inode, self.now_ms);
-            self.all.await_recalls(session, inode);
             self.all.note_way(inode, false);
         }
         must_wait

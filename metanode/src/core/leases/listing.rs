@@ -1,24 +1,52 @@
-//! Requests that only show attributes. They see what a suspended session has committed, and do not end it (decision 37).
+//! Requests that only show attributes. They see what a suspended or stalled session has committed, and do not end it (decision 37).
 //!
-//! No lease on such an inode comes with the answer, so the next request sees the rest as soon as the session has resumed.
+//! No lease on such an inode comes with the answer, so the next request sees the rest as soon as the session has flushed it.
 
-use super::{LeaseAccess, Lessor};
-use holdfast_common::{InodeId, Rights, SessionId};
-use holdfast_proto::lease::ByteRange;
+use super::{LeaseAccess, Leases, Lessor, PATIENCE_MS, Pending};
+use holdfast_common::{InodeId, OrderedSet, Rights, SessionId};
+use holdfast_proto::lease::{ByteRange, RecallKind};
 use holdfast_proto::meta::Kind;
 
+/// The wait for each further file of a stalled session. It may still be able to flush those of another storage class.
+const STALLED_WAIT_MS: u64 = 1_000;
+
+impl Leases {
+    /// The sessions that are heard, but have not flushed in time, as of the last round of the upkeep.
+    pub(crate) fn stalled(&self) -> impl Iterator<Item = SessionId> {
+        self.stalled.iter().copied()
+    }
+
+    pub(super) fn find_stalled(&self, now_ms: u64) -> OrderedSet<SessionId> {
+        let overdue = self.recalls.values().filter(|it| self.is_flush_overdue(it, PATIENCE_MS, now_ms));
+        overdue.map(|it| it.session).collect()
+    }
+
+    fn is_flush_overdue(&self, pending: &Pending, limit_ms: u64, now_ms: u64) -> bool {
+        matches!(pending.recall.kind(), RecallKind::Cache | RecallKind::Range | RecallKind::Deferred)
+            && self.time_to_answer_ms(pending.session, pending.issued_ms, now_ms) > limit_ms
+    }
+
+    fn cannot_flush(&self, holder: SessionId, inode: InodeId, now_ms: u64) -> bool {
+        let mut recalls = self.recalls.range((inode, 0)..=(inode, u64::MAX)).map(|(_, pending)| pending);
+        self.is_suspended(holder)
+            || (self.stalled.contains(&holder)
+                && recalls.any(|it| it.session == holder && self.is_flush_overdue(it, STALLED_WAIT_MS, now_ms)))
+    }
+}
+
 impl<L: LeaseAccess> Lessor<'_, L> {
-    /// As [`Self::may_look`], but it waits only for sessions that are not suspended, and needs none.
+    pub(crate) fn may_have_open(&self, session: SessionId, inode: InodeId) -> bool {
+        self.all.rights(session, inode).contains(Rights::READ)
+    }
+
+    /// As [`Self::may_look`], but it waits only for sessions that can flush, and ends none.
     pub(crate) fn may_stat(&mut self, session: SessionId, inode: InodeId) -> bool {
-        // A reader asks for the size to find the end of its open file.
-        if self.all.rights(session, inode).contains(Rights::READ) {
-            return self.may_look(session, inode);
-        }
-        let is_suspended = |other: &SessionId| self.all.is_suspended(*other);
-        if !self.buffering(session, inode, ByteRange::ALL).iter().all(is_suspended) {
+        let holders = self.buffering(session, inode, ByteRange::ALL);
+        if !holders.iter().all(|holder| self.all.cannot_flush(*holder, inode, self.now_ms)) {
             return self.exclusively(|it| !it.recall_buffers(session, inode, ByteRange::ALL)).unwrap_or(false);
         }
-        !self.may_be_held(session, inode) || self.all.absent.iter().all(|it| *it == session || is_suspended(it))
+        !self.may_be_held(session, inode)
+            || self.all.absent.iter().all(|it| *it == session || self.all.is_suspended(*it))
     }
 
     /// For an inode that a walk has met. It has also read the names of a directory.
@@ -29,7 +57,7 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         }
     }
 
-    /// Whether a suspended session may have changes of an inode that [`Self::may_stat`] has let through.
+    /// Whether another session may have changes of an inode that [`Self::may_stat`] has let through.
     pub(crate) fn may_be_outdated(&self, session: SessionId, inode: InodeId) -> bool {
         !self.buffering(session, inode, ByteRange::ALL).is_empty() || self.is_in_doubt(session, inode)
     }

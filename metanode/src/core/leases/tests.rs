@@ -66,10 +66,14 @@ fn ask(rig: &mut Rig, session: u64, op: read_request::Op) -> Option<Grants> {
         .map(|answer| answer.grants.unwrap())
 }
 
+fn opens(rig: &mut Rig, session: u64, inode: u64) -> bool {
+    ask(rig, session, read_request::Op::Open(Open { inode, writes: false, executes: false })).is_some()
+}
+
 /// Whether a look at an inode may be cached; nothing if it has to wait.
 fn look(rig: &mut Rig, session: u64, inode: u64) -> Option<bool> {
     Some(
-        ask(rig, session, read_request::Op::GetAttr(GetAttr { inode }))?
+        ask(rig, session, read_request::Op::GetAttr(GetAttr { inode, is_stat: false }))?
             .grants
             .iter()
             .any(|grant| grant.attr.is_some()),
@@ -125,9 +129,9 @@ fn every_name_of_a_listing_comes_with_its_lease() {
 fn held_data_never_lapses_and_its_holder_uses_up_the_patience() {
     let (mut rig, [writer, reader]) = with_sessions();
     let file = rig.mutate(writer, create(b"f", true)).attr.unwrap().inode;
-    assert_eq!(look(&mut rig, reader, file), None);
+    assert!(!opens(&mut rig, reader, file));
     rig.now_ms += PATIENCE_MS + 1;
-    assert_eq!(look(&mut rig, reader, file), None);
+    assert!(!opens(&mut rig, reader, file));
     assert_eq!(rig.view().leases(|leases| leases.tidy()), [SessionId(writer)].into());
     obey(&mut rig, writer);
     assert_eq!(look(&mut rig, reader, file), Some(false), "it is still open for writing");
@@ -158,10 +162,7 @@ fn held_data_is_waited_for_11_s_if_its_holder_is_silent_and_41_s_if_it_only_rene
     for (renews, wanted_s) in [(false, 11), (true, 41)] {
         let (mut rig, [writer, reader]) = with_sessions();
         let file = rig.mutate(writer, create(b"f", true)).attr.unwrap().inode;
-        assert_eq!(
-            seconds_until(&mut rig, [reader, writer], renews, |rig| look(rig, reader, file).is_some()),
-            wanted_s
-        );
+        assert_eq!(seconds_until(&mut rig, [reader, writer], renews, |rig| opens(rig, reader, file)), wanted_s);
     }
 }
 

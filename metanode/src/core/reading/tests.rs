@@ -41,7 +41,7 @@ fn nothing_is_answered_without_the_barrier() {
 #[test]
 fn a_read_of_another_life_of_the_table_is_refused() {
     let mut rig = Rig::assigned();
-    let request = question(0, Op::GetAttr(GetAttr { inode: 1 }));
+    let request = question(0, Op::GetAttr(GetAttr { inode: 1, is_stat: false }));
     assert_eq!(answer(&mut rig.view(), &request, Ok(())).code(), Code::Unavailable);
     let mut rig = Rig::configured();
     assert_eq!(answer(&mut rig.view(), &request, Ok(())).attr.unwrap().inode, 1);

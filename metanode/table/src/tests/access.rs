@@ -82,7 +82,7 @@ fn no_request_reaches_an_inode_outside_the_directory() {
         [
             Read::Lookup(Lookup { parent, name: "secret".into() }),
             op!(Read::ReadDirectory { inode: parent }),
-            Read::GetAttr(GetAttr { inode }),
+            Read::GetAttr(GetAttr { inode, is_stat: false }),
             op!(Read::Open { inode }),
             op!(Read::ReadMap { inode }),
             Read::ReadLink(ReadLink { inode }),

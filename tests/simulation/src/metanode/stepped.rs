@@ -233,6 +233,10 @@ impl SteppedMetanode {
         self.context.suspended(volume)
     }
 
+    pub(crate) fn stalled(&self, volume: VolumeId) -> Vec<SessionId> {
+        self.context.stalled(volume)
+    }
+
     /// Sessions of a table that are renewed no more, because they have left a recall unanswered (R20).
     pub(crate) fn shunned(&self, volume: VolumeId) -> OrderedSet<SessionId> {
         self.context.shunned(volume)

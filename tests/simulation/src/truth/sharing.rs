@@ -18,8 +18,8 @@ pub(crate) struct Register {
     session: u64,
     /// The highest of them that another mount has seen.
     shown: u64,
-    /// In a copy: when the writer's session had last been suspended.
-    suspended_at: Option<u64>,
+    /// In a copy: when the writer's session had last been unable to flush.
+    stalled_at: Option<u64>,
 }
 
 #[derive(Default)]
@@ -40,6 +40,8 @@ pub(crate) struct Sharing {
     pub(crate) heirs: OrderedMap<u64, u64>,
     /// The last time at which a leader had each session suspended.
     pub(crate) suspended_at: OrderedMap<u64, u64>,
+    /// The same for sessions that were suspended or stalled.
+    stalled_at: OrderedMap<u64, u64>,
     /// Marked sessions whose locks or unflushed changes others have passed over. They must never be confirmed.
     passed_over: OrderedSet<u64>,
     /// The session that holds each file's lock.
@@ -73,7 +75,7 @@ impl Sharing {
 
     pub(crate) fn register(&self, cell: Cell) -> Register {
         let register = self.registers.get(&cell).copied().unwrap_or_default();
-        Register { suspended_at: self.suspended_at.get(&register.session).copied(), ..register }
+        Register { stalled_at: self.stalled_at.get(&register.session).copied(), ..register }
     }
 
     /// A write of a number has returned.
@@ -119,9 +121,9 @@ impl Truth {
     pub(crate) fn saw_number(&mut self, client: usize, cell: Cell, value: u64, before: Register) {
         let is_data = !matches!(cell, Cell::Owner(_));
         let may_be_lost = is_data && (!self.names.has_session(before.session) || self.room.may_run_out);
-        // A stat shows only what a session that is suspended during the call has committed.
+        // A stat shows only what a session that is suspended or stalled during the call has committed.
         let is_passed = !matches!(cell, Cell::Page(..))
-            && self.sharing.suspended_at.get(&before.session).copied() != before.suspended_at;
+            && self.sharing.stalled_at.get(&before.session).copied() != before.stalled_at;
         let least = if may_be_lost || is_passed { before.shown } else { before.returned };
         let what = if matches!(cell, Cell::Page(..)) { "page" } else { "attributes" };
         assert!(
@@ -153,6 +155,12 @@ impl Truth {
         for session in sessions {
             self.counts.suspended_sessions += u64::from(self.sharing.suspended_at.insert(session.0, now).is_none());
         }
+        self.follow_stalls(sessions, now);
+    }
+
+    /// A leader shows only the committed attributes of these sessions' files.
+    pub(crate) fn follow_stalls(&mut self, sessions: &[holdfast_common::SessionId], now: u64) {
+        self.sharing.stalled_at.extend(sessions.iter().map(|session| (session.0, now)));
     }
 
     /// Whether a session, or its heir, has been suspended since a time.

@@ -74,7 +74,7 @@ fn a_loss_fails_every_waiting_sync_the_next_change_and_every_sync_of_a_lost_file
 fn a_change_is_seen_after_the_table_has_dated_a_deferred_one_earlier() {
     let (mut bench, ..) = with_deferred_file();
     // An unanswered question keeps the attributes of the directory, and a handle those of the file.
-    bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: 77 })));
+    bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: 77, is_stat: false })));
     let dated = {
         let cache = &bench.core.cache;
         Vec::from_iter(cache.inodes_ahead().map(|it| Attr { ctime_ns: -9, ..cache.last_attributes(it).unwrap() }))

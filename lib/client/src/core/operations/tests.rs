@@ -33,7 +33,7 @@ fn barrier(bench: &mut Bench, mode: u32) -> OpId {
 }
 
 pub(crate) fn ask(bench: &mut Bench) -> OpId {
-    bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: FILE.0 })))
+    bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: FILE.0, is_stat: false })))
 }
 
 pub(crate) fn attributes(bench: &mut Bench) -> Option<Attr> {

@@ -154,7 +154,7 @@ fn a_map_of_an_older_version_is_asked_for_anew_and_not_believed() {
     // Another mount writes; this one hears of it by a stat, before the older answer arrives.
     let older = *bench.attributes(5);
     bench.attributes(5).data_version = 2;
-    let stat = bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: 5 })));
+    let stat = bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: 5, is_stat: false })));
     let send = bench.take("GetAttr");
     let attr = Some(*bench.attributes(5));
     bench.read(&send, ReadResponse { attr, ..ReadResponse::default() });

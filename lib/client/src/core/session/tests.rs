@@ -28,7 +28,7 @@ fn session_of(send: &Send) -> &OpenSession {
 }
 
 fn ask(bench: &mut Bench) -> OpId {
-    bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: 5 })))
+    bench.begin(Call::Ask(read_request::Op::GetAttr(GetAttr { inode: 5, is_stat: false })))
 }
 
 fn house(bench: &mut Bench, send: &Send) {

@@ -41,7 +41,8 @@ fn a_directory_is_leased_again_after_each_change_unless_changes_are_frequent() {
 fn after_a_stalled_recall_names_of_that_kind_are_withheld_while_the_changes_last() {
     let (mut rig, [writer, reader]) = with_fine_sessions();
     let withheld = |rig: &mut Rig| {
-        let grant = &ask(rig, reader, read_request::Op::GetAttr(GetAttr { inode: 1 })).unwrap().grants[0];
+        let grant =
+            &ask(rig, reader, read_request::Op::GetAttr(GetAttr { inode: 1, is_stat: false })).unwrap().grants[0];
         [grant.withholds_files, grant.withholds_directories]
     };
     assert_eq!(withheld(&mut rig), [false, false]);

@@ -21,10 +21,6 @@ fn manage(change: Change) -> mutation::Op {
     mutation::Op::Manage(Manage { change: Some(change) })
 }
 
-fn opens(rig: &mut Rig, session: u64, inode: u64) -> bool {
-    ask(rig, session, read_request::Op::Open(Open { inode, writes: false, executes: false })).is_some()
-}
-
 impl Pair {
     pub(super) fn new() -> Self {
         Self::of(SessionKind::Mount, None)
@@ -149,7 +145,7 @@ fn list(rig: &mut Rig, session: u64, inode: u64) -> Option<bool> {
         Query { subject: Some(Subject::TreeUsage(true)), requester: Some(requester), positions, ..Default::default() };
     let answers = [
         Op::Lookup(Lookup { parent: 1, name: "f".into() }),
-        Op::GetAttr(GetAttr { inode }),
+        Op::GetAttr(GetAttr { inode, is_stat: true }),
         Op::ReadDirectory(ReadDirectory { inode: 1, max_entries: 9, with_attributes: true, ..Default::default() }),
         Op::Query(usage),
         Op::ListKeys(holdfast_proto::meta::ListKeys { inode: 1, max_entries: 9, ..Default::default() }),
@@ -186,6 +182,31 @@ fn a_listing_shows_what_a_silent_writer_has_committed_without_a_lease_and_withou
         obey(&mut pair.rig, silent);
         assert_eq!((list(&mut pair.rig, other, inode), pair.is_kept()), (Some(false), true));
     }
+}
+
+#[test]
+fn a_mount_that_has_the_file_open_ends_a_silent_writer_by_seeking_its_end_and_not_by_a_listing() {
+    let mut pair = Pair::new();
+    let (inode, other) = (pair.file(true), pair.other);
+    pair.rig.view().leases(|leases| leases.add_rights(SessionId(other), InodeId(inode), Rights::READ));
+    assert_eq!(pair.seconds_until(|rig| list(rig, other, inode) == Some(true)), 11);
+    pair.pass(5);
+    assert!(pair.is_kept());
+    assert_eq!((pair.seconds_until(|rig| look(rig, other, inode).is_some()), pair.is_kept()), (0, false));
+}
+
+#[test]
+fn a_listing_waits_30_s_for_a_writer_that_cannot_flush_then_1_s_for_each_file_and_does_not_end_it() {
+    let mut pair = Pair::new();
+    let (inode, writer, other) = (pair.file(true), pair.silent, pair.other);
+    let sessions = [other, writer];
+    assert_eq!(seconds_until(&mut pair.rig, sessions, true, |rig| list(rig, other, inode) == Some(true)), 30);
+    let second = pair.rig.mutate(writer, create(b"g", true)).attr.unwrap().inode;
+    assert_eq!(seconds_until(&mut pair.rig, sessions, true, |rig| look(rig, other, second) == Some(false)), 1);
+    seconds_until(&mut pair.rig, sessions, true, |rig| list(rig, other, inode).is_none());
+    assert!(pair.is_kept());
+    obey(&mut pair.rig, writer);
+    assert_eq!(list(&mut pair.rig, other, inode), Some(false));
 }
 
 #[test]

@@ -71,7 +71,8 @@ fn a_create_repeated_at_the_next_leader_happens_once_and_its_open_file_is_kept()
     world.mutate(session, unlink(b"f"));
     assert!(!world.read(session, keep_alive(&[], Some(&[inode]))).attach_needed);
     (0..40).for_each(|_| world.step());
-    let attr = |world: &mut World| world.read(session, read_request::Op::GetAttr(GetAttr { inode })).code();
+    let attr =
+        |world: &mut World| world.read(session, read_request::Op::GetAttr(GetAttr { inode, is_stat: false })).code();
     assert_eq!(attr(&mut world), Code::Ok, "it is open");
     world.read(session, keep_alive(&[inode], None));
     (0..40).for_each(|_| world.step());

@@ -13,7 +13,7 @@ use std::time::Duration;
 #[test]
 fn every_operation_ends_by_its_deadline() {
     let calls: [fn(&mut Bench, FileHandle) -> Call; 7] = [
-        |_, _| Call::Ask(read_request::Op::GetAttr(GetAttr { inode: FILE.0 })),
+        |_, _| Call::Ask(read_request::Op::GetAttr(GetAttr { inode: FILE.0, is_stat: false })),
         |_, _| Call::Mutate(chmod(1)),
         |_, _| Call::Barrier { inode: FILE, op: chmod(1) },
         |_, _| Call::Open { inode: InodeId(6), mode: BOTH },

@@ -99,7 +99,7 @@ pub(crate) struct RestoreArgs {
     /// Restore what was deleted since this time or age, except temporary files
     #[arg(long = "since", value_name = "TIME", value_parser = parse_time_ns)]
     pub(crate) since_ns: Option<i64>,
-    /// Restore everything, however long ago it was deleted, including temporary files
+    /// Restore everything, however long ago it was deleted, except temporary files; with --to, except old journals
     #[arg(long, conflicts_with = "since_ns")]
     pub(crate) all: bool,
     /// Undo the deletion that ended with this entry; see 'holdfast trash list'

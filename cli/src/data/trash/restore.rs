@@ -134,7 +134,7 @@ fn lines_of(left: &Left, verb: &str) -> impl Iterator<Item = String> {
         (
             left.temporary_count,
             "temporary item",
-            "in the trash, such as journals and lock files; restore one by its path, or all with --all",
+            "in the trash, such as journals and lock files; restore one by its path",
         ),
     ];
     kinds

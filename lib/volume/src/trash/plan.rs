@@ -13,7 +13,7 @@ use holdfast_proto::volume::Trashed;
 use super::journals::{Journals, database_of, doubtful};
 use super::mark::Mark;
 use super::rebuild::{Rebuild, Report};
-use super::selection::{Chosen, PAUSE_NS, last_deletion, latest, start_of_deletion, starting_at};
+use super::selection::{Chosen, PAUSE_NS, last_deletion, latest, start_of_deletion};
 use super::{Entry, Store, entries, temporary};
 
 /// What to restore. By default, that is the last deletion.
@@ -26,7 +26,7 @@ pub struct Request<'a, S> {
     pub to: Option<&'a Path>,
     /// Everything since this time, except temporary files.
     pub since_ns: Option<i64>,
-    /// Everything.
+    /// Everything except temporary files. With `to`, only journals stay.
     pub all: bool,
     /// The deletion that ended with this entry.
     pub id: Option<u64>,
@@ -129,7 +129,7 @@ impl<S: Store> Request<'_, S> {
         let objects = Vec::from_iter(within.iter().copied().filter(|_| replays).filter(is_object));
         let ids = BTreeSet::from_iter(chosen.values().chain(&objects).map(|it| it.id));
         chosen.retain(|_, it| !(replays && is_object(it)));
-        if let Some(&file) = chosen.get(self.path).filter(|it| !it.is_directory && !self.all && self.id.is_none()) {
+        if let Some(&file) = chosen.get(self.path).filter(|it| !it.is_directory) {
             let journals = Journals::beside(&file.path, related).of(self.store, &chosen).await?;
             chosen.extend(journals.into_iter().map(|it| (it.path.as_path(), it)));
         }
@@ -192,34 +192,34 @@ impl<S: Store> Request<'_, S> {
         };
         let has_end = self.id.is_none() || self.id == candidates.last().map(|it| it.id);
         let Some(first) = first.filter(|_| has_end) else { return Ok(None) };
-        if self.all || self.id.is_some() {
-            return Ok(Some((starting_at(candidates, Some(first)), BTreeSet::new())));
-        }
         let (mut chosen, temporary) = self.without_temporary(candidates, first).await?;
-        for (path, entry) in unfinished.into_iter().filter(|(_, it)| it.id >= first.id) {
+        let is_selected = |it: &Entry| it.id >= first.id && self.id.is_none_or(|id| it.id <= id);
+        for (path, entry) in unfinished.into_iter().filter(|(_, it)| is_selected(it)) {
             chosen.entry(path).or_insert(entry);
         }
         Ok(Some((chosen, temporary)))
     }
 
-    /// The default selection, or that of `--since`, which begins with `first`.
+    /// An explicit selection begins with `first`.
     async fn without_temporary<'a>(&self, below: &[&'a Entry], first: &Entry) -> Result<(Chosen<'a>, BTreeSet<u64>)> {
         let journals = Journals::find(self.store, self.path, self.target(), below).await?;
         let (of_databases, mut entries): (Vec<&Entry>, Vec<&Entry>) =
             below.iter().copied().partition(|it| journals.contains(it));
         let mut temporary = temporary::find(&entries);
-        if below.last().is_some_and(|it| it.path == self.path && temporary.contains(&it.id)) {
-            // The user has named it.
+        let is_named = below.last().is_some_and(|it| it.path == self.path && temporary.contains(&it.id));
+        if is_named || (self.all && self.to.is_some()) {
             temporary.clear();
         }
         temporary.extend(of_databases.iter().map(|it| it.id));
-        entries.retain(|it| !temporary.contains(&it.id) && (self.since_ns.is_none() || it.id >= first.id));
+        entries.retain(|it| !temporary.contains(&it.id) && (!self.is_explicit() || it.id >= first.id));
         // Saving a file by a rename deletes no name. With --to, the user may be after the former version.
         let is_deletion = |it: &&Entry| !it.was_replaced || it.path == self.path;
-        if (self.to.is_none() || self.store.find(self.path).await?.is_none()) && entries.iter().any(is_deletion) {
+        let wants_replaced =
+            self.all || self.id.is_some() || (self.to.is_some() && self.store.find(self.path).await?.is_some());
+        if !wants_replaced && entries.iter().any(is_deletion) {
             entries.retain(is_deletion);
         }
-        let mut chosen = if self.since_ns.is_some() { latest(&entries) } else { last_deletion(&entries, self.path) };
+        let mut chosen = if self.is_explicit() { latest(&entries) } else { last_deletion(&entries, self.path) };
         for journal in journals.of(self.store, &chosen).await? {
             chosen.entry(&journal.path).or_insert(journal);
         }

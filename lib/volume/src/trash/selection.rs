@@ -45,7 +45,7 @@ pub(super) fn latest<'a>(entries: &[&'a Entry]) -> Chosen<'a> {
 }
 
 /// The latest version of each path from this entry on.
-pub(super) fn starting_at<'a>(entries: &[&'a Entry], first: Option<&Entry>) -> Chosen<'a> {
+fn starting_at<'a>(entries: &[&'a Entry], first: Option<&Entry>) -> Chosen<'a> {
     latest(&entries[entries.partition_point(|it| first.is_none_or(|first| it.id < first.id))..])
 }
 

@@ -109,7 +109,9 @@ fn a_restore_keeps_every_commit_of_a_database(room: &mut Room) {
         let rows = || volume.ok(&format!("sqlite3 {mount}/{mode}/db 'select count(*) from t; pragma integrity_check'"));
         run(&format!("mkdir $d; touch $d/notes; sqlite3 $d/db 'pragma journal_mode={mode}; {FILL}'"));
         assert_eq!(run("rm -r $d; holdfast trash restore ./$d | grep 'temporary items'"), "db\nnotes\n");
-        assert_eq!(run("rm $d/notes; holdfast trash restore ./$d --since 1h"), "db\nnotes\n");
+        for selection in ["--since 1h", "--all", "--id $(holdfast trash list ./$d --json | jq 'map(.id) | max')"] {
+            assert_eq!(run(&format!("rm $d/notes; holdfast trash restore ./$d {selection}")), "db\nnotes\n");
+        }
         assert_eq!(rows(), "3\nok\n");
 
         let crashed = run(&format!("sqlite3 $d/db 'insert into t values (4)' {CRASH} || test -s $d/{journal}"));
@@ -142,6 +144,7 @@ fn a_restore_leaves_what_programs_deleted_for_themselves(room: &mut Room) {
     volume.fails("holdfast trash restore git/r", "quota exceeded");
     volume.ok("holdfast quota remove git; holdfast trash restore git/r");
     assert_eq!(tree(), before);
+    volume.ok("rm b/r/g; holdfast trash restore git/r --all || true; test -e a/r/g -a ! -e a/r/.git/HEAD.lock");
     volume.ok(&format!("{COMMIT}; holdfast trash restore git/r --all --to git/all; test -e a/all/.git/HEAD.lock"));
     volume.unmount();
 }
@@ -164,7 +167,7 @@ fn a_restore_mentions_the_logs_and_replaced_versions_that_it_leaves(room: &mut R
     let mut volume = Volume::new(room, "left");
     volume.ok("holdfast volume set left --trash 1d; cd a; mkdir d e; touch db db-wal d/f d/g d/new e/db e/db-journal");
     volume.ok("rm a/db a/db-wal; holdfast trash restore left/db --to left/new; rm b/new b/new-wal");
-    volume.ok("holdfast trash restore left/new --all 2>&1 | grep 'left/new-wal stays'");
+    volume.ok("holdfast trash restore left/new --all; test -e a/new-wal");
     fs::remove_file(volume.join("a/e/db-journal")).and_then(|()| fs::remove_dir_all(volume.join("a/e"))).unwrap();
     volume.ok("holdfast trash restore left/e 2>&1 | grep 'left/e/db-journal stays'");
     volume.ok("rm a/d/f; mv a/d/new a/d/g");

@@ -38,10 +38,13 @@ pub(crate) struct Proof {
     pub(crate) place: &'static str,
     /// URLs and forms of Version 2 do not say when they were signed.
     pub(crate) age_s: Option<i64>,
+    /// It is in a URL, and includes no digest of the body.
+    pub(crate) omits_body: bool,
 }
 
 impl Proof {
-    /// Version 2 does not sign the prefix of a listing, so whoever has such a URL could change or remove it.
+    /// Refuses a URL whose holder could choose what it reaches. Version 2 does not sign the prefix of a listing, and a document can
+    /// name any key or setting of the bucket.
     pub(crate) fn check_covers(self, operation: &str) -> S3Result<()> {
         let has_prefix = matches!(
             operation,
@@ -51,6 +54,14 @@ impl Proof {
             !has_prefix || (self.version, self.place) != (v2::VERSION, IN_QUERY),
             AccessDenied,
             "A presigned listing needs Signature Version 4. In boto3, pass Config(signature_version='s3v4')."
+        );
+        let is_open = matches!(operation, "DeleteObjects" | "PutObjectLockConfiguration" | "PutPublicAccessBlock")
+            || operation.starts_with("PutBucket");
+        require!(
+            !(is_open && self.omits_body),
+            AccessDenied,
+            "A presigned {} would accept any document. Sign its Content-MD5 too, or sign the request in a header.",
+            operation
         );
         Ok(())
     }

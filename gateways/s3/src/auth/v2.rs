@@ -30,7 +30,7 @@ fn is_in(list: &str, name: &str) -> bool {
 }
 
 pub(super) fn claim(key_id: &str, place: &'static str, texts: Vec<String>, signature: &str) -> Claim {
-    let proof = Proof { version: VERSION, place, age_s: None };
+    let proof = Proof { version: VERSION, place, age_s: None, omits_body: false };
     Claim {
         key_id: key_id.to_owned(),
         token: String::new(),
@@ -52,7 +52,9 @@ pub(super) fn of_url(request: &mut Parts, query: &mut Query, host_bucket: Option
         let (name, value) = as_header(&name, &value)?;
         request.headers.entry(name).or_insert(value);
     }
-    Ok(claim(&key_id, IN_QUERY, strings_to_sign(request, query, host_bucket, &expires)?, &signature))
+    let mut claim = claim(&key_id, IN_QUERY, strings_to_sign(request, query, host_bucket, &expires)?, &signature);
+    claim.proof.omits_body = header(&request.headers, "content-md5").is_none_or(str::is_empty);
+    Ok(claim)
 }
 
 pub(super) fn of_header(

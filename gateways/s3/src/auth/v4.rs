@@ -70,7 +70,7 @@ impl Scope {
     }
 
     pub(super) fn claim(self, place: &'static str, texts: Vec<String>, signature: &str, now_s: i64) -> Claim {
-        let proof = Proof { version: ALGORITHM, place, age_s: Some(now_s - self.signed_s) };
+        let proof = Proof { version: ALGORITHM, place, age_s: Some(now_s - self.signed_s), omits_body: false };
         Claim {
             key_id: self.key_id.clone(),
             token: String::new(),
@@ -159,16 +159,20 @@ pub(super) fn of_url(request: &Parts, query: &mut Query, now_s: i64) -> S3Result
     check_skew(age_s.min(0))?;
     require!(age_s < lifetime_s, AccessDenied, "Request has expired");
     // Upload widgets add a canned ACL. It grants nothing, and policies and public access blocks still see it.
-    let headers =
-        canonical_headers(&request.headers, &query.take("X-Amz-SignedHeaders")?, &[CONTENT_SHA256, "x-amz-acl"])?;
+    let names = query.take("X-Amz-SignedHeaders")?;
+    let headers = canonical_headers(&request.headers, &names, &[CONTENT_SHA256, "x-amz-acl"])?;
+    let mut has_digest = names.split(';').any(|it| it.eq_ignore_ascii_case("content-md5"));
     let mut texts = scope.strings_to_sign(request, &canonical, &headers, UNSIGNED)?;
     // The uploader may still state a hash in the header.
     query.0.retain(|(name, value)| !(name.eq_ignore_ascii_case(CONTENT_SHA256) && value == UNSIGNED));
     if let Some((_, hash)) = query.0.iter().find(|(name, _)| name.eq_ignore_ascii_case(CONTENT_SHA256)) {
         texts.extend(scope.strings_to_sign(request, &canonical, &headers, hash)?);
+        has_digest |= hex::decode(hash).is_ok();
     }
     drop_placeholder(query);
-    Ok(scope.claim(IN_QUERY, texts, &signature, now_s))
+    let mut claim = scope.claim(IN_QUERY, texts, &signature, now_s);
+    claim.proof.omits_body = !has_digest;
+    Ok(claim)
 }
 
 /// The JavaScript SDK presigns an upload with the checksum of no bytes. It names the algorithm only for a checksum of its own.

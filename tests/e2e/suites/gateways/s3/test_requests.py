@@ -1,5 +1,6 @@
 """Signatures, forms, archives, and the settings that web applications need."""
 
+import base64
 import hashlib
 import io
 import json
@@ -17,7 +18,7 @@ import boto3
 import pytest
 import requests
 from botocore import UNSIGNED
-from botocore.auth import S3SigV4QueryAuth, SigV4Auth
+from botocore.auth import HmacV1QueryAuth, S3SigV4QueryAuth, SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from minio import Minio
@@ -94,6 +95,30 @@ def test_a_presigned_listing_cannot_be_widened(cluster, version):
         assert requests.get(url).status_code == (200 if version == "s3v4" else 403)
         for changed in (url.replace("prefix=shared", "prefix=private"), url.replace("prefix=shared&", "")):
             assert changed != url and requests.get(changed).status_code == 403
+
+
+@pytest.mark.parametrize("signer", [HmacV1QueryAuth, S3SigV4QueryAuth])
+def test_a_presigned_request_for_a_bucket_accepts_only_the_signed_document(cluster, bucket, signer):
+    def signed(method, subresource, headers):
+        request = AWSRequest(method, f"{cluster.gateway.url}/{bucket.name}?{subresource}", headers)
+        scope = ["s3", "us-east-1"] if signer is S3SigV4QueryAuth else []
+        signer(Credentials(*cluster.gateway.secrets.values()), *scope).add_auth(request)
+        return request.url
+
+    def deletion(key):
+        body = f"<Delete><Object><Key>{key}</Key></Object></Delete>".encode()
+        return {"data": body, "headers": {"Content-MD5": base64.b64encode(hashlib.md5(body).digest()).decode()}}
+
+    bucket.put("named")
+    bucket.put("other")
+    for method, subresource in [("POST", "delete"), ("PUT", "policy"), ("PUT", "lifecycle")]:
+        answer = requests.request(method, signed(method, subresource, {}), data=deletion("other")["data"])
+        assert answer.status_code == 403 and "Sign its Content-MD5" in answer.text
+    url = signed("POST", "delete", deletion("named")["headers"])
+    assert requests.post(url, **deletion("other")).status_code == 403
+    assert outcome(requests.post(url, **deletion("named") | {"data": deletion("other")["data"]})) == "BadDigest"
+    assert requests.post(url, **deletion("named")).ok
+    assert bucket.names() == ["other"]
 
 
 def test_version_4_takes_any_region_but_no_old_or_changed_request(cluster, demo):

@@ -16,6 +16,8 @@ use crate::store::{Actor, Bucket, Condition, Entry, Scope, Versions};
 const BATCH_VERSIONS: usize = 256;
 /// Leaves most of the session's requests to the gateway's clients.
 const KEYS_AT_ONCE: usize = 16;
+/// Beginnings of the attributes that `holdfast image create` and an NBD server set.
+const IMAGE_XATTRS: [&[u8]; 2] = [b"user.holdfast.block_size", b"user.holdfast.nbd."];
 
 pub(super) struct Rules<'a> {
     pub(super) bucket: &'a Bucket,
@@ -36,6 +38,15 @@ impl Rules<'_> {
     /// By the rules of this moment: a sweep can take long.
     async fn is_due(&self, candidate: Candidate<'_>) -> Result<bool> {
         Ok(candidate.has_expired(&self.bucket.settings().await?.lifecycle, &self.clock))
+    }
+
+    /// A disk is in use however long ago it was written. A file that cannot be examined waits for the next sweep.
+    async fn is_image(&self, entry: &Entry) -> bool {
+        if !entry.name.is_empty() || entry.is_directory() {
+            return false;
+        }
+        let Ok(names) = Box::pin(self.bucket.fs.list_xattr(InodeId(entry.attr.inode))).await else { return true };
+        names.iter().any(|name| IMAGE_XATTRS.iter().any(|start| name.starts_with(start)))
     }
 
     pub(super) async fn expire_upload(&self, upload: &Entry) -> Result<()> {
@@ -183,7 +194,9 @@ impl Rules<'_> {
             candidate.stamps_ns = [entry.attr.ctime_ns, newer_ns.unwrap_or(alone_ns)];
         }
         // A current version only gets a delete marker.
-        if !(self.may_delete && (is_latest || !entry.is_retained) && self.is_due(candidate).await?) {
+        if !(self.may_delete && (is_latest || !entry.is_retained) && self.is_due(candidate).await?)
+            || self.is_image(&entry).await
+        {
             return unless_refused(self.transition(&entry, candidate).await);
         }
         let condition = Condition { unchanged: Some(entry.attr), ..Condition::default() };

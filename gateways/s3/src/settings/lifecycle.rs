@@ -13,6 +13,8 @@ use s3s::dto::{self, BucketLifecycleConfiguration, LifecycleRule, Timestamp, Tim
 use crate::error::{Result, require};
 use crate::key;
 
+/// The directory of blobs. Applications hold their locations, and only a rule that names it expires them.
+const BLOBS: &str = ".blobs/";
 const SECOND_NS: i64 = 1_000_000_000;
 
 /// Whole seconds since the epoch.
@@ -197,7 +199,10 @@ impl Candidate<'_> {
     }
 
     fn deadline(&self, rule: &LifecycleRule) -> Option<Deadline> {
+        let is_spared_blob =
+            || self.key.starts_with(BLOBS) && filter_of(rule).prefix.is_none_or(|it| !it.starts_with(BLOBS));
         let days = match (self.standing, &rule.expiration) {
+            (Standing::Current, _) if is_spared_blob() => return None,
             (Standing::LoneMarker, Some(it)) if it.expired_object_delete_marker == Some(true) => 0,
             (Standing::Current, Some(dto::LifecycleExpiration { date: Some(date), .. })) => {
                 return Some(Deadline::at(date));

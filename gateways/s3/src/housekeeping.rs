@@ -102,7 +102,7 @@ async fn sweep(gateway: &Gateway, name: &str, has_failed: bool) -> Result<PassSt
                 bucket.class_named(class).await?;
             }
         }
-        deliver_or_report(gateway, &bucket, 1).await;
+        deliver_or_report(gateway, &bucket).await;
         Ok::<_, StdError>(match (slice.unfinished_for, slice.has_run) {
             (Some(age), _) => {
                 PassState::Resumed { age_ms: age.as_secs().saturating_mul(1000), limit_ms: SWEEP_LIMIT_MS }

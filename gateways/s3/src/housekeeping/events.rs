@@ -1,28 +1,34 @@
-//! Delivers the events of buckets to webhooks, in order and at least once.
+//! Delivers the events of buckets to webhooks, in order and at least once. Each webhook has its own position, so that one
+//! which fails costs the others no events.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
 use holdfast_client::{Error, Lock};
-use holdfast_common::{InodeId, OrderedMap};
+use holdfast_common::{InodeId, OrderedMap, OrderedSet};
 use holdfast_control::{Outcome, Periodic};
 use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_proto::bucket::CREATED_EVENT;
 use holdfast_proto::duties::Duty;
 use holdfast_proto::meta::{Event, ObjectEvent};
+use holdfast_proto::object::{Record, Tag};
 use s3s::StdError;
+use tokio::sync::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::ROUND;
 use crate::gateway::Gateway;
+use crate::settings::Settings;
 use crate::settings::notification::{self, Rule};
 use crate::store::{Bucket, Cursor, Entry, Scope};
 use crate::{key, webhook};
 
 pub(super) const EVENTS: Duty = Duty::new("s3_events", "event delivery").tolerating_ms(15_000);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// A webhook that has caught up waits for the others at most this long, and for their last request.
+const TURN: Duration = Duration::from_secs(10);
 /// Fewer events than any full page has.
 const IGNORED_MAX: usize = 32;
 /// The file in `.s3` that has the lock and the position of delivery.
@@ -46,20 +52,20 @@ pub(crate) async fn tend(gateway: Arc<Gateway>) {
 async fn tend_bucket(gateway: Arc<Gateway>, bucket: Arc<Bucket>) {
     if !gateway.buckets.verify_if_due(&bucket).await {
         gateway.duties.idle(EVENTS.on_volume(&bucket.name));
-    } else if !deliver_or_report(&gateway, &bucket, usize::MAX).await {
+    } else if !deliver_or_report(&gateway, &bucket).await {
         drop(bucket);
         sleep(RETRY_PAUSE).await;
     }
 }
 
 /// False after a failure.
-pub(super) async fn deliver_or_report(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> bool {
+pub(super) async fn deliver_or_report(gateway: &Gateway, bucket: &Bucket) -> bool {
     let remedy = "start the receiver, or correct its URL in 'holdfast s3 serve --webhook'";
-    let work = Box::pin(deliver(gateway, bucket, pages_max)).map_ok(|()| Outcome::Unchanged);
+    let work = Box::pin(deliver(gateway, bucket)).map_ok(|()| Outcome::Unchanged);
     gateway.duties.attempt(EVENTS.on_volume(&bucket.name), remedy, work).await
 }
 
-async fn deliver(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> Result<(), StdError> {
+async fn deliver(gateway: &Gateway, bucket: &Bucket) -> Result<(), StdError> {
     // A position that cannot be stored would have the same events sent again and again.
     if bucket.known_settings().stored.notification.is_empty() || bucket.fs.is_frozen(InodeId::ROOT) {
         gateway.duties.idle(EVENTS.on_volume(&bucket.name));
@@ -86,19 +92,64 @@ async fn deliver(gateway: &Gateway, bucket: &Bucket, pages_max: usize) -> Result
         Err(Error::Lock(_)) => return Ok(()),
         locked => locked?,
     }
-    for _ in 0..pages_max {
-        let mut state = bucket.task_file(DELIVERY).await?;
-        let (position, events) = (state.record.delivered, bucket.fs.events_after(state.record.delivered).await?);
-        if can_wait(&events) {
-            break;
-        }
-        let outcome = post(gateway, bucket, &events, &mut state.record.delivered).await;
-        if state.record.delivered == position || !bucket.store_record(&state).await? || outcome.is_err() {
+    let (settings, storing, deadline) = (bucket.settings().await?, Mutex::new(()), Instant::now() + TURN);
+    let (mut webhooks, mut turns) = (webhooks_of(&settings), Vec::new());
+    if webhooks.is_empty() {
+        // No rule names this one, so its turn discards the events.
+        webhooks.insert("");
+    }
+    for webhook in webhooks {
+        turns.push(Box::pin(take_turn(Target { gateway, bucket, webhook, deadline }, &storing)));
+    }
+    futures::future::join_all(turns).await.into_iter().collect::<Result<(), _>>()?;
+    gateway.duties.succeeded(EVENTS.on_volume(&bucket.name));
+    Ok(())
+}
+
+fn webhooks_of(settings: &Settings) -> OrderedSet<&str> {
+    notification::rules(&settings.notification).map(|it| it.webhook).collect()
+}
+
+/// The last event that a webhook has got. The record's tags have the positions that are ahead of the lowest.
+fn position_of(record: &Record, webhook: &str) -> u64 {
+    let own = record.tags.iter().find(|it| it.key == webhook).and_then(|it| it.value.parse::<u64>().ok());
+    own.unwrap_or(0).max(record.delivered)
+}
+
+/// Moves one webhook forward, and forgets those that have no rule.
+fn advanced(record: &Record, webhooks: &OrderedSet<&str>, (moved, position): (&str, u64)) -> Record {
+    let position_now = |name: &str| position_of(record, name).max(if name == moved { position } else { 0 });
+    let delivered = webhooks.iter().map(|name| position_now(name)).min().unwrap_or(position.max(record.delivered));
+    let ahead = webhooks.iter().filter(|name| position_now(name) > delivered);
+    let tags = ahead.map(|name| Tag { key: (*name).to_owned(), value: position_now(name).to_string() }).collect();
+    Record { delivered, tags, ..record.clone() }
+}
+
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    gateway: &'a Gateway,
+    bucket: &'a Bucket,
+    webhook: &'a str,
+    deadline: Instant,
+}
+
+/// Delivers to one webhook until it has caught up or fails, or until the deadline.
+async fn take_turn(target: Target<'_>, storing: &Mutex<()>) -> Result<(), StdError> {
+    let Target { bucket, webhook, deadline, .. } = target;
+    let mut position = position_of(&bucket.task_file(DELIVERY).await?.record, webhook);
+    loop {
+        let events = bucket.fs.events_after(position).await?;
+        let is_done = can_wait(&events);
+        let outcome = if is_done { Ok(()) } else { post(target, &events, &mut position).await };
+        let _alone = storing.lock().await;
+        let (mut state, settings) = (bucket.task_file(DELIVERY).await?, bucket.settings().await?);
+        let record = advanced(&state.record, &webhooks_of(&settings), (webhook, position));
+        let is_same = std::mem::replace(&mut state.record, record) == state.record;
+        let is_stored = is_same || bucket.store_record(&state).await?;
+        if is_done || !is_stored || outcome.is_err() || Instant::now() >= deadline {
             return outcome;
         }
-        gateway.duties.succeeded(EVENTS.on_volume(&bucket.name));
     }
-    Ok(())
 }
 
 /// The position is not stored for a few events of the change feed: storing it is a change too.
@@ -107,14 +158,17 @@ fn can_wait(events: &[Event]) -> bool {
 }
 
 /// Stops at the first failure, so that the order is kept.
-async fn post(gateway: &Gateway, bucket: &Bucket, events: &[Event], delivered: &mut u64) -> Result<(), StdError> {
+async fn post(target: Target<'_>, events: &[Event], delivered: &mut u64) -> Result<(), StdError> {
+    let Target { gateway, bucket, webhook, deadline } = target;
     let settings = bucket.settings().await?;
-    let delivery = Delivery { gateway, bucket, rules: notification::rules(&settings.notification).collect() };
+    let rules = notification::rules(&settings.notification).filter(|it| it.webhook == webhook).collect();
+    let delivery = Delivery { gateway, bucket, rules };
     for event in events {
         if event.sequence > *delivered + 1 {
             drop(Stopwatch::start(Layer::S3, "event_overflow"));
             tracing::error!(
                 bucket = bucket.name,
+                webhook,
                 lost = event.sequence - *delivered - 1,
                 "the event queue has overflowed"
             );
@@ -129,6 +183,9 @@ async fn post(gateway: &Gateway, bucket: &Bucket, events: &[Event], delivered: &
             None => {}
         }
         *delivered = event.sequence;
+        if Instant::now() >= deadline {
+            break;
+        }
     }
     Ok(())
 }
@@ -197,5 +254,21 @@ pub(crate) async fn keep_open(gateway: Arc<Gateway>) {
                 gateway.duties.failed(EVENTS.on_volume(&name), error, "check the gateway's log and its --open-buckets");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_common_position_is_that_of_the_slowest_webhook_with_a_rule() {
+        let (both, one) = (OrderedSet::from_iter(["a", "b"]), OrderedSet::from_iter(["a"]));
+        let positions = |record: &Record| [record.delivered, position_of(record, "a"), position_of(record, "b")];
+        let record = advanced(&Record { delivered: 3, ..Record::default() }, &both, ("a", 9));
+        assert_eq!(positions(&record), [3, 9, 3]);
+        assert_eq!(advanced(&record, &both, ("a", 5)), record);
+        assert_eq!(positions(&advanced(&record, &both, ("b", 12))), [9, 9, 12]);
+        assert_eq!(advanced(&record, &one, ("a", 9)), Record { delivered: 9, ..Record::default() });
     }
 }

@@ -33,12 +33,20 @@ class Handler(http.server.BaseHTTPRequestHandler):
         pass
 
 
-@pytest.fixture
-def receiver():
+@contextlib.contextmanager
+def receiving():
     with Receiver() as server:
         threading.Thread(target=server.serve_forever).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
+@pytest.fixture
+def receiver():
+    with receiving() as server:
         yield server
-        server.shutdown()
 
 
 @pytest.fixture(scope="module")
@@ -227,3 +235,22 @@ def test_a_file_raises_its_event_when_it_is_complete(cluster, share, receiver, o
     it.shell("rm -r done")
     expect((delete, "done/b.csv", 0))
     gateway.process.terminate()
+
+
+def test_a_failing_webhook_holds_up_no_other(cluster, bucket, receiver):
+    def keys(server):
+        return [line["Records"][0]["s3"]["object"]["key"] for line in server.lines]
+
+    with receiving() as failing:
+        failing.status = 503
+        gateway = cluster.serve("--webhook", f"failing={failing.url}", "--webhook", f"working={receiver.url}")
+        bucket = Bucket(gateway.client(), bucket.name)
+        events = {"Events": ["s3:ObjectCreated:*"]}
+        rules = [events | {"QueueArn": f"arn:holdfast:webhook:::{name}"} for name in ("failing", "working")]
+        bucket.put_bucket_notification_configuration(NotificationConfiguration={"QueueConfigurations": rules})
+        for key in "abc":
+            bucket.put(key)
+        until(lambda: "c" in keys(receiver))
+        failing.status = 200
+        until(lambda: "c" in keys(failing))
+        assert keys(failing) == keys(receiver) == ["a", "b", "c"]

@@ -66,6 +66,9 @@ pub(crate) struct CreateArgs {
     /// Back up an encrypted volume, although the archive is not encrypted
     #[arg(long)]
     allow_unencrypted: bool,
+    /// Back up the snapshot of a directory, although it lacks the older versions of its S3 objects
+    #[arg(long)]
+    allow_no_versions: bool,
 }
 
 pub(super) async fn run(sessions: &Sessions, args: CreateArgs, json: bool) -> Result<()> {
@@ -88,11 +91,13 @@ pub(super) async fn run(sessions: &Sessions, args: CreateArgs, json: bool) -> Re
         place.volume
     );
     let async_dirs = async_dirs(&place).await?;
-    if snapshot.directory != InodeId::ROOT.0 && versions(fs, InodeId::ROOT, place.name()).try_next().await?.is_some() {
-        eprintln!(
-            "holdfast: warning: the archive will lack the older S3 versions of {place}; only a snapshot of the volume has them"
-        );
-    }
+    ensure!(
+        args.allow_no_versions
+            || snapshot.directory == InodeId::ROOT.0
+            || versions(fs, InodeId::ROOT, place.name()).try_next().await?.is_none(),
+        "snapshot '{}' lacks the older S3 versions of {place}; use a snapshot of the whole volume, or add --allow-no-versions",
+        snapshot.name
+    );
     // Each directory that is backed up from a common snapshot needs its own base.
     let hold = if path.is_empty() { args.hold } else { format!("{}-{:08x}", args.hold, crc32c(&path)) };
     for key in own_keys(fs, snapshot.root(), &path).await? {

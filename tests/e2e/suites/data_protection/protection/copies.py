@@ -41,7 +41,7 @@ def drop_detached(site: Site) -> None:
         # The name means the snapshot of a directory that has taken this path, if that has one.
         if (present := model.root.find(path_of(row))) and (present.identity, row["name"]) in model.snapshots:
             drop_snapshot(site, (present.identity, row["name"]))
-        site.run("backup", "create", *words, "--no-hold", "--output", archive)
+        site.run("backup", "create", *words, "--no-hold", "--allow-no-versions", "--output", archive)
         with tarfile.open(archive) as tar:
             members = [(it.name, tar.extractfile(it)) for it in tar if it.isfile() or it.islnk()]
             wanted.remove((row["name"], {PurePath(name): file.read() for name, file in members if file}))

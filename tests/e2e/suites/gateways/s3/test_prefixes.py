@@ -382,3 +382,11 @@ def test_the_remedy_for_a_stopped_restore_runs_as_printed(cluster, bucket, tmp_p
 
     subprocess.run(["bash", "-c", f"{shlex.quote(BINARY)} {until(remedy)}"], env=cluster.environment, check=True)
     until(lambda: not remedy())
+
+
+def test_a_backup_does_not_lose_older_versions_unasked(cluster, filled, tmp_path):
+    cluster.ask("snapshot", "create", f"{filled.name}/dir", "own")
+    words = ["backup", "create", f"{filled.name}/dir", "own", "--output", tmp_path / "archive"]
+    ended = cluster.run(*words)
+    assert ended.returncode == 1 and b"use a snapshot of the whole volume" in ended.stderr
+    cluster.ask(*words, "--allow-no-versions")

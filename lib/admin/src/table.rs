@@ -164,9 +164,7 @@ impl Table {
                     _ => return Err(Error::Table(code, detail)),
                 },
                 Err(error) if error.denial().is_some() => return Err(Error::Denied(error.to_string())),
-                Err(error @ holdfast_transport::RpcError::TooLarge { .. }) => {
-                    return Err(Error::Table(Code::TooBig, error.to_string()));
-                }
+                Err(error) if error.is_too_large() => return Err(Error::Table(Code::TooBig, error.to_string())),
                 Err(_) => {
                     self.unreached.push(node);
                     self.turn_to(None);

@@ -26,9 +26,9 @@ impl CallFailed {
         matches!(self, Self::Rpc(RpcError::Refused(_))) || self.denial().is_some()
     }
 
-    /// Whether the request exceeds a frame, so that it was not sent.
+    /// Whether the request or its response exceeds a frame.
     pub(crate) fn is_too_large(&self) -> bool {
-        matches!(self, Self::Rpc(RpcError::TooLarge { .. }))
+        matches!(self, Self::Rpc(error) if error.is_too_large())
     }
 
     /// The message, if the credential was refused.

@@ -34,6 +34,9 @@ pub enum Refusal {
     /// The server failed in a way of its own; its log says how.
     #[error("internal server error")]
     Internal,
+    /// The request was executed, but its response does not fit a frame. Repeating it will not help.
+    #[error("the response exceeds the maximum frame size")]
+    ResponseTooLarge,
 }
 
 impl Refusal {
@@ -44,6 +47,7 @@ impl Refusal {
             Self::Overloaded => 3,
             Self::Deadline => 4,
             Self::Internal => 5,
+            Self::ResponseTooLarge => 7,
         }
     }
 
@@ -54,6 +58,7 @@ impl Refusal {
             2 => Self::Malformed("the server could not parse it"),
             3 => Self::Overloaded,
             4 => Self::Deadline,
+            7 => Self::ResponseTooLarge,
             _ => Self::Internal,
         }
     }
@@ -118,6 +123,12 @@ impl RpcError {
         }
     }
 
+    /// Whether the request or its response exceeds a frame, as it would with any other server.
+    #[must_use]
+    pub fn is_too_large(&self) -> bool {
+        matches!(self, Self::TooLarge { .. } | Self::Refused(Refusal::ResponseTooLarge))
+    }
+
     /// Whether the request certainly never left this process, so that repeating it elsewhere is no repetition.
     #[must_use]
     pub fn certainly_not_executed(&self) -> bool {
@@ -134,7 +145,13 @@ mod tests {
 
     #[test]
     fn a_refusal_survives_the_wire() {
-        for refusal in [Refusal::UnknownMethod, Refusal::Overloaded, Refusal::Deadline, Refusal::Internal] {
+        for refusal in [
+            Refusal::UnknownMethod,
+            Refusal::Overloaded,
+            Refusal::Deadline,
+            Refusal::Internal,
+            Refusal::ResponseTooLarge,
+        ] {
             assert_eq!(Refusal::from_code(refusal.code()), refusal);
         }
         assert!(matches!(Refusal::from_code(Refusal::Malformed("x").code()), Refusal::Malformed(_)));

@@ -312,7 +312,7 @@ impl Answering {
         let head = Head { time, ..Head::new(kind, method, self.head.stream) };
         Outgoing::within(self.link.response_bytes_max, head, frame, body).unwrap_or_else(|error| {
             tracing::error!(method = self.head.method, %error, "a response exceeds the maximum frame size");
-            refusal(&self.head, Refusal::Internal)
+            refusal(&self.head, Refusal::ResponseTooLarge)
         })
     }
 

@@ -296,9 +296,9 @@ impl Files {
         self.ids().filter(|id| !self.needs(*id).is_empty()).collect()
     }
 
-    /// After a reply with an unknown code, the table may or may not have changed the inode. Its size and map are fetched again.
+    /// After a reply that has an unknown code or is too large, the table may or may not have changed the inode. Its size and map are fetched again.
     pub(super) fn doubt_after(&mut self, id: InodeId, error: &Error) {
-        if let (Error::Unknown { .. }, Some(inode)) = (error, self.inode(id)) {
+        if let (Error::Unknown { .. } | Error::TimedOut(_), Some(inode)) = (error, self.inode(id)) {
             inode.doubt();
         }
     }

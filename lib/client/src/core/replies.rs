@@ -7,7 +7,7 @@ use super::namespace::lookups::Changed;
 use super::requests::{Body, Outcome};
 use super::{Answer, Asker, Core, MutateResult, ReadResult, RequestId, Response, missing};
 use crate::{CallFailed, Error};
-use holdfast_common::{InodeId, SessionId};
+use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::meta::{mutation, read_request};
 
 /// A request's purpose, its place in the order of requests, and the inodes that it changes.
@@ -119,6 +119,14 @@ impl Core {
                 if self.asyncdirs.is_on() && follow_change && answer.is_ok() && grants.is_none() {
                     // The term has ended, and no grant updates the cache for this change. No prediction may rely on the cache.
                     self.cache.set_valid_until(self.now);
+                }
+                if matches!(answer, Err(Error::TimedOut(_))) {
+                    // The change may have been made, and no grant updates the cache.
+                    for inode in &asked.changed {
+                        if self.cache.rights(*inode).contains(Rights::CACHE) {
+                            self.cache.keep(*inode, !Rights::CACHE, 0);
+                        }
+                    }
                 }
                 if matches!(asked.asker, Asker::Batch(_)) && answer.is_ok() {
                     self.batch_applied(grants.as_ref());

@@ -378,7 +378,7 @@ impl<A> Requests<A> {
             }
             // One that this version does not know ends the request, too: asked again it would be answered the same.
             Ok(response) => response.code().map_or(Verdict::Done, |code| judge(code, response.leader())),
-            // No replica would take it, and its number would keep later mutations waiting.
+            // No replica would do better, and its number would keep later mutations waiting.
             Err(failed) if failed.is_too_large() => Verdict::Done,
             Err(_) => Verdict::Another,
         };
@@ -392,8 +392,7 @@ impl<A> Requests<A> {
             Verdict::Done | Verdict::Expired => {
                 let Some(request) = self.remove(id) else { return Outcome::Pending };
                 self.pump(now, members, out);
-                let answer =
-                    answer.map_or_else(|_| Err(verdict::oversized(request.attempts, reason)), Response::checked);
+                let answer = answer.map_err(|it| verdict::oversized(&request, &it)).and_then(Response::checked);
                 return Outcome::Answered(request.asker, answer);
             }
             Verdict::Follow(leader) if leader != asked && !self.is_avoided(leader, members) => {

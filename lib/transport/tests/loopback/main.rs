@@ -86,7 +86,9 @@ async fn the_largest_body_passes_and_a_larger_one_is_refused_before_it_is_sent()
 async fn refusals_panics_and_oversized_answers_reach_the_caller_and_leave_the_connection_alive() {
     let (server, _) = server(ServerLimits::default()).await;
     let (client, to) = (client(), server.local_addr());
-    for (method, refusal) in [(99, Refusal::UnknownMethod), (PANIC, Refusal::Internal), (LARGE, Refusal::Internal)] {
+    for (method, refusal) in
+        [(99, Refusal::UnknownMethod), (PANIC, Refusal::Internal), (LARGE, Refusal::ResponseTooLarge)]
+    {
         let result = client.call(to, method, &Number { value: 1 }, vec![], LONG).await;
         assert_eq!(result, Err(RpcError::Refused(refusal)), "method {method}");
     }
@@ -100,7 +102,7 @@ async fn a_response_may_be_longer_than_a_request() {
     let long = client.call(server.local_addr(), LONG_HEADER, &Number { value: limit - 5 }, vec![], LONG).await;
     assert_eq!(long.unwrap().header.len() as u64, limit);
     let longer = client.call(server.local_addr(), LONG_HEADER, &Number { value: limit - 4 }, vec![], LONG).await;
-    assert_eq!(longer, Err(RpcError::Refused(Refusal::Internal)));
+    assert_eq!(longer, Err(RpcError::Refused(Refusal::ResponseTooLarge)));
 }
 
 #[tokio::test]

@@ -274,3 +274,21 @@ fn a_request_that_exceeds_a_frame_fails_at_once_and_holds_up_no_other() {
     bench.mutation(3);
     assert_eq!((bench.out.sends[0].to, bench.numbers()), (sent[0].to, vec![(1, 2, 2)]));
 }
+
+#[test]
+fn a_response_that_exceeds_a_frame_ends_its_request_and_holds_up_no_other() {
+    let mut bench = Bench::new();
+    bench.mutation(1);
+    bench.question(2);
+    let sent = bench.sent();
+    let failed = || Err(RpcError::Refused(holdfast_transport::Refusal::ResponseTooLarge).into());
+    let outcomes = [0, 1].map(|index| bench.answer(sent[index].attempt, failed()));
+    assert!(matches!(outcomes[0], Outcome::Answered(1, Err(Error::TimedOut(_)))), "{outcomes:?}");
+    assert!(
+        matches!(outcomes[1], Outcome::Answered(2, Err(Error::Refused { code: Code::TooBig, .. }))),
+        "{outcomes:?}"
+    );
+    bench.later();
+    bench.mutation(3);
+    assert_eq!((bench.out.sends[0].to, bench.numbers()), (sent[0].to, vec![(1, 2, 2)]));
+}

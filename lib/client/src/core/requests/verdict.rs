@@ -1,7 +1,8 @@
 //! Interprets the code of an answer. Pure.
 
-use crate::Error;
+use super::{Body, Request};
 use crate::core::{Response, code_of};
+use crate::{CallFailed, Error};
 use holdfast_proto::meta::Code;
 
 impl Response {
@@ -35,9 +36,12 @@ impl Response {
     }
 }
 
-/// The error for a request that does not fit a frame. An earlier attempt was a few bytes shorter, and may have been executed.
-pub(super) fn oversized(attempts: u32, detail: String) -> Error {
-    if attempts == 1 { Error::Refused { code: Code::TooBig, detail } } else { Error::TimedOut(detail) }
+/// The error for a request or a response that does not fit a frame. The outcome of a mutation is unknown if the server has received
+/// it, or an earlier attempt, which was a few bytes shorter.
+pub(super) fn oversized<A>(request: &Request<A>, failed: &CallFailed) -> Error {
+    let is_unknown = matches!(request.body, Body::Mutation(_)) && (request.attempts > 1 || failed.is_refusal());
+    let detail = failed.to_string();
+    if is_unknown { Error::TimedOut(detail) } else { Error::Refused { code: Code::TooBig, detail } }
 }
 
 #[cfg(test)]

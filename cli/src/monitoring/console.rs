@@ -1,5 +1,6 @@
 //! `holdfast console ...`: the web console in the foreground, and its users.
 
+use std::io::IsTerminal as _;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
@@ -8,6 +9,7 @@ use holdfast_admin::text::word;
 use holdfast_console::{Role, User, Users};
 use holdfast_host::config::ConsoleConfig;
 use holdfast_host::gateways::console::{ConsoleGateway, USERS_DEFAULT, users_of};
+use holdfast_host::up::layout::running_console_users;
 use holdfast_security::show_time;
 use serde_json::json;
 
@@ -15,7 +17,7 @@ use crate::common::admin::{AdminArgs, print, print_all, print_only_copy, volmgr_
 use crate::common::output::listing;
 
 const HELP: &str = "\
-Without a command, runs the console in the foreground, and prints a link that logs in once.
+Without a command, runs the console in the foreground, and on a terminal prints a link that logs in once.
 
 Examples:
   holdfast console
@@ -29,7 +31,7 @@ pub(crate) struct ConsoleArgs {
     pub(crate) command: Option<ConsoleCommand>,
     #[command(flatten)]
     pub(crate) config: ConsoleConfig,
-    /// Print no login link; use this if others can read the output
+    /// Print no login link, even on a terminal or with --json
     #[arg(long)]
     pub(crate) no_link: bool,
     #[command(flatten)]
@@ -63,11 +65,17 @@ pub(crate) enum ConsoleUserCommand {
     },
 }
 
-pub(crate) async fn run(ConsoleArgs { command, config, no_link, admin }: ConsoleArgs) -> Result<()> {
+pub(crate) async fn run(ConsoleArgs { command, mut config, no_link, admin }: ConsoleArgs) -> Result<()> {
+    let volmgr = volmgr_address(admin.volmgr);
+    if config.users.is_none() {
+        config.users = running_console_users(&volmgr).await;
+    }
     if let Some(ConsoleCommand::User(command)) = command {
         return user(command, &users_of(&config), admin.json);
     }
-    holdfast_host::service::run(&ConsoleGateway::new(config, volmgr_address(admin.volmgr), !no_link)?, admin.json).await
+    // Other output may be a log that others read.
+    let has_link = !no_link && (admin.json || std::io::stdout().is_terminal());
+    holdfast_host::service::run(&ConsoleGateway::new(config, volmgr, has_link)?, admin.json).await
 }
 
 fn user(command: ConsoleUserCommand, users: &Users, json: bool) -> Result<()> {

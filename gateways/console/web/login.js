@@ -81,10 +81,7 @@ export function loginPage() {
     h("button.button.primary", {}, "Log in"),
     usesKey
       ? h("p.muted", {}, "Browse, upload and share objects with the rights of an S3 key.")
-      : [
-          h("p.muted", {}, message("To get a token, run this on the console's host: 'holdfast console user add NAME'")),
-          h("small.muted", {}, "With holdfast up, add ", h("code", {}, "--users DIR/console-users")),
-        ],
+      : h("p.muted", {}, message("To get a token, run this on the console's host: 'holdfast console user add NAME'")),
   );
   return h("main.login", {}, form);
 }

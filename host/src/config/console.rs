@@ -26,9 +26,9 @@ pub struct ConsoleConfig {
     #[arg(long = "domain", value_name = "NAME")]
     #[serde(deserialize_with = "super::list::one_or_many")]
     pub(crate) domains: Vec<String>,
-    /// Directory of the console's users [default: /etc/holdfast/console-users]
+    /// Directory of the console's users [default: that of your running 'up --console', or /etc/holdfast/console-users]
     #[arg(long, global = true, value_name = "DIR")]
-    pub(crate) users: Option<PathBuf>,
+    pub users: Option<PathBuf>,
     /// Offer the object browser, with the S3 gateway that browsers reach at this URL
     #[arg(long, value_name = "URL")]
     pub(crate) s3_endpoint: Option<String>,

@@ -42,6 +42,8 @@ impl Gateways {
         }
         #[cfg(feature = "console")]
         if let Some(listen) = plan.args.console {
+            // `holdfast console user` recognizes it.
+            holdfast_storage::create_directories(&plan.layout.console_users())?;
             let own = started.s3.as_ref().map(|s3| s3.url.parse::<holdfast_console::Endpoint>()).transpose()?;
             let config = holdfast_console::Config {
                 listen,

@@ -11,6 +11,7 @@
 //! DIR/run           while every role is a process of its own: ROLE-INDEX.pid, indices from 0
 //! ```
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
@@ -20,11 +21,19 @@ use holdfast_node::NodeSuperblock;
 use holdfast_node::superblock::{self, FILE_NAME, Kind};
 use holdfast_proto::cluster::UpSuperblock;
 use holdfast_proto::object::Lock;
+use holdfast_security::Announcement;
 
 /// Superblock of an `up` directory.
 const KIND: Kind = Kind::superblock(*b"HOLDFSUP", "a cluster directory created by 'holdfast up'");
 
 const CONSOLE_USERS: &str = "console-users";
+
+/// The directory of the console's users for the cluster at these volume managers, if this user runs that by `up --console`.
+pub async fn running_console_users(volmgrs: &str) -> Option<PathBuf> {
+    let address = volmgrs.split(',').next()?.parse::<SocketAddr>().ok().filter(|it| it.ip().is_loopback())?;
+    let credential = Announcement::of_user(address, nix::unistd::geteuid().as_raw()).await?;
+    Some(Layout::new(credential.ancestors().nth(2)?.to_owned()).console_users()).filter(|it| it.is_dir())
+}
 
 /// The paths of a cluster's directory.
 #[derive(Clone, Debug)]

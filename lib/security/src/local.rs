@@ -47,6 +47,11 @@ impl Announcement {
             }
         }])))
     }
+
+    /// The file that a process of the user `uid` announces for the volume manager at this local address. It need not exist.
+    pub async fn of_user(address: SocketAddr, uid: u32) -> Option<PathBuf> {
+        announced(address).await.filter(|(announcer, _)| *announcer == uid).map(|(_, path)| path)
+    }
 }
 
 /// The credential that is announced for the server at the other end, if that is on this machine and this user can read the file.
@@ -55,18 +60,7 @@ pub(crate) async fn find(socket: &TcpStream) -> Option<(PathBuf, Credential)> {
     if own.ip() != server.ip() && !server.ip().is_loopback() {
         return None;
     }
-    for ip in [server.ip(), IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()] {
-        if let Ok(stream) = UnixStream::connect(socket_name((ip, server.port()).into())).await {
-            return read_announced(stream).await;
-        }
-    }
-    None
-}
-
-async fn read_announced(stream: UnixStream) -> Option<(PathBuf, Credential)> {
-    let (announcer, mut bytes) = (stream.peer_cred().ok()?.uid(), Vec::new());
-    timeout(ANSWER_TIMEOUT, stream.take(PATH_BYTES_MAX).read_to_end(&mut bytes)).await.ok()?.ok()?;
-    let path = PathBuf::from(OsString::from_vec(bytes));
+    let (announcer, path) = announced(server).await?;
     let read = move || {
         // Any user can take the name, and must not make root present somebody else's credential.
         let is_own =
@@ -75,6 +69,18 @@ async fn read_announced(stream: UnixStream) -> Option<(PathBuf, Credential)> {
         Some((path, credential))
     };
     spawn_blocking(read).await.ok()?
+}
+
+/// The user who announces a file for this address, and its path.
+async fn announced(server: SocketAddr) -> Option<(u32, PathBuf)> {
+    for ip in [server.ip(), IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()] {
+        if let Ok(stream) = UnixStream::connect(socket_name((ip, server.port()).into())).await {
+            let (announcer, mut bytes) = (stream.peer_cred().ok()?.uid(), Vec::new());
+            timeout(ANSWER_TIMEOUT, stream.take(PATH_BYTES_MAX).read_to_end(&mut bytes)).await.ok()?.ok()?;
+            return Some((announcer, OsString::from_vec(bytes).into()));
+        }
+    }
+    None
 }
 
 #[cfg(test)]

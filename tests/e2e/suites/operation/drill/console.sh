@@ -10,13 +10,16 @@ holdfast console user add ops --users holdfast-data/console-users 2>&1 | grep 'd
 follow docs/operate/console.md#start-the-console 1
 cluster=$!
 retry grep -F 'http://127.0.0.1:7480/#/login?link=' "/proc/$cluster/fd/1"
-holdfast console user add ops --users holdfast-data/console-users
+token=$(cd / && holdfast console user add ops | sed -n 2p)
+log_in http://127.0.0.1:7480
+test ! -e /etc/holdfast/console-users
 stop "$cluster"
 holdfast destroy --dir holdfast-data --yes
 test ! -e holdfast-data
 
 holdfast up --no-mount
 follow docs/operate/console.md#start-the-console 2
+retry grep -Fx 'console ready at http://127.0.0.1:7480' "/proc/$!/fd/1"
 {
     follow docs/operate/console.md#users-and-roles
 } > output

@@ -100,11 +100,12 @@ impl BackupSchedule {
             }
             duties.expect(BACKUP, WRITE_DEADLINE_MS, &remedy);
             let (schedule, peers, is_first) = (self.clone(), Arc::clone(&issuer.peers), saved_authorities.is_none());
+            let is_declared_open = issuer.core.is_declared_open.load(std::sync::atomic::Ordering::Relaxed);
             let write = move || -> Result<Duration, Failure> {
                 let (state, time_ns) = (machine.state().to_snapshot().into(), holdfast_security::now_ns());
                 schedule.write(
                     node,
-                    &CheckedBackup::new(Backup { state, time_ns, ca_keys: peers.keys.all()? })?,
+                    &CheckedBackup::new(Backup { state, time_ns, ca_keys: peers.keys.all()?, is_declared_open })?,
                     is_first,
                 )
             };

@@ -61,6 +61,7 @@ impl Issuer {
             VolmgrResponse::Issued(issued) => block_in_place(|| self.sign(issued))?,
             VolmgrResponse::Backup(backup) => {
                 backup.state = block_in_place(|| self.core.encoded_state()).into();
+                backup.is_declared_open = self.core.is_declared_open.load(std::sync::atomic::Ordering::Relaxed);
                 // While security is being enabled, the key exists before the state knows it.
                 if caller.peer.claims().is_some() {
                     backup.ca_keys = block_in_place(|| self.peers.keys.all()).map_err(internal)?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use holdfast_common::{ClusterId, NodeId};
 use holdfast_consensus::{ExpectedLog, OpenError, read_groups, seed_log, set_log_aside};
-use holdfast_node::security::enroll;
+use holdfast_node::security::{declare_open, enroll, is_declared_open};
 use holdfast_node::superblock::{self, SuperblockError};
 use holdfast_proto::cluster::VolmgrSuperblock;
 use holdfast_proto::control::Role;
@@ -107,7 +107,8 @@ impl StoppedVolmgr {
             tracing::warn!(%failure, "the log is used only up to entry {}", rebuilt.index);
         }
         let (state, ca_keys) = (rebuilt.state.state().to_snapshot().into(), KeyStore::new(&self.directory).all()?);
-        Ok(CheckedBackup::new(Backup { state, time_ns: now_ns(), ca_keys })?)
+        let is_declared_open = is_declared_open(&self.directory);
+        Ok(CheckedBackup::new(Backup { state, time_ns: now_ns(), ca_keys, is_declared_open })?)
     }
 
     /// Replaces the directory's state. `address` is where it will listen, if that is known.
@@ -141,6 +142,8 @@ impl StoppedVolmgr {
         if let Some(credential) = credential {
             KeyStore::new(directory).update(backup.record.ca_keys.clone(), 0)?;
             enroll(directory, &credential, &state.security().policy)?;
+        } else if backup.record.is_declared_open {
+            declare_open(directory)?;
         }
         let registered = state.nodes().get(&node).map_or(0, |known| known.generation);
         let log = seed_log(&consensus, VOLMGR_GROUP, state.volmgrs().plan(), &Frozen(Arc::new(state)))?;

@@ -71,6 +71,7 @@ holdfast volmgr backup single
 stop_all
 holdfast volmgr restore single --dir moved --yes
 holdfast volmgr serve --dir moved --listen 127.0.0.4:7400
+await query 'all(.problems[]; .kind != "open_cluster")' status --volmgr 127.0.0.4
 refused fenced timeout 60 holdfast volmgr serve --dir other
 query 'length == 1' volmgr list --volmgr 127.0.0.4
 stop_all

@@ -4,12 +4,12 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_control::{Outcome, Periodic};
 use holdfast_proto::duties::Duty;
 use holdfast_proto::security::security_client::SecurityClient;
-use holdfast_proto::security::{Policy, RenewCredentialRequest, ReportRequest};
+use holdfast_proto::security::{Mode, Policy, RenewCredentialRequest, ReportRequest, RevokeCredentialRequest};
 use holdfast_security::{Credential, CredentialError, Keyring, PrivateKey};
 use tokio::task::{JoinSet, spawn_blocking};
 
@@ -22,6 +22,10 @@ pub const CREDENTIAL_FILE: &str = "node.pem";
 const OPEN_FILE: &str = "open";
 const POLICY: Kind = Kind::file("security", *b"HFPOLICY", 1 << 20, "a node directory");
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while a cluster may be in the midst of being secured: each step waits for a report of every node.
+const BRISK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long that interval applies after a node's start, or a change of its credential or policy.
+const BRISK_PERIOD: Duration = Duration::from_secs(5);
 const RENEWAL: Duty =
     Duty::new("certificate_renewal", "updating the certificate and security policy").tolerating_ms(10_000);
 const RENEWAL_REMEDY: &str = "check the node's directory, and see 'holdfast security status'";
@@ -137,8 +141,14 @@ impl NodeSecurity {
         let volmgr = volmgr.clone();
         let task = async move {
             let mut periodic = Periodic::new(volmgr.duties(), REPORT_INTERVAL);
+            let mut changed_at = Instant::now();
             while periodic.next_round().await {
                 periodic.run(RENEWAL, RENEWAL_REMEDY, Box::pin(self.round(&volmgr))).await;
+                let has_changed = self.keyring.epoch() != epoch;
+                changed_at = if has_changed { Instant::now() } else { changed_at };
+                let is_securing = self.keyring.mode() != Mode::Required && changed_at.elapsed() < BRISK_PERIOD;
+                // The next report confirms a change.
+                periodic.set_pause((has_changed || is_securing).then_some(BRISK_INTERVAL));
             }
         };
         Upkeep(JoinSet::from_iter([task]))

@@ -54,10 +54,10 @@ groups:
         labels: { severity: warning }
         annotations: { summary: "A credential expires soon or has expired; see 'holdfast status', and run 'holdfast credential renew'" }
       - alert: HoldfastRotationPending
-        expr: max by (kind) (holdfast_problems_by_kind{kind=~"ca_rotation|key_rotation"}) > 0
+        expr: max by (kind) (holdfast_problems_by_kind{kind=~"ca_rotation|ca_key_exposed|key_rotation"}) > 0
         for: 1d
         labels: { severity: warning }
-        annotations: { summary: "The CA expires within a year, or a rotation is unfinished; see 'holdfast status'" }
+        annotations: { summary: "The CA needs a rotation, or a rotation is unfinished; see 'holdfast status'" }
       - alert: HoldfastNbdExportDown
         expr: holdfast_nbd_up == 0
         for: 1m

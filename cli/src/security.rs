@@ -22,7 +22,7 @@ use holdfast_host::config::{Config, volmgrs_of_environment};
 use holdfast_host::enrollment::{self, LocalAuthority, TOKEN_VARIABLE, node_in};
 use holdfast_host::up::layout::Layout;
 use holdfast_proto::control::Role;
-use holdfast_proto::security::Mode;
+use holdfast_proto::security::{Mode, RevokeCredentialRequest};
 use holdfast_security::{Keyring, Token};
 use serde_json::json;
 
@@ -53,6 +53,10 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Security
                 );
             }
             return print_only_copy(args.json, json!({ "token": token }), text);
+        }
+        SecurityCommand::RevokeTokens => {
+            args.connect().await?.revoke(RevokeCredentialRequest { all_tokens: true, ..Default::default() }).await?;
+            return print(args.json, json!({ "revoked": true }), "revoked all join tokens");
         }
         SecurityCommand::Join { nodes, token } => {
             let (dirs, volmgrs) = nodes.find(&args)?;

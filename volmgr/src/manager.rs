@@ -291,8 +291,8 @@ impl Manager {
             Some(known) if known.generation > generation && self.sabotage != Sabotage::HearOlderGeneration => {
                 Err(Refusal::OlderGeneration { node, known: known.generation, got: generation }.into())
             }
-            // Its next start registers, and brings it back.
-            Some(known) if known.removed => Err(Refusal::Removed(node).into()),
+            // In an open cluster, its next start registers, and brings it back.
+            Some(known) if known.removed || self.is_dismissed(state, node) => Err(Refusal::Removed(node).into()),
             Some(_) => Ok(()),
         }
     }

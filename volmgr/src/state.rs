@@ -279,6 +279,7 @@ impl ClusterState {
             Op::RequireLevels(levels) => Ok(self.require_levels(levels)),
             Op::Security(security) => {
                 let change = security.change.ok_or(BrokenCommand::UnknownKind)?;
+                self.security.amend(&change, security.is_erased, security.voids_tokens);
                 self.security.advance_clock(command.time_ns, security.reading);
                 let issues = self.issues_of(&change, security.by);
                 let changed = self.change_security(change, command.time_ns / 1_000_000_000);

@@ -88,9 +88,7 @@ pub(crate) async fn run(args: Administer<HostCommand>) -> Result<()> {
                 }
             };
             let text = match admin.security().await.map(|it| it.mode()) {
-                Ok(Mode::Required) => format!(
-                    "{text}\nthe credentials of these nodes are revoked. If the host ever had a volume manager, erase its directory, or run 'holdfast security rotate-ca'"
-                ),
+                Ok(Mode::Required) => format!("{text}\nthe credentials of these nodes are revoked"),
                 _ => format!(
                     "{text}\nin an open cluster, these nodes rejoin if they are started again; erase their directories"
                 ),

@@ -12,8 +12,7 @@ use crate::common::values::variants;
 use crate::deployment::host::args::TokenSource;
 
 const SECURITY_HELP: &str = "\
-A new cluster is made secure with 'holdfast format --secure' or 'holdfast up --secure'. A running one
-is made secure in these steps, without an unmount.
+A new cluster is secure. An open one is made secure in these steps, without an unmount.
 
 Examples:
   holdfast security enable                           # on one volume manager's host
@@ -75,6 +74,8 @@ pub(crate) enum SecurityCommand {
         #[arg(long, value_name = "DURATION", default_value = "10y", value_parser = parse_duration)]
         certificate_lifetime: Duration,
     },
+    /// Revoke all join tokens; hosts that have used one stay enrolled
+    RevokeTokens,
     /// Enroll the nodes of this host with a join token
     #[command(after_help = JOIN_HELP)]
     Join {

@@ -10,7 +10,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_admin::Admin;
 use holdfast_proto::security::claims::Grant;
-use holdfast_proto::security::{AdminGrant, Claims, ClientGrant, Mode, ServiceGrant, ViewerGrant};
+use holdfast_proto::security::{
+    AdminGrant, Claims, ClientGrant, Mode, RevokeCredentialRequest, ServiceGrant, ViewerGrant,
+};
 use holdfast_security::{Credential, now_s, show_time};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -94,6 +96,9 @@ pub(crate) enum CredentialCommand {
     Revoke {
         /// Name of the credential
         name: String,
+        /// For a former volume manager: declare that its directory has been erased
+        #[arg(long)]
+        erased: bool,
     },
 }
 
@@ -115,7 +120,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Credenti
             (Output::prepare(out, &name, true)?, admin.renew_credential(&name, valid_for).await?)
         }
         CredentialCommand::List => return list(&admin, args.json).await,
-        CredentialCommand::Revoke { name } => return revoke(&admin, &name, args.json).await,
+        CredentialCommand::Revoke { name, erased } => return revoke(&admin, &name, erased, args.json).await,
     };
     let (claims, path) = (credential.claims(), output.path.clone());
     output.write(credential.secret_pem()).with_context(|| {
@@ -272,11 +277,11 @@ async fn list(admin: &Admin, json: bool) -> Result<()> {
     )
 }
 
-async fn revoke(admin: &Admin, name: &str, json: bool) -> Result<()> {
+async fn revoke(admin: &Admin, name: &str, is_erased: bool, json: bool) -> Result<()> {
     if identity::of_command()?.claims().is_some_and(|own| own.name == name) {
         bail!("this command is using the credential '{name}'; revoke it with another admin credential");
     }
-    admin.revoke_credential(name).await?;
+    admin.revoke(RevokeCredentialRequest { name: name.to_owned(), is_erased, all_tokens: false }).await?;
     let unconfirmed = admin.await_security(|it| it.unconfirmed.is_empty()).await?.unconfirmed;
     let text = match &unconfirmed[..] {
         [] => format!("revoked credential '{name}'; all nodes have confirmed"),

@@ -1,15 +1,17 @@
 //! Starts the roles of an `up` cluster, and waits until they work.
 
 use holdfast_common::{ClusterId, Order};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::cluster::{nodes_of, spare_volmgrs};
 use holdfast_admin::{Admin, Error};
+use holdfast_node::security;
 use holdfast_proto::control::{
     ChangeVolmgrsRequest, CreateVolumeRequest, Role, SetVolumeRequest, Volume, VolumeOptions, VolumeState,
 };
-use holdfast_security::Announcement;
+use holdfast_security::{Announcement, Credential, Keyring};
 use tokio::sync::mpsc;
 use tonic::Code;
 
@@ -67,7 +69,7 @@ impl Cluster {
         if plan.is_secure && !holdfast_node::superblock::exists(&config.dir) {
             LocalAuthority::prepare_new(&config.dir)?;
         }
-        let authority = LocalAuthority::among(std::slice::from_ref(&config.dir)).filter(|_| plan.is_secure);
+        let authority = LocalAuthority::among(&enrolled_volmgrs(plan)).filter(|_| plan.is_secure);
         let keyring = authority.as_ref().map(LocalAuthority::keyring).transpose()?.unwrap_or_default();
         format_if_new(&config).await?;
         // Before the port opens, so that a mount that waits for it is not refused.
@@ -91,7 +93,7 @@ impl Cluster {
         for address in addresses.iter().filter_map(|it| it.parse().ok()).filter(|it| *it != plan.args.listen) {
             self.announcements.extend(enrollment::announce(address, &plan.layout.volmgr(0)));
         }
-        let mut admin = Admin::connect(&volmgr, &keyring).await?;
+        let mut admin = Box::pin(connect_readmitting(&volmgrs, &keyring)).await?;
         if volmgrs.len() > 1 {
             progress.say(format!("forming a quorum of {} volume managers", volmgrs.len()));
             see_to_volmgrs(&admin, volmgrs.len()).await?;
@@ -181,6 +183,29 @@ impl Cluster {
     }
 }
 
+/// The directories that may have the CA key. The first lacks it if its volume manager was removed.
+fn enrolled_volmgrs(plan: &Plan) -> Vec<PathBuf> {
+    let all = (0..plan.record.volmgrs).map(|index| plan.layout.volmgr(index));
+    all.filter(|dir| security::is_enrolled(dir)).collect()
+}
+
+/// Connects to the volume managers that were not removed, and replaces the revoked credentials of the others.
+async fn connect_readmitting(volmgrs: &[RoleInfo], keyring: &Keyring) -> Result<Admin> {
+    let policies = volmgrs.iter().filter_map(|role| security::policy_in(&role.directory));
+    let revoked = Vec::from_iter(policies.flat_map(|policy| policy.revoked));
+    let (removed, members): (Vec<_>, Vec<_>) = volmgrs.iter().partition(|role| {
+        Credential::read(&role.directory.join(security::CREDENTIAL_FILE))
+            .is_ok_and(|it| revoked.contains(&it.claims().id))
+    });
+    let addresses = Vec::from_iter(members.iter().map(|role| role.address.as_str())).join(",");
+    let admin = Admin::connect(&addresses, keyring).await?;
+    if !removed.is_empty() {
+        let dirs = Vec::from_iter(removed.iter().map(|role| role.directory.clone()));
+        enrollment::readmit(&dirs, &addresses, &admin).await?;
+    }
+    Ok(admin)
+}
+
 /// The settings of roles, by index. In a secure cluster, formats and enrolls those that are new.
 async fn enrolled(
     plan: &Plan,
@@ -189,7 +214,7 @@ async fn enrolled(
 ) -> Result<Vec<(u32, RoleConfig)>> {
     let all = Vec::from_iter(roles.into_iter().map(|(kind, index)| (index, plan.role(kind, index, Some(volmgr)))));
     if plan.is_secure {
-        let mut dirs = vec![plan.layout.volmgr(0)];
+        let mut dirs = enrolled_volmgrs(plan);
         for (_, config) in &all {
             format_if_new(config).await?;
             dirs.push(config.dir.clone());

@@ -36,6 +36,8 @@ pub struct Admin {
     recovery: RecoveryClient<Patient>,
     pub(crate) keyring: Keyring,
     pub(crate) addresses: String,
+    /// Shared with the channel.
+    volmgrs: Volmgrs,
 }
 
 macro_rules! requests {
@@ -51,11 +53,12 @@ macro_rules! requests {
 impl Admin {
     /// Connects to the first of `HOST[:PORT][,HOST...]` that answers.
     pub async fn connect(addresses: &str, keyring: &Keyring) -> Result<Self> {
-        let channel = addresses.parse::<Volmgrs>()?.with_keyring(keyring).patient(REQUEST_TIMEOUT).await?;
+        let volmgrs = addresses.parse::<Volmgrs>()?.with_keyring(keyring);
+        let channel = volmgrs.patient(REQUEST_TIMEOUT).await?;
         let security = SecurityClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let recovery = RecoveryClient::new(channel.clone()).max_decoding_message_size(BACKUP_BYTES_MAX);
         let rpc = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        Ok(Self { rpc, security, recovery, keyring: keyring.clone(), addresses: addresses.to_owned() })
+        Ok(Self { rpc, security, recovery, keyring: keyring.clone(), addresses: addresses.to_owned(), volmgrs })
     }
 
     requests! { if_supported:
@@ -194,8 +197,19 @@ impl Admin {
 
     /// Adds and removes volume managers, and waits for the change. The request is idempotent.
     pub async fn change_volmgrs(&self, request: rpc::ChangeVolmgrsRequest) -> Result<Cluster> {
+        let mut staying = Vec::new();
+        if !request.remove.is_empty() {
+            // The one that answers now may be removed, and then stops before the change has ended.
+            let nodes = self.cluster().await.map(|it| it.nodes).unwrap_or_default();
+            let is_member = |it: &Node| it.part() != rpc::VolmgrPart::Waiting || request.add.contains(&it.node);
+            let stays = |it: &Node| it.alive && is_member(it) && !request.remove.contains(&it.node);
+            staying.extend(nodes.into_iter().filter(stays).map(|it| it.address));
+            self.volmgrs.suggest(&staying);
+        }
+        staying.push(self.addresses.clone());
+        let addresses = staying.join(",");
         let change = || async {
-            let mut fresh = Self::connect(&self.addresses, &self.keyring).await?;
+            let mut fresh = Self::connect(&addresses, &self.keyring).await?;
             Ok(fresh.rpc.change_volmgrs(request.clone()).await?.into_inner())
         };
         retry_while(CHANGE_TIMEOUT, CHANGE_PAUSE, change, |it| matches!(it, Err(Error::Volmgr(Code::Unavailable, _))))

@@ -215,7 +215,12 @@ impl Admin {
 
     /// Revokes all certificates of a credential.
     pub async fn revoke_credential(&self, name: &str) -> Result<Overview> {
-        body(self.security.clone().revoke_credential(rpc::RevokeCredentialRequest { name: name.to_owned() }).await)
+        self.revoke(rpc::RevokeCredentialRequest { name: name.to_owned(), ..Default::default() }).await
+    }
+
+    /// Revokes a credential or the join tokens.
+    pub async fn revoke(&self, request: rpc::RevokeCredentialRequest) -> Result<Overview> {
+        body(self.security.clone().revoke_credential(request).await)
     }
 
     /// All credentials, including those of nodes and revoked ones.

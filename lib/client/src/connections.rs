@@ -55,6 +55,13 @@ impl Connections {
         Self { keyring, lanes: OnceLock::new() }
     }
 
+    /// Takes the revocations that a mount of their cluster has learned.
+    pub(crate) fn distrust(&self, cluster: ClusterId, revoked: &[u64]) {
+        if self.lanes.get().is_some_and(|(served, _)| *served == cluster) {
+            self.keyring.distrust(revoked);
+        }
+    }
+
     /// `None` for a mount of another cluster or credential.
     pub(crate) fn lanes_for(&self, cluster: ClusterId, keyring: &Keyring) -> Option<&Lanes> {
         let (served, lanes) = self.lanes.get_or_init(|| {

@@ -92,6 +92,7 @@ impl Credentials {
                 )));
             }
             self.volmgrs.keyring().set(credential, None);
+            self.volmgrs.keyring().distrust(&volume.revoked);
         }
         Ok((volume.clone(), JoinSet::from_iter([self.follow(volume, epoch)])))
     }

@@ -231,9 +231,11 @@ impl Network for RealNetwork {
 
     fn volume(&self) -> Call<Volume> {
         let (volmgrs, cluster, volume) = (self.volmgrs.clone(), self.cluster, self.volume.clone());
+        let shared = self.shared.clone();
         Box::pin(async move {
             let answer = match tokio::time::timeout(VOLMGR_TIMEOUT, volmgrs.look_up(&volume)).await {
-                Ok(Ok(volume)) => accept(&volmgrs, cluster, volume),
+                Ok(Ok(volume)) => accept(&volmgrs, cluster, volume)
+                    .inspect(|volume| shared.iter().for_each(|it| it.distrust(cluster, &volume.revoked))),
                 Ok(Err(status)) if status.code() == tonic::Code::NotFound => {
                     volmgrs.pass_over();
                     Ok(Volume { state: VolumeState::Deleting.into(), ..Volume::default() })

@@ -191,7 +191,9 @@ impl Volmgrs {
             let own = self.keyring.claims().and_then(|claims| Some(claims.client()?.volume));
             let request =
                 own.map_or_else(|| wanted.clone(), |volume| ShowVolumeRequest { name: String::new(), volume });
-            Ok(AdminClient::new(self.patient(LOOKUP_TIMEOUT).await?).show_volume(request).await?.into_inner())
+            let volume = AdminClient::new(self.patient(LOOKUP_TIMEOUT).await?).show_volume(request).await?.into_inner();
+            self.keyring.distrust(&volume.revoked);
+            Ok(volume)
         })
     }
 

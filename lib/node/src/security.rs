@@ -96,6 +96,12 @@ pub fn give_to_owner(directory: &Path, name: &str) -> Result<(), SuperblockError
     give().map_err(|source| SuperblockError::Io { path, source })
 }
 
+/// Revokes the credential of a removed volume manager, which says thereby that it has erased the CA keys.
+pub async fn confirm_erasure(volmgr: &VolumeManager, name: &str) -> Result<(), tonic::Status> {
+    let request = RevokeCredentialRequest { name: name.to_owned(), is_erased: true, all_tokens: false };
+    volmgr.ask(async |channel| SecurityClient::new(channel).revoke_credential(request).await).await.map(drop)
+}
+
 /// The security state of a node.
 #[derive(Debug)]
 pub struct NodeSecurity {
@@ -143,6 +149,7 @@ impl NodeSecurity {
             let mut periodic = Periodic::new(volmgr.duties(), REPORT_INTERVAL);
             let mut changed_at = Instant::now();
             while periodic.next_round().await {
+                let epoch = self.keyring.epoch();
                 periodic.run(RENEWAL, RENEWAL_REMEDY, Box::pin(self.round(&volmgr))).await;
                 let has_changed = self.keyring.epoch() != epoch;
                 changed_at = if has_changed { Instant::now() } else { changed_at };

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 
 use anyhow::Result;
 use holdfast_proto::security::claims::Grant;
+pub use holdfast_security::ADMIN_FILE;
 use holdfast_security::{Credential, Keyring};
 
 use crate::logins;
@@ -16,8 +17,6 @@ pub const DIRECTORY_VARIABLE: &str = "HOLDFAST_CREDENTIAL_DIR";
 /// Mounts look for `VOLUME.pem` here.
 pub const MOUNTS_DIRECTORY: &str = "/etc/holdfast/credentials";
 const ADMIN_DEFAULT: &str = "/etc/holdfast/admin.pem";
-/// The first admin credential, in the directory of the volume manager that created the CA.
-pub const ADMIN_FILE: &str = "admin.pem";
 /// As a file name: use plaintext, whatever the defaults are.
 pub const NONE: &str = "none";
 

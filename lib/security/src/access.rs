@@ -188,6 +188,10 @@ fn security(who: Who<'_>, request: &SecurityRequest) -> Verdict {
         Request::GetVolumeKey(it) => (who.reads(it.volume), "read the key of this volume"),
         Request::ReloadMasterKeys(_) | Request::Rewrap(_) => (who.is_admin(), "manage master keys"),
         Request::ListAudit(_) => (is_admin, "read the audit log"),
+        Request::RevokeCredential(it) if it.is_erased && !it.all_tokens => {
+            let is_own = who.is(Role::Volmgr) && who.0.claims().is_some_and(|claims| claims.name == it.name);
+            (is_admin || is_own, "manage credentials")
+        }
         Request::Require(_)
         | Request::Rotate(_)
         | Request::CreateToken(_)

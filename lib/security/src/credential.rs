@@ -14,6 +14,8 @@ use rustls::sign::CertifiedKey;
 
 use crate::certificate::{self, PROVIDER};
 
+/// The first admin credential, in the directory of the volume manager that created the CA.
+pub const ADMIN_FILE: &str = "admin.pem";
 /// A credential takes about 2 KiB, and 15 KiB with the longest directory.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 const CERTIFICATE: &str = "CERTIFICATE";

@@ -38,7 +38,7 @@ struct Shared {
 }
 
 /// The contents of a keyring at one moment.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Trust {
     pub(crate) credential: Option<Credential>,
     pub(crate) mode: Mode,
@@ -106,10 +106,15 @@ impl Keyring {
         Ok(keyring)
     }
 
-    /// Replaces the contents. Without a policy, TLS is required and the credential's own CAs are trusted.
+    /// Replaces the contents. Without a policy, TLS is required, the credential's own CAs are trusted, and known revocations stay.
     pub fn set(&self, credential: Credential, policy: Option<&Policy>) {
         let trust = match policy {
-            None => Trust { mode: Mode::Required, authorities: credential.authorities(), ..Trust::default() },
+            None => Trust {
+                mode: Mode::Required,
+                authorities: credential.authorities(),
+                revoked: self.trust().revoked.clone(),
+                ..Trust::default()
+            },
             Some(policy) => Trust {
                 mode: Mode::try_from(policy.mode).unwrap_or(Mode::Required),
                 authorities: policy.authorities.iter().map(|authority| authority.certificate.to_vec().into()).collect(),
@@ -118,6 +123,18 @@ impl Keyring {
             },
         };
         self.replace(Trust { credential: Some(credential), ..trust });
+    }
+
+    /// Stops trusting the peers with these credentials, also on open connections. It is for clients, which get no policy.
+    pub fn distrust(&self, revoked: &[u64]) {
+        let has_changed = self.0.trust.send_if_modified(|trust| {
+            let is_news = trust.credential.is_some() && revoked.iter().any(|id| !trust.revoked.contains(id));
+            if is_news {
+                Arc::make_mut(trust).revoked.extend(revoked.iter().copied());
+            }
+            is_news
+        });
+        self.0.epoch.fetch_add(has_changed.into(), Ordering::Release);
     }
 
     fn replace(&self, trust: Trust) {

@@ -146,7 +146,10 @@ fn security_action_of(state: &ClusterState, request: &SecurityRequest) -> Option
         }
         Request::RenewCredential(it) if it.name.is_empty() => return None,
         Request::RenewCredential(it) => format!("renew credential '{}'", it.name),
-        Request::RevokeCredential(it) => format!("revoke credential '{}'", it.name),
+        Request::RevokeCredential(it) if it.all_tokens => "revoke all join tokens".to_owned(),
+        Request::RevokeCredential(it) => {
+            format!("revoke credential '{}'{}", it.name, setting("erased", it.is_erased.then_some(true)))
+        }
         Request::CreateKey(it) => format!("create S3 key '{}' ({}) for buckets {}", it.name, it.id, it.buckets),
         Request::RevokeKey(it) => format!("revoke S3 key {}", it.id),
         Request::Define(it) => {

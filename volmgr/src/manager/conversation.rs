@@ -214,9 +214,13 @@ impl Conversation {
         if change.is_none() {
             return done(manager.answer_security(now, state, request, &self.caller.peer)?);
         }
+        let (is_erased, voids_tokens) = match &request {
+            SecurityRequest::RevokeCredential(it) => (it.is_erased, it.all_tokens),
+            _ => (false, false),
+        };
         self.stage = Stage::ChangingSecurity(request);
-        let by = self.caller.peer.claims().map_or(0, |claims| claims.id);
-        Ok(Step::Propose(Op::Security(Command { change, by, reading: manager.reading(now, state) })))
+        let (by, reading) = (self.caller.peer.claims().map_or(0, |claims| claims.id), manager.reading(now, state));
+        Ok(Step::Propose(Op::Security(Command { change, by, reading, is_erased, voids_tokens })))
     }
 
     /// Checks and plans.
@@ -396,7 +400,7 @@ impl Conversation {
             .or_else(|| world.manager.ended_move(state).map(Op::EndMove))
             .or_else(|| world.manager.due_renewal(now, state).map(Op::RenewReplica))
             .or_else(|| world.manager.due_move(now, state, heard.node).map(Op::MoveTable))
-            .or_else(|| world.manager.ended_volmgr_change(state).map(Op::EndVolmgrChange));
+            .or_else(|| world.manager.ended_volmgr_change(now, state));
         if let Some(op) = due {
             self.stage = Stage::NotingHeartbeat(heard);
             return Step::Propose(op);

@@ -121,6 +121,7 @@ impl Manager {
         }
         check_confirmed(state, request)?;
         self.check_unknown(state, request)?;
+        self.check_disclosure(state, request, peer)?;
         if let Some(skip) = self.due_skip(now, state, request, branch)? {
             return Ok(Some(Step::Skip(skip)));
         }

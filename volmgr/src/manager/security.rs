@@ -2,6 +2,7 @@
 
 mod keys;
 mod overview;
+mod revocation;
 mod validation;
 
 use holdfast_common::{NodeId, VolumeId};
@@ -145,7 +146,7 @@ impl Manager {
                 let identity = Some(it.identity.clone().ok_or_else(|| Denial::invalid("the token was not verified"))?);
                 Change::LogIn(Login { role: it.role.clone(), identity, public_key: it.public_key.clone() })
             }
-            Request::RevokeCredential(request) => return plan_revocation(state, &request.name),
+            Request::RevokeCredential(request) => return self.plan_revocation(state, request),
             Request::Report(request) => {
                 let change = self.hear_report(state, request, peer);
                 return Ok(change.or_else(|| self.take_tick(now, state).then(|| Change::Record(AuditList::default()))));
@@ -310,21 +311,5 @@ impl Manager {
                 VolmgrResponse::Report(ReportResponse { policy, renew })
             }
         })
-    }
-}
-
-fn plan_revocation(state: &ClusterState, name: &str) -> Result<Option<Change>, Denial> {
-    let security = state.security();
-    let Some(claims) = security.named(name) else {
-        let is_repeated =
-            security.records().any(|record| record.claims.as_ref().is_some_and(|claims| claims.name == name));
-        return if is_repeated { Ok(None) } else { Err(SecurityRefusal::NoSuchCredential(sanitized(name)).into()) };
-    };
-    // Raft does not use certificates yet, and a join that was interrupted must be repeatable.
-    let may_rejoin = security.mode() == Mode::Enrolling
-        && security.records().any(|it| it.claims.as_ref() == Some(claims) && !it.token_hash.is_empty());
-    match claims.node().map(|grant| NodeId(grant.node)).filter(|node| state.volmgrs().has(*node) && !may_rejoin) {
-        Some(member) => Err(Refusal::IsVolmgr(member).into()),
-        None => Ok(Some(Change::Revoke(claims.id))),
     }
 }

@@ -2,8 +2,11 @@
 
 use holdfast_common::{NodeId, OrderedSet, Term};
 
+use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{ChooseVolmgrs, EndVolmgrChange};
 use holdfast_proto::control::{ChangeVolmgrsRequest, Role, VolmgrPart};
+use holdfast_proto::security::command::Change;
+use holdfast_proto::security::{Command, NodeGrant};
 
 use super::{Denial, Manager, Now};
 use crate::state::{ClusterState, HISTORY_LEVEL, Refusal};
@@ -32,6 +35,9 @@ impl Manager {
         for id in &added {
             let known = state.nodes().get(id).filter(|node| node.role == Role::Volmgr);
             let node = known.ok_or(Refusal::NoVolmgr(*id))?;
+            if self.is_dismissed(state, *id) {
+                return Err(Refusal::NoVolmgr(*id).into());
+            }
             if !is_alive(id) {
                 let text = format!("volume manager {id} at {} is not responding; nothing was changed", node.address);
                 return Err(Denial::busy(text));
@@ -63,10 +69,29 @@ impl Manager {
         plan.number == 0 || plan.is_over(|replica| self.volmgr_plans.get(&replica.node()) == Some(&plan.number))
     }
 
-    /// A change of volume managers that has come to its end.
-    pub(super) fn ended_volmgr_change(&self, state: &ClusterState) -> Option<EndVolmgrChange> {
-        let is_over = state.volmgrs().is_changing() && self.has_settled(state);
-        is_over.then(|| EndVolmgrChange { plan: state.volmgrs().plan().number })
+    /// Whether a volume manager of a secure cluster is no longer needed. Its next heartbeat tells it so. It then erases the CA keys, and
+    /// revokes its own credential to confirm that.
+    pub(super) fn is_dismissed(&self, state: &ClusterState, node: NodeId) -> bool {
+        state.volmgrs().former().contains(&node)
+            && self.has_settled(state)
+            // Otherwise it may have the only copy.
+            && state.volmgrs().wanted().contains(&self.me)
+            && self.recovery.seals.has_all_keys(state)
+            && state.security().last_named(&credential_name(node)).is_some()
+    }
+
+    /// The next entry of a change of volume managers that has been carried out. It ends only when those that leave have no credential.
+    pub(super) fn ended_volmgr_change(&self, now: Now, state: &ClusterState) -> Option<Op> {
+        if !state.volmgrs().is_changing() || !self.has_settled(state) {
+            return None;
+        }
+        let credential_of = |node: &NodeId| Some((*node, state.security().named(&credential_name(*node))?.id));
+        let Some((node, id)) = state.volmgrs().former().iter().find_map(credential_of) else {
+            return Some(Op::EndVolmgrChange(EndVolmgrChange { plan: state.volmgrs().plan().number }));
+        };
+        // The heartbeats of a dismissed one are refused, so it counts as offline soon even if it never confirms.
+        (!self.liveness.is_alive(now.ms(), node))
+            .then(|| Op::Security(Command { change: Some(Change::Revoke(id)), ..Command::default() }))
     }
 
     /// Whether a change is over, for those too that had to go.
@@ -82,6 +107,10 @@ impl Manager {
             false => VolmgrPart::Waiting,
         }
     }
+}
+
+pub(super) fn credential_name(node: NodeId) -> String {
+    NodeGrant { role: Role::Volmgr.into(), node: node.0 }.name()
 }
 
 /// Addresses of the volume managers that keep the state. None of the first one until it has registered.

@@ -116,7 +116,7 @@ impl Manager {
             Some(Grant::Service(service)) if !pattern_covers(&service.volumes, &volume.name) => {
                 Err(not_found(request).into())
             }
-            _ => Ok(volume),
+            _ => Ok(Volume { revoked: state.security().revoked_peers(), ..volume }),
         }
     }
 

@@ -21,14 +21,15 @@ const KEYS: Kind = Kind {
 #[derive(Debug)]
 pub struct KeyStore {
     directory: PathBuf,
-    writing: Mutex<()>,
+    /// Locked for each change.
+    is_erased: Mutex<bool>,
 }
 
 impl KeyStore {
     /// Reads nothing yet.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned(), writing: Mutex::default() }
+        Self { directory: directory.to_owned(), is_erased: Mutex::default() }
     }
 
     /// All keys, oldest first; none if the file is missing.
@@ -49,7 +50,10 @@ impl KeyStore {
 
     /// Adds keys, and deletes those of CAs with a number below `first`. Durable when it returns.
     pub fn update(&self, added: Vec<AuthorityKey>, first: u32) -> Result<(), SuperblockError> {
-        let _writing = self.writing.lock();
+        let is_erased = self.is_erased.lock();
+        if *is_erased {
+            return Ok(());
+        }
         let before = match self.all() {
             Err(SuperblockError::Damaged { .. }) => Vec::new(),
             keys => keys?,
@@ -65,5 +69,23 @@ impl KeyStore {
             .into_iter()
             .chain([KEYS.file])
             .try_for_each(|name| holdfast_node::security::give_to_owner(&self.directory, name))
+    }
+
+    /// Deletes all keys, and ignores later updates. Durable when it returns.
+    pub(super) fn erase(&self) -> std::io::Result<()> {
+        *self.is_erased.lock() = true;
+        for path in KEYS.second.into_iter().chain([KEYS.file]).map(|name| self.directory.join(name)) {
+            if path.try_exists()? {
+                std::fs::remove_file(&path)?;
+                holdfast_storage::sync_parent(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The name of the admin credential that lies beside the keys.
+    pub(super) fn admin_name(&self) -> Option<String> {
+        let admin = holdfast_security::Credential::read(&self.directory.join(holdfast_security::ADMIN_FILE));
+        admin.ok().map(|it| it.claims().name.clone())
     }
 }

@@ -5,7 +5,7 @@ mod definitions;
 mod logins;
 mod recovery;
 
-use holdfast_common::{NodeId, OrderedMap, OrderedSet};
+use holdfast_common::{NodeId, Order, OrderedMap, OrderedSet};
 
 use bytes::Bytes;
 use holdfast_proto::clock::{Reading, Timeline};
@@ -32,6 +32,8 @@ use super::volume_keys::VolumeKeys;
 pub(crate) const SECURITY_LEVEL: u32 = 3;
 const CREDENTIALS_MAX: usize = 1 << 16;
 const TOKENS_MAX: usize = 1024;
+/// Revocations that a client is told every few seconds.
+const REVOKED_PEERS_MAX: usize = 1024;
 pub(super) const KEYS_MAX: usize = 4096;
 /// Expired records are kept this long: a refusal can name the cause, and a revocation outlasts clocks that are behind.
 const RETENTION_S: i64 = 7 * 24 * 3600;
@@ -80,6 +82,30 @@ impl Security {
 
     pub(crate) fn named(&self, name: &str) -> Option<&Claims> {
         self.credentials.named(name)
+    }
+
+    /// The last credential that had this name, even if it is revoked.
+    pub(crate) fn last_named(&self, name: &str) -> Option<&CredentialRecord> {
+        let all = self.records().filter_map(|record| record.claims.as_ref()).filter(|it| it.name == name);
+        self.credentials.get(self.named(name).or_else(|| all.max_by_key(|it| it.issued_s))?.id)
+    }
+
+    /// The revoked credentials that a client could meet: those of servers, and then those that may read its metrics.
+    pub(crate) fn revoked_peers(&self) -> Vec<u64> {
+        let mut peers = Vec::from_iter(self.policy.revoked.iter().filter_map(|id| self.claims(*id)));
+        peers.retain(|it| !matches!(it.grant, Some(Grant::Client(_) | Grant::Service(_))));
+        peers.order_by_key(|it| (it.node().is_none(), std::cmp::Reverse(it.expires_s)));
+        peers.into_iter().take(REVOKED_PEERS_MAX).map(|it| it.id).collect()
+    }
+
+    /// Applies the parts of a command that a volume manager below protocol level 8 ignores. No later entry depends on them.
+    pub(super) fn amend(&mut self, change: &Change, is_erased: bool, voids_tokens: bool) {
+        if let (Change::Revoke(id), true) = (change, is_erased) {
+            self.credentials.update(*id, |record| record.is_erased = true);
+        }
+        if voids_tokens {
+            self.void_tokens();
+        }
     }
 
     pub(super) fn record(&mut self, record: AuditRecord) {

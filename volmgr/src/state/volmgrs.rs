@@ -40,6 +40,12 @@ impl Volmgrs {
         self.wanted.contains(&node) || self.former.contains(&node)
     }
 
+    /// Those that are on their way out.
+    #[must_use]
+    pub fn former(&self) -> &OrderedSet<NodeId> {
+        &self.former
+    }
+
     /// Whether some are on their way out.
     #[must_use]
     pub fn is_changing(&self) -> bool {

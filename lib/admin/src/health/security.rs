@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use holdfast_proto::control::Cluster;
-use holdfast_proto::security::{Claims, Mode};
+use holdfast_proto::security::{Claims, FormerVolmgr, Mode};
 use holdfast_security::show_time;
 
 use super::encryption::key_problems;
@@ -42,7 +42,17 @@ pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Problem> {
         .into_iter()
         .filter_map(|(grade, kind, text)| Some(grade.of(kind, text?)));
     let expiring = security.expiring.iter().map(|claims| of_expiring(claims, security.now_s));
-    notes.chain(expiring).chain(security.encryption.iter().flat_map(key_problems)).collect()
+    let former = security.former_volmgrs.iter().map(of_former_volmgr);
+    notes.chain(former).chain(expiring).chain(security.encryption.iter().flat_map(key_problems)).collect()
+}
+
+fn of_former_volmgr(FormerVolmgr { node, address }: &FormerVolmgr) -> Problem {
+    Grade::Note.of(
+        "ca_key_exposed",
+        format!(
+            "the directory of the former volume manager {node} at {address} may still give full access; run 'holdfast security rotate-ca', or erase it and run 'holdfast credential revoke volmgr-{node} --erased'"
+        ),
+    )
 }
 
 fn of_expiring(claims: &Claims, now_s: i64) -> Problem {
@@ -92,6 +102,13 @@ mod tests {
             assert_eq!(grades(mode, false), [Grade::Degraded]);
         }
         assert_eq!([grades(Mode::Required, false), grades(Mode::Open, true)], [[], []]);
+    }
+
+    #[test]
+    fn a_former_volume_manager_that_may_have_the_ca_key_is_reported() {
+        let former_volmgrs = vec![FormerVolmgr { node: 3, address: "10.0.0.3:7400".into() }];
+        let security = Overview { mode: Mode::Required.into(), former_volmgrs, ..Overview::default() };
+        assert_eq!(kinds("10.0.0.1:7400", security), ["ca_key_exposed"]);
     }
 
     #[test]

@@ -111,6 +111,8 @@ fn requests_about_credentials() {
         ListKeys => "open admin service rival",
         Enable { is_new: true } | Require | Rotate | CreateToken | ListAudit => "admin",
         CreateCredential | RenewCredential { name: "web".into() } | RevokeCredential | ListCredentials => "admin",
+        RevokeCredential { is_erased: true } => "admin volmgr",
+        RevokeCredential { is_erased: true, name: "web".into() } | RevokeCredential { is_erased: true, all_tokens: true } => "admin",
         Enroll | DescribeLogin | LogIn => &with_tls,
         RenewCredential | Report => NODES,
         RenewCredential { valid_s: 1 } => "",

@@ -1,4 +1,4 @@
-//! Volume managers that are restored from a backup, from a survivor, or by copying their directories back.
+//! Volume managers that are removed, or restored from a backup, from a survivor, or by copying their directories back.
 
 use holdfast_tests::hosts::Hosts;
 use holdfast_tests::{Claim, Room, claims, manual, suite_folder};
@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 const CLAIMS: &[Claim] = &claims![
     300 => a_directory_that_is_copied_back_recovers_later_changes,
     200 => a_member_from_another_backup_is_named,
+    120 => a_removed_member_loses_its_credential_and_the_ca_key,
     400 => a_secure_cluster_continues_from_a_survivor_and_then_from_a_backup,
 ];
 
@@ -26,6 +27,10 @@ fn a_directory_that_is_copied_back_recovers_later_changes(_: &mut Room) {
 
 fn a_member_from_another_backup_is_named(_: &mut Room) {
     run(&mut Hosts::new(1), r#". "$SUITE/members.sh""#);
+}
+
+fn a_removed_member_loses_its_credential_and_the_ca_key(_: &mut Room) {
+    run(&mut Hosts::new(1), r#". "$SUITE/removed.sh""#);
 }
 
 fn a_secure_cluster_continues_from_a_survivor_and_then_from_a_backup(_: &mut Room) {

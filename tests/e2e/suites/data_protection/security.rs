@@ -112,15 +112,19 @@ fn invalid_credentials_are_refused_with_the_cause(room: &mut Room) {
 fn a_join_token_works_once_and_no_secret_is_exposed(room: &mut Room) {
     let cluster = room.cluster();
     let token = cluster.admin_json(&words("security token --json"))["token"].as_str().unwrap().to_owned();
-    let join = |name: &str| {
+    let join_with = |name: &str, token: &str| {
         let dir = cluster.root().join(name);
         Run::holdfast().args(["metanode", "format", "--dir"]).arg(&dir).ok();
         let join = Run::holdfast().args(["security", "join", "--volmgr", &cluster.ready().volmgr, "--dir"]);
-        join.arg(dir).env("HOLDFAST_JOIN_TOKEN", &token)
+        join.arg(dir).env("HOLDFAST_JOIN_TOKEN", token)
     };
+    let join = |name: &str| join_with(name, &token);
     assert!(join("first").ok().starts_with("enrolled metanode-"));
     refused(&join("second").end(), "used");
     wait_for_audit(cluster, "(unauthenticated)", true, "used");
+    let unused = cluster.admin_json(&words("security token --json"));
+    cluster.admin_ok(&words("security revoke-tokens"));
+    refused(&join_with("third", unused["token"].as_str().unwrap()).end(), "token");
 
     let secrets = "find . -xdev -name '*.pem' -o -name 'ca-keys*'";
     assert_eq!(shell(cluster.root(), &format!("{secrets} | xargs stat -c %a | sort -u")).ok(), "600\n");

@@ -36,6 +36,7 @@ impl Conversation {
             change: Some(Change::Revoke(id)),
             by,
             reading: manager.reading(now, state),
+            ..Command::default()
         }))
     }
 }

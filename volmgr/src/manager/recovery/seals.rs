@@ -36,6 +36,11 @@ impl Seals {
         state.security().mode() == Mode::Required && self.keys(state).next().is_none()
     }
 
+    /// Whether the key of every current CA is here.
+    pub(in crate::manager) fn has_all_keys(&self, state: &ClusterState) -> bool {
+        self.keys(state).count() == state.security().policy.authorities.len()
+    }
+
     /// The part of a heartbeat's response that a node at the position `seen` saves.
     pub(in crate::manager) fn witness_for(
         &self,

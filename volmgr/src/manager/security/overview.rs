@@ -1,10 +1,12 @@
 //! The security status: who is behind the policy, and what expires soon.
 
 use holdfast_common::{NodeId, Order};
-use holdfast_proto::control::ClientLevels;
-use holdfast_proto::security::{Claims, Mode, Overview};
+use holdfast_proto::control::{ClientLevels, Role};
+use holdfast_proto::security::{Claims, FormerVolmgr, Mode, Overview};
 
 use crate::manager::levels::abridged;
+use crate::manager::view::place_of;
+use crate::manager::volmgrs::credential_name;
 use crate::manager::{Manager, Now};
 use crate::state::ClusterState;
 
@@ -42,6 +44,7 @@ impl Manager {
             now_s,
             encryption,
             is_declared_open: None,
+            former_volmgrs: former_volmgrs(state),
         }
     }
 
@@ -58,6 +61,21 @@ impl Manager {
         let behind = state.nodes().iter().filter(|(id, node)| !node.removed && !self.has_confirmed(state, **id));
         abridged(behind.map(|(id, node)| format!("{} {id} at {}", node.role.title(), node.address)).collect())
     }
+}
+
+/// The removed volume managers that may still have the key of a current CA, except those on the host of a member, which has it anyway.
+fn former_volmgrs(state: &ClusterState) -> Vec<FormerVolmgr> {
+    let (security, all) = (state.security(), || state.nodes_of(Role::Volmgr));
+    let first = security.policy.authorities.first().map_or(0, |authority| authority.number);
+    let hosts = Vec::from_iter(all().filter(|(id, _)| state.volmgrs().has(*id)).map(|(_, node)| place_of(node).host));
+    let may_have_key = |id| {
+        let record = security.last_named(&credential_name(id)).filter(|record| !record.is_erased);
+        record.and_then(|record| record.claims.as_ref()).is_some_and(|claims| claims.authority >= first)
+    };
+    all()
+        .filter(|(id, node)| node.removed && !hosts.contains(&place_of(node).host) && may_have_key(*id))
+        .map(|(id, node)| FormerVolmgr { node: id.0, address: node.address.clone() })
+        .collect()
 }
 
 fn plaintext((volume, clients): (&str, Option<ClientLevels>)) -> Vec<String> {

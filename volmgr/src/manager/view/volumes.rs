@@ -44,6 +44,7 @@ impl View<'_> {
         };
         Volume {
             survival: self.survival(id, info, &report),
+            revoked: Vec::new(),
             volume: id.0,
             incarnation: info.incarnation.0,
             name: info.name.clone(),

@@ -130,13 +130,26 @@ fn a_token_is_used_once_even_if_requests_are_repeated_across_a_crash() {
 }
 
 #[test]
+fn a_revoked_token_enrolls_nobody_and_its_nodes_stay() {
+    let mut rig = Rig::secure();
+    rig.invite(2);
+    let node = rig.enroll(Role::Datanode, 0, 1).unwrap();
+    let request = RevokeCredentialRequest { all_tokens: true, ..Default::default() };
+    rig.by(admin(), Request::RevokeCredential(request)).unwrap();
+    rig.crash();
+    refused(rig.enroll(Role::Datanode, 0, 2), "token");
+    rig.by(node, Request::Report(ReportRequest::default())).unwrap();
+}
+
+#[test]
 fn a_revocation_survives_a_crash_and_the_reuse_of_the_name() {
     let mut rig = Rig::secure();
     let create = |number| {
         let claims = Some(Claims { name: "ops".into(), ..admin() });
         Request::CreateCredential(CreateCredentialRequest { claims, valid_s: 1000, public_key: key(number) })
     };
-    let revoke = |name: &str| Request::RevokeCredential(RevokeCredentialRequest { name: name.into() });
+    let revoke =
+        |name: &str| Request::RevokeCredential(RevokeCredentialRequest { name: name.into(), ..Default::default() });
     let first = issued(rig.by(admin(), create(1)).unwrap());
     refused(rig.by(admin(), create(2)), "'ops'");
     (0..2).for_each(|_| drop(rig.by(admin(), revoke("ops")).unwrap()));
@@ -176,6 +189,7 @@ fn removing_a_node_revokes_its_credential_and_no_other() {
         assert_eq!(rig.volmgr.cluster_state().security().policy.revoked, [gone.id]);
         rig.pass(60_000);
     }
+    assert_eq!(rig.volmgr.cluster_state().security().revoked_peers(), [gone.id]);
     refused(ask(&mut rig, &gone, register(1)), "was revoked");
     ask(&mut rig, &kept, register(2)).unwrap();
 }
@@ -225,7 +239,7 @@ fn a_revocation_is_forgotten_by_running_time_across_restarts_and_not_by_a_jump()
         issued(rig.by(admin(), Request::CreateCredential(request)).unwrap())
     };
     let Claims { id, name, .. } = create(&mut rig, 1);
-    rig.by(admin(), Request::RevokeCredential(RevokeCredentialRequest { name })).unwrap();
+    rig.by(admin(), Request::RevokeCredential(RevokeCredentialRequest { name, ..Default::default() })).unwrap();
     rig.now.wall_ns += 6 * YEAR_NS;
     for (number, is_kept) in [(2, true), (3, true), (4, false)] {
         rig.crash();
@@ -288,7 +302,11 @@ impl Rig {
     }
 
     fn revoke(&mut self, claims: &Claims) {
-        self.by(admin(), Request::RevokeCredential(RevokeCredentialRequest { name: claims.name.clone() })).unwrap();
+        self.by(
+            admin(),
+            Request::RevokeCredential(RevokeCredentialRequest { name: claims.name.clone(), ..Default::default() }),
+        )
+        .unwrap();
     }
 }
 
@@ -315,6 +333,23 @@ fn a_recovered_revocation_ends_what_the_credential_has_issued_since_the_restore(
     assert_eq!([revoked, child, grandchild, renewed].map(is_revoked), [true; 4]);
     assert_eq!([earlier, unrelated, node].map(is_revoked), [false; 3]);
     assert!(security.keys.is_empty());
+}
+
+#[test]
+fn a_restored_cluster_discloses_no_secret_until_a_node_has_reported() {
+    let (mut rig, nodes) = Rig::with_history();
+    rig.active(&nodes);
+    let backup = rig.copy();
+    rig.register(Role::Datanode, 50, 1, 0).unwrap();
+    let heartbeat = recovery::current(&nodes[8], &rig.witness(&nodes[8]));
+    rig.copy_back(&backup);
+    rig.beat(heartbeat.clone()).unwrap();
+    rig.crash();
+    let keys = || Request::ListKeys(Default::default());
+    refused(rig.by(admin(), keys()), "may lack revocations");
+    rig.by(Claims { name: "(CA key)".into(), ..admin() }, keys()).unwrap();
+    rig.beat(heartbeat).unwrap();
+    rig.by(admin(), keys()).unwrap();
 }
 
 #[test]

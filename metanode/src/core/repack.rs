@@ -1,8 +1,8 @@
 //! The rewrite engine (R10, decision 16). Pulled, as the healer is, whose questions it asks.
 //!
-//! Batches of extents come from three sources: [`spill`] takes inline data out of the table, [`compact`] frees sparse chunks and defragments
-//! files, and [`convert`] brings data to its layout and compression. A datanode makes a new chunk of each batch, and an entry redirects the
-//! extents that are still where they were. A later pass finds the data of a failed order again; its shards are orphans.
+//! Batches of extents come from three sources: [`spill`] takes inline data out of the table, [`compact`] frees sparse chunks, defragments
+//! files and salvages broken chunks, and [`convert`] brings data to its layout and compression. A datanode makes a new chunk of each batch, and an entry
+//! redirects the extents that are still where they were. A later pass finds the data of a failed order again; its shards are orphans.
 
 mod backlog;
 mod batch;
@@ -14,6 +14,7 @@ mod hidden;
 mod order;
 mod pacing;
 mod reclaim;
+mod salvage;
 mod spans;
 mod spill;
 mod splits;
@@ -177,7 +178,7 @@ impl Repacker {
             for (purpose, outcome) in self.outcomes.drain(..) {
                 let duty = match purpose {
                     Purpose::Spill => SPILL,
-                    Purpose::Reclaim | Purpose::Defragment => REPACK,
+                    Purpose::Reclaim | Purpose::Defragment | Purpose::Salvage => REPACK,
                     Purpose::Convert | Purpose::Protect => CONVERSION,
                 };
                 match outcome {
@@ -246,7 +247,7 @@ impl Repacker {
             (Proposed::Moves(purpose @ (Purpose::Convert | Purpose::Protect), bytes), _) => {
                 self.converter.moved(purpose, bytes)
             }
-            (Proposed::Moves(Purpose::Reclaim | Purpose::Defragment, _), _) => {
+            (Proposed::Moves(Purpose::Reclaim | Purpose::Defragment | Purpose::Salvage, _), _) => {
                 self.compactor.pass.iter_mut().for_each(|pass| pass.repacked_count += 1);
             }
             (Proposed::Nothing | Proposed::Moves(Purpose::Spill, _) | Proposed::Discard, _) => {}
@@ -297,7 +298,7 @@ impl Repacker {
     fn fail(&mut self, purpose: Purpose, count: usize) {
         match purpose {
             Purpose::Spill => self.spill.stop(),
-            Purpose::Reclaim | Purpose::Defragment => self.compactor.fail(count),
+            Purpose::Reclaim | Purpose::Defragment | Purpose::Salvage => self.compactor.fail(count),
             Purpose::Convert | Purpose::Protect => self.converter.fail(count),
         }
         self.ready.take_if(|batch| batch.purpose == purpose && count > FAILURES_MAX);
@@ -341,8 +342,8 @@ impl Repacker {
             };
             let pass = self.compactor.pass.as_mut().filter(|_| purpose == Purpose::Reclaim);
             // Writers wait for the room that a spill makes, and exposed data is at risk.
-            let urgent =
-                matches!(purpose, Purpose::Spill | Purpose::Protect) || pass.as_ref().is_some_and(|pass| pass.urgent);
+            let urgent = matches!(purpose, Purpose::Spill | Purpose::Protect | Purpose::Salvage)
+                || pass.as_ref().is_some_and(|pass| pass.urgent);
             if let Some(pass) = pass.filter(|_| !batch.is_worth(&placement.geometry(batch.expected_bytes()))) {
                 pass.stuck_bytes += batch.stored_bytes.saturating_sub(batch.needed_bytes);
                 // The stripe is narrow because it avoids the fullest disks.

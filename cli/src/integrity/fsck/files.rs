@@ -46,7 +46,7 @@ pub(super) fn text_of(report: &Report) -> String {
         (
             Readability::Readable,
             "intact",
-            "their chunks cannot be rebuilt; replace each by a copy made with 'cp --reflink=never'",
+            "do not delete any; after a loss of disks the cluster copies their data. Replace those that stay listed by a copy made with 'cp --reflink=never'",
         ),
     ];
     let mut lines = Vec::new();

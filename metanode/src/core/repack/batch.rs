@@ -46,6 +46,8 @@ pub(super) enum Purpose {
     #[default]
     Reclaim,
     Defragment,
+    /// To copy the readable data of chunks that cannot be rebuilt.
+    Salvage,
     /// To take inline data out of the table.
     Spill,
     /// To bring data to its target.

@@ -1,4 +1,4 @@
-//! Passes that keep the layout and compression of their data: over sparse chunks, and over fragmented files. One runs at a time.
+//! Passes that keep the layout and compression of their data: over sparse chunks, fragmented files and broken chunks. One runs at a time.
 
 use super::URGENT_PART;
 use super::batch::Batch;
@@ -7,6 +7,7 @@ use super::gather::Gatherer;
 use super::hidden::HiddenWaste;
 use super::pacing::{self, Outcome};
 use super::reclaim::{Choice, Reclaimer, Space};
+use super::salvage::Salvager;
 use super::splits::Orderer;
 use crate::core::duties::{self, REPACK};
 use crate::core::patience::Patience;
@@ -36,6 +37,7 @@ pub(super) struct Compactor {
     layout: u32,
     hidden: HiddenWaste,
     orderer: Orderer,
+    salvager: Salvager,
     pub(super) pass: Option<Pass>,
     /// The gatherer's work in this round.
     pub(super) looks: usize,
@@ -72,6 +74,7 @@ impl Compactor {
     pub(super) fn look(&mut self, view: &impl View, converter: &Converter) {
         self.follow_layouts(view, converter.is_held_back());
         self.orderer.observe(view);
+        self.look_for_broken(view);
         if self.hidden.measure(view, self.patience.raise_interval_ms / URGENT_PART) {
             self.reclaimers.values_mut().for_each(Reclaimer::look_again);
         }
@@ -101,6 +104,19 @@ impl Compactor {
             if let Some(young) = self.survey(view, space, converter).filter(|_| largest == Some(space.layout)) {
                 self.orderer.plan(view, young);
             }
+        }
+    }
+
+    /// Data without redundancy goes before any other pass.
+    fn look_for_broken(&mut self, view: &impl View) {
+        if self.pass.is_some() {
+            return;
+        }
+        let table = view.table(Table::clone);
+        let chunks = self.salvager.step(&table, view.now_ms(), &self.patience);
+        if !chunks.is_empty() {
+            let gatherer = Gatherer::new(&table, chunks).salvaging();
+            self.pass = Some(Pass { gatherer, urgent: true, ..Pass::default() });
         }
     }
 
@@ -181,6 +197,9 @@ impl Compactor {
             duties::complete_pass(view, REPACK);
         }
         self.has_failed = failures > 0 || !unreadable.is_empty();
+        if gatherer.is_salvaging() {
+            return false;
+        }
         if gatherer.is_ordering() {
             let has_failed = repacked_count == 0 && self.has_failed;
             self.orderer.ended(view.now_ms(), unreadable, has_failed);

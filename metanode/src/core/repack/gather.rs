@@ -5,6 +5,7 @@
 
 use super::FAILURES_MAX;
 use super::batch::{Batch, Purpose, Source, file_bytes};
+use super::salvage::survives;
 use super::spans::{Span, spans_of};
 use super::targets::{Targets, form_of};
 use holdfast_common::{ChunkId, Order, OrderedMap, OrderedSet};
@@ -56,6 +57,11 @@ impl Gatherer {
         Self { purpose: Purpose::Defragment, unread: Vec::new(), spans, ..all }
     }
 
+    /// Takes only the data whose shards have disks.
+    pub(super) fn salvaging(self) -> Self {
+        Self { purpose: Purpose::Salvage, ..self }
+    }
+
     /// Takes only the data that has to be rewritten to this layout.
     pub(super) fn converting(self, purpose: Purpose, layout: u32, now_ns: i64) -> Self {
         Self { purpose, conversion: Some((layout, now_ns)), ..self }
@@ -71,6 +77,10 @@ impl Gatherer {
 
     pub(super) fn is_ordering(&self) -> bool {
         self.purpose == Purpose::Defragment
+    }
+
+    pub(super) fn is_salvaging(&self) -> bool {
+        self.purpose == Purpose::Salvage
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -164,6 +174,7 @@ impl Gatherer {
                 let in_place = (self.purpose == Purpose::Protect).then(|| form_of(table, &record));
                 targets.destination(hottest, &record).into_iter().chain(in_place).find(|it| it.layout == layout)?
             }
+            None if self.is_salvaging() && !survives(table, &record, run) => return None,
             None => form_of(table, &record),
         };
         let source =

@@ -105,7 +105,7 @@ pub(super) fn place(
     // A narrower stripe takes more space.
     let widest = Geometry::new(mode, length_bytes, mode.width())?.data_shards();
     let narrowest = match purpose {
-        Purpose::Reclaim | Purpose::Spill => 1,
+        Purpose::Reclaim | Purpose::Spill | Purpose::Salvage => 1,
         Purpose::Protect => widest.div_ceil(2),
         Purpose::Defragment | Purpose::Convert => widest,
     };

@@ -2,6 +2,7 @@
 
 mod convert;
 mod fragments;
+mod salvage;
 mod sharing;
 mod space;
 mod spill;

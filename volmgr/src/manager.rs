@@ -24,6 +24,7 @@ mod moving;
 mod object_lock;
 mod orders;
 mod proposal;
+mod recoding;
 mod recovery;
 mod registration;
 mod renewing;
@@ -141,6 +142,7 @@ pub(crate) struct Manager {
     unfilled: OrderedMap<SlotKey, (String, u64)>,
     choices: Choices,
     moves: Moves,
+    recoding: recoding::Recoding,
     outages: shutdown::Outages,
     settled: Settled,
     digests: Digests,

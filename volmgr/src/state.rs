@@ -158,6 +158,8 @@ pub struct VolumeInfo {
     pub state: VolumeState,
     /// The k + m of its first layout.
     pub code: CodeMode,
+    /// That code was asked for. Releases up to 0.3.0 did not record this.
+    pub is_code_chosen: bool,
     /// Its layouts and classes, always valid. Version 0 stands for none.
     pub storage: Shared<Storage>,
     /// Most logical bytes mapped; 0: no quota.

@@ -116,6 +116,7 @@ fn op(input: &mut Input<'_>) -> Op {
             failed_disks: input.list(3, Input::number),
             failure_domain: input.number32(),
             async_dirs: volume % 2 == 1,
+            is_code_chosen: incarnation % 2 == 1,
             key: (volume % 3 == 1).then(|| WrappedKey { master: incarnation, ..WrappedKey::default() }),
             storage: (volume == 6).then(|| storage(input)),
         }),

@@ -57,6 +57,12 @@ impl Manager {
         self.build_of(id, node).map(|it| it.protocol_level)
     }
 
+    /// Whether all other volume managers that keep the state are known to have this level.
+    pub(super) fn volmgrs_have(&self, state: &ClusterState, level: u32) -> bool {
+        let mut others = state.nodes_of(Role::Volmgr).filter(|(id, _)| *id != self.me && state.volmgrs().has(*id));
+        others.all(|(id, node)| self.protocol_level_of(id, node) >= Some(level))
+    }
+
     pub(super) fn levels(&self, now: Now, state: &ClusterState) -> Levels {
         let lowest = |role| {
             let members = state.nodes_of(role).filter(|(_, node)| !node.removed);

@@ -12,6 +12,7 @@ use holdfast_proto::security::claims::Grant;
 use holdfast_security::Peer;
 
 use super::moving::checked_replicas_count;
+use super::recoding::RECODING_LEVEL;
 use super::{Denial, Manager, Now, Sabotage, View, storage};
 use crate::placement::{TABLE_REPLICAS, place_table};
 use crate::state::{ClusterState, Refusal, VolumeInfo, check_volume_name, domain_number};
@@ -47,6 +48,7 @@ impl Manager {
             name: request.name.clone(),
             data_shards: code.k().into(),
             parity_shards: code.m().into(),
+            is_code_chosen: !request.is_code_default && self.volmgrs_have(state, RECODING_LEVEL),
             quota_bytes: request.quota_bytes,
             async_dirs: request.async_dirs,
             replicas: founders(&view, options.replicas_count)?,

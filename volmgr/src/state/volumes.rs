@@ -64,6 +64,7 @@ impl ClusterState {
                 name: command.name,
                 state: VolumeState::Creating,
                 code,
+                is_code_chosen: command.is_code_chosen,
                 quota_bytes: command.quota_bytes,
                 async_dirs: command.async_dirs,
                 has_locks: false,

@@ -42,11 +42,22 @@ pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
     problems
 }
 
-/// Layouts in use that do not survive a host, although the cluster has enough hosts.
+/// Layouts with data or a class that do not survive a host, although the cluster has enough hosts.
 fn of_hosts(volume: &Volume) -> Vec<Problem> {
+    let (name, storage) = (&volume.name, storage_of(volume));
     let of_layout = |(number, layout): (u32, &Layout)| {
         let LayoutStatus { crowded_slots, fitting_code, .. } = volume.layouts.get(number as usize)?;
+        if *crowded_slots == 0 && fitting_code.is_empty() {
+            return None;
+        }
         let code = format!("{}+{}", layout.data_shards, layout.parity_shards);
+        let Some((index, class)) = storage.live_classes().find(|(_, class)| class.layout == number) else {
+            let text = format!(
+                "data with its previous code {code} does not survive the failure of a host until it is converted; see 'holdfast volume show {name}'"
+            );
+            let has_data = volume.usage.iter().any(|usage| usage.layout == number && usage.chunks_count > 0);
+            return has_data.then(|| Degraded.of("weak_code", text));
+        };
         if *crowded_slots > 0 {
             let text = format!(
                 "some hosts have too many shards of its {code} data, so the failure of one would interrupt it; rebalancing has {} left to move, and needs space on the other hosts: see 'holdfast host list'",
@@ -54,17 +65,19 @@ fn of_hosts(volume: &Volume) -> Vec<Problem> {
             );
             return Some(Degraded.of("misplaced_slots", text));
         }
+        let command =
+            if index == 0 { format!("volume set {name}") } else { format!("class set {name} {}", class.name) };
         let text = format!(
-            "the hosts have too few disks for {code} to survive the failure of one; add disks to the smaller hosts, or change the code to {fitting_code}: see 'holdfast volume set --help'"
+            "the hosts have too few disks for {code} to survive the failure of one; add disks to the smaller hosts, or run 'holdfast {command} --code {fitting_code}'"
         );
-        (!fitting_code.is_empty()).then(|| Note.of("crowded_groups", text))
+        Some(Degraded.of("weak_code", text))
     };
-    storage_of(volume).current_layouts().filter_map(of_layout).collect()
+    (0..).zip(&storage.layouts).filter_map(of_layout).collect()
 }
 
 fn of_conversion(
     volume: &str,
-    Conversion { pending_bytes, exposed_bytes, held_back, .. }: &Conversion,
+    Conversion { pending_bytes, exposed_bytes, weaker_bytes, held_back, .. }: &Conversion,
     reduced_count: u64,
 ) -> Option<Problem> {
     let state = if held_back.is_empty() { "in progress".to_owned() } else { format!("waiting: {held_back}") };
@@ -75,30 +88,67 @@ fn of_conversion(
         );
         return Some(AtRisk.of("exposed_data", text));
     }
-    let text = format!("{} left to convert to another class, code or compression; {state}", show_size(*pending_bytes));
+    let weaker = format!("{} with less redundancy than its class", show_size(*weaker_bytes));
+    if *weaker_bytes > 0 && !held_back.is_empty() {
+        let text = format!("it has {weaker}; the conversion is {state}; see 'holdfast volume show {volume}'");
+        return Some(Degraded.of("weak_code", text));
+    }
+    let part = if *weaker_bytes > 0 { format!(", including {weaker}") } else { String::new() };
+    let text =
+        format!("{} left to convert to another class, code or compression{part}; {state}", show_size(*pending_bytes));
     (*pending_bytes > 0).then(|| Note.of("converting", text))
 }
 
 #[cfg(test)]
 mod tests {
+    use holdfast_proto::storage::{Storage, Usage};
+
     use super::*;
 
     #[test]
     fn a_crowded_host_degrades_a_volume_and_a_code_that_cannot_fit_is_named() {
         let found = |layout| {
-            let volume = Volume { data_shards: 4, parity_shards: 2, layouts: vec![layout], ..Volume::default() };
-            of_volume(&volume).pop().map(|problem| (problem.grade, problem.text.contains("code to 2+1")))
+            let (name, layouts) = ("demo".to_owned(), vec![layout]);
+            let volume = Volume { name, data_shards: 4, parity_shards: 2, layouts, ..Volume::default() };
+            of_volume(&volume).pop().map(|it| (it.grade, it.text.contains("'holdfast volume set demo --code 2+1'")))
         };
         assert_eq!(found(LayoutStatus::default()), None);
         assert_eq!(found(LayoutStatus { crowded_slots: 1, ..LayoutStatus::default() }), Some((Degraded, false)));
-        assert_eq!(found(LayoutStatus { fitting_code: "2+1".into(), ..LayoutStatus::default() }), Some((Note, true)));
+        assert_eq!(
+            found(LayoutStatus { fitting_code: "2+1".into(), ..LayoutStatus::default() }),
+            Some((Degraded, true))
+        );
+    }
+
+    #[test]
+    fn a_previous_code_that_needs_a_host_is_a_problem_until_its_data_is_converted() {
+        let kinds = [1, 0].map(|chunks_count| {
+            let mut storage = Storage::plain(4, 2);
+            storage.layouts.extend(Storage::plain(3, 2).layouts);
+            storage.classes[0].layout = 1;
+            let layouts =
+                ["3+2", ""].map(|code| LayoutStatus { fitting_code: code.into(), ..Default::default() }).into();
+            let usage = vec![Usage { chunks_count, ..Usage::default() }];
+            of_volume(&Volume { storage: Some(storage), layouts, usage, ..Volume::default() }).pop().map(|it| it.kind)
+        });
+        assert_eq!(kinds, [Some("weak_code"), None]);
+    }
+
+    #[test]
+    fn data_that_is_weaker_than_its_class_is_named_and_is_a_problem_while_it_waits() {
+        let found = ["", "healing is paused"].map(|reason| {
+            let conversion =
+                Conversion { pending_bytes: 9, weaker_bytes: 5, held_back: reason.into(), ..Default::default() };
+            of_conversion("demo", &conversion, 0).map(|it| (it.grade, it.text.contains("5 B with less redundancy")))
+        });
+        assert_eq!(found, [Some((Note, true)), Some((Degraded, true))]);
     }
 
     #[test]
     fn reduced_parity_is_reported_before_a_survey_has_found_it() {
         let kinds = [12, 3].map(|parity_shards| {
             let chunks = vec![ChunkCount { parity_shards, chunks_count: 1, ..ChunkCount::default() }];
-            let storage = Some(holdfast_proto::storage::Storage::plain(6, 12));
+            let storage = Some(Storage::plain(6, 12));
             of_volume(&Volume { chunks, storage, ..Volume::default() }).pop().map(|problem| problem.kind)
         });
         assert_eq!(kinds, [None, Some("exposed_data")]);

@@ -29,6 +29,8 @@ pub(super) struct Backlog {
     /// Also of the chunks that no queue has.
     pub(super) pending_bytes: u64,
     pub(super) exposed_bytes: u64,
+    /// Whose destination has more parity, or zones that they lack.
+    pub(super) weaker_bytes: u64,
     /// When more data becomes due by its age.
     pub(super) due_ns: Option<i64>,
 }
@@ -72,6 +74,10 @@ impl Backlog {
         let (own, all_bytes) = (table.layout_of(record.group.into()), by_layout.values().sum::<u64>());
         self.pending_bytes += all_bytes;
         self.exposed_bytes += if has_full_parity { 0 } else { all_bytes };
+        let strength = |layout| table.storage().layout(layout).map(|it| (it.zones_count > 0, it.parity_shards));
+        let stronger =
+            by_layout.iter().filter(|(layout, _)| !record.is_in_store() && strength(**layout) > strength(own));
+        self.weaker_bytes += stronger.map(|(_, bytes)| bytes).sum::<u64>();
         let has_fallback = !has_full_parity && all_bytes > 0 && !by_layout.contains_key(&own);
         by_layout.extend(has_fallback.then_some((own, all_bytes)));
         for (layout, bytes) in by_layout {

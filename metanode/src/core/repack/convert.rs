@@ -141,9 +141,10 @@ pub(super) struct Converter {
 
 impl Converter {
     pub(super) fn report(&self) -> Conversion {
-        let Backlog { pending_bytes, exposed_bytes, .. } = self.backlog;
+        let Backlog { pending_bytes, exposed_bytes, weaker_bytes, .. } = self.backlog;
+        let weaker_bytes = weaker_bytes.min(pending_bytes);
         let held_back = self.obstacle.map(|obstacle| obstacle.to_string()).unwrap_or_default();
-        Conversion { version: self.surveyed_version, pending_bytes, exposed_bytes, held_back }
+        Conversion { version: self.surveyed_version, pending_bytes, exposed_bytes, held_back, weaker_bytes }
     }
 
     pub(super) fn due_ns(&self) -> Option<i64> {

@@ -27,7 +27,7 @@ pub(super) struct Supply {
 
 impl View<'_> {
     /// The disks that were neither removed nor are being drained, online or not.
-    fn staying(&self) -> impl Iterator<Item = Member> {
+    pub(in crate::manager) fn staying(&self) -> impl Iterator<Item = Member> {
         let nodes = self.state.nodes_of(Role::Datanode).filter(|(_, known)| !known.removed);
         nodes.flat_map(|(node, known)| {
             let disks = known.disks.iter().filter(|(id, disk)| !disk.removed && !self.leaving.contains(id));
@@ -67,6 +67,15 @@ impl View<'_> {
             ..layout.clone()
         });
         layouts.find(|it| hosts.carry(code_of(it)) && self.failure_domain(domain, it).is_ok()).map(|it| code_of(&it))
+    }
+
+    /// A layout with no less parity that survives a host, if this one cannot. The smallest host limits its space, which other volumes
+    /// share, so all that the cluster stores must fit into it.
+    pub(in crate::manager) fn safe_successor(&self, layout: &Layout) -> Option<Layout> {
+        let code = self.supply(layout).fitting_code.filter(|code| u32::from(code.m()) >= layout.parity_shards)?;
+        let next = Layout { data_shards: code.k().into(), parity_shards: code.m().into(), ..layout.clone() };
+        let used_bytes: u64 = self.spaces.iter().map(|disk| disk.used_bytes).sum();
+        (self.supply(&next).available_bytes > used_bytes).then_some(next)
     }
 
     /// The reason why the disks in service would be too few for a layout if they had these labels.

@@ -166,6 +166,22 @@ fn a_new_code_is_taken_up_at_once_and_each_chunk_is_rewritten_once() {
 }
 
 #[test]
+fn data_that_a_mount_has_written_to_a_weaker_layout_is_reported_until_it_is_converted() {
+    for (class, written, shape, weaker_bytes) in [(ZONED, 0, (4, 2), 4 << 20), (0, COLD, (1, 2), 0)] {
+        let mut world = World::with_stripes(0);
+        world.change(|storage| storage.classes[0].layout = class);
+        world.convert();
+        world.hear(|response| response.healing_paused = true);
+        world.append(written, shape, 4 * MIB, None);
+        world.assert_held_back(Obstacle::Paused);
+        let conversion = world.repacker.conversion();
+        assert_eq!((conversion.pending_bytes, conversion.weaker_bytes), (4 << 20, weaker_bytes));
+        world.hear(|_| ());
+        world.convert();
+    }
+}
+
+#[test]
 fn a_conversion_completes_under_steady_writes_and_across_new_leaders() {
     let mut world = World::with_stripes(40);
     world.change(|storage| storage.classes[0].layout = COLD);

@@ -26,7 +26,7 @@ pub(crate) fn recall(directory: &Path, paths: &[PathBuf]) -> Vec<DiskLocation> {
         let found = known.iter().find(|disk| Path::new(&disk.path) == path);
         let KnownDisk { disk, device, serial, .. } = found.cloned().unwrap_or_default();
         let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
-        DiskLocation { disk, path: path.display().to_string(), device, serial }
+        DiskLocation { disk, path: path.display().to_string(), device, serial, ..DiskLocation::default() }
     };
     paths.iter().map(at).collect()
 }

@@ -23,7 +23,8 @@ Prints a summary, then each problem with its remedy, then the nodes and volumes.
 
 CODE is the erasure code K+M: each chunk of a file is stored as K+M shards on different disks, and any
 M of them may be lost. FAULT TOLERANCE is how many more hosts, or else disks, the volume can lose now,
-counting its data and its metadata. The last table counts chunks by their number of missing shards.
+counting its data and its metadata, followed by any lower figure for writes or for new mounts. The
+last table counts chunks by their number of missing shards.
 
 Exit status:
   0  healthy

@@ -10,7 +10,7 @@ pub(crate) mod unknown;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::restore::{Export, Import, salvage};
-use holdfast_admin::survival::{self, Survival};
+use holdfast_admin::survival;
 use holdfast_admin::text::counted;
 use holdfast_admin::volume::{domain_name, is_served, state_name};
 use holdfast_admin::{Admin, Table};
@@ -214,7 +214,7 @@ pub(crate) fn json_of(volume: &Volume) -> Value {
         "code": format!("{}+{}", volume.data_shards, volume.parity_shards),
         "quota_bytes": if volume.quota_bytes == 0 { Value::Null } else { volume.quota_bytes.into() },
         "failure_domain": domain_name(volume),
-        "survives": Survival::of(volume).map(crate::common::survival::json_of),
+        "survives": crate::common::survival::json_of_volume(volume),
         "asyncdirs": volume.async_dirs,
         "used_bytes": volume.used_bytes,
         "available_bytes": volume.available_bytes,

@@ -91,14 +91,24 @@ impl fmt::Display for Survival {
     }
 }
 
-/// What a volume survives now, in the words of every page.
+/// The failures after which a volume also takes `writes`, and `new mounts`. Neither exceeds what it survives.
+pub fn of_uses(volume: &Volume) -> Option<[(&'static str, Tolerance); 2]> {
+    let (overall, control::Survival { writes, volmgrs, .. }) = (Survival::of(volume)?.overall(), volume.survival?);
+    let limited =
+        |limit: Option<control::Tolerance>| limit.map_or(overall, |it| overall.weaker(Tolerance::reported(it)));
+    Some([("writes", limited(writes)), ("new mounts", limited(volmgrs))])
+}
+
+/// What a volume survives now, in the words of every page. Remarks follow after semicolons.
 pub fn summary(volume: &Volume) -> Option<String> {
-    let overall = Survival::of(volume)?.overall().in_hosts_and_disks();
-    Some(match volume.survival? {
-        control::Survival { is_exceeded: true, .. } => "exceeded".to_owned(),
-        control::Survival { shares_devices: true, .. } => format!("{overall}; disks share a device"),
-        _ => overall,
-    })
+    let (overall, reported) = (Survival::of(volume)?.overall().in_hosts_and_disks(), volume.survival?);
+    if reported.is_exceeded {
+        return Some("exceeded".to_owned());
+    }
+    let uses = of_uses(volume)?.map(|(name, tolerance)| (name, tolerance.in_hosts_and_disks()));
+    let lower = uses.iter().filter(|(_, text)| *text != overall).map(|(name, text)| format!("; for {name} {text}"));
+    let sharing = if reported.shares_devices { "; disks share a device" } else { "" };
+    Some(format!("{overall}{}{sharing}", String::from_iter(lower)))
 }
 
 /// The [`summary`], followed by the figures of both parts.
@@ -121,7 +131,8 @@ mod tests {
         let volume = |is_exceeded, shares_devices| {
             let data = Some(control::Tolerance { zones: 1, racks: 1, hosts: 1, disks: 6 });
             let metadata = Some(control::Tolerance { zones: 0, racks: 0, hosts: 2, disks: 2 });
-            let survival = Some(control::Survival { data, metadata, is_exceeded, shares_devices });
+            let survival =
+                Some(control::Survival { data, metadata, is_exceeded, shares_devices, ..Default::default() });
             Volume { survival, ..Volume::default() }
         };
         let text = "1 host, 2 disks (data: 1 zone, 1 host, 6 disks; metadata: 2 hosts, 2 disks)";
@@ -129,5 +140,17 @@ mod tests {
         assert_eq!(summary(&volume(false, true)).unwrap(), "1 host, 2 disks; disks share a device");
         assert_eq!(summary(&volume(true, true)).unwrap(), "exceeded");
         assert_eq!(summary(&Volume::default()), None);
+    }
+
+    #[test]
+    fn writes_and_new_mounts_are_named_only_if_they_survive_less() {
+        let of = |count| Some(control::Tolerance { zones: 0, racks: 0, hosts: count, disks: count });
+        let text = |(writes, volmgrs)| {
+            let survival = control::Survival { data: of(2), metadata: of(1), writes, volmgrs, ..Default::default() };
+            summary(&Volume { survival: Some(survival), ..Volume::default() }).unwrap()
+        };
+        assert_eq!(text((None, of(2))), "1 host, 1 disk");
+        assert_eq!(text((of(0), of(1))), "1 host, 1 disk; for writes 0 hosts, 0 disks");
+        assert_eq!(text((of(1), of(0))), "1 host, 1 disk; for new mounts 0 hosts, 0 disks");
     }
 }

@@ -16,6 +16,8 @@ const READS_MAX: u32 = 256;
 const ROTATING_READS_MAX: u32 = 8;
 /// Bytes before the serial number in SCSI's VPD page 0x80.
 const VPD_HEADER_BYTES: usize = 4;
+/// Names the machine that this host shares with others.
+const MACHINE_VARIABLE: &str = "HOLDFAST_MACHINE";
 
 /// The location of a directory, without a disk id. Blocks: a driver may ask the drive.
 #[must_use]
@@ -23,15 +25,23 @@ pub fn locate(directory: &Path) -> DiskLocation {
     let of_number = |number| describe(Path::new("/"), &format!("{}:{}", libc::major(number), libc::minor(number)));
     // Btrfs has anonymous device numbers. ZFS and network file systems have only the name of their source.
     let of_source = || {
-        let mounts = fs::read("/proc/self/mounts").ok()?;
-        let source = mount_source(&String::from_utf8_lossy(&mounts), &directory.canonicalize().ok()?)?;
-        let device = fs::metadata(&source).ok().and_then(|node| of_number(node.rdev()));
-        device.or(Some((source, String::new())))
+        let mounts = String::from_utf8_lossy(&fs::read("/proc/self/mounts").ok()?).into_owned();
+        let device = mount_source(&mounts, &directory.canonicalize().ok()?)?;
+        let found = fs::metadata(&device).ok().and_then(|node| of_number(node.rdev()));
+        let drives = Vec::from_iter(zfs_pool(&mounts, &device));
+        found.or(Some(DiskLocation { device, drives, ..DiskLocation::default() }))
     };
     let found = directory.metadata().ok().and_then(|it| of_number(it.dev())).or_else(of_source);
-    let (device, serial) = found.unwrap_or_default();
+    let machine = std::env::var(MACHINE_VARIABLE).unwrap_or_default();
     let path = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
-    DiskLocation { disk: 0, path: path.display().to_string(), device, serial }
+    DiskLocation { path: path.display().to_string(), machine, ..found.unwrap_or_default() }
+}
+
+/// The pool of a mount's source, if that is a ZFS dataset.
+fn zfs_pool(mounts: &str, source: &str) -> Option<String> {
+    let (pool, _) = source.split_once('/').unwrap_or((source, ""));
+    let is_of_pool = |line: &str| line.split(['/', ' ']).next() == Some(pool) && line.split(' ').nth(2) == Some("zfs");
+    mounts.lines().any(is_of_pool).then(|| format!("zfs:{pool}"))
 }
 
 /// Whether the kernel takes any drive below a directory for a rotating one. Blocks.
@@ -79,15 +89,18 @@ pub fn mount_source(mounts: &str, path: &Path) -> Option<String> {
     entries.filter(|(_, point)| path.starts_with(point)).max_by_key(|(_, point)| point.len()).map(|(source, _)| source)
 }
 
-/// The name and the serial numbers of the device `MAJOR:MINOR`.
-fn describe(root: &Path, number: &str) -> Option<(String, String)> {
+/// The name of the device `MAJOR:MINOR`, and the drives below it.
+fn describe(root: &Path, number: &str) -> Option<DiskLocation> {
     let device = root.join("sys/dev/block").join(number).canonicalize().ok()?;
     let name = match attribute(&device, "dm/name") {
         Some(name) => format!("/dev/mapper/{name}"),
         None => format!("/dev/{}", device.file_name()?.display()),
     };
-    let serials: OrderedSet<_> = drives(&device, DEPTH_MAX).iter().filter_map(|drive| serial(root, drive)).collect();
-    Some((name, Vec::from_iter(serials).join(",")))
+    let below = drives(&device, DEPTH_MAX);
+    let serials: OrderedSet<_> = below.iter().filter_map(|drive| serial(root, drive)).collect();
+    let names: OrderedSet<_> = below.iter().filter_map(|it| Some(it.file_name()?.display().to_string())).collect();
+    let (serial, drives) = (Vec::from_iter(serials).join(","), Vec::from_iter(names));
+    Some(DiskLocation { device: name, serial, drives, ..DiskLocation::default() })
 }
 
 fn drives(device: &Path, depth: u32) -> Vec<PathBuf> {
@@ -149,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn serial_numbers_are_found_below_partitions_and_the_device_mapper() {
+    fn drives_and_serial_numbers_are_found_below_partitions_and_the_device_mapper() {
         let root = tempfile::tempdir().unwrap();
         let at = |name: &str| {
             let path = root.path().join(name);
@@ -157,9 +170,10 @@ mod tests {
             path
         };
         let link = |name: &str, target| std::os::unix::fs::symlink(at(target), at(name)).unwrap();
-        let files: [(&str, &[u8]); 10] = [
+        let files: [(&str, &[u8]); 11] = [
             ("vda/serial", b"VIRT1"),
             ("vdb/serial", b""),
+            ("vdb/vdb1/partition", b"1\n"),
             ("nvme0n1/device/serial", b"NVME1     \n"),
             ("nvme0n1/nvme0n1p2/partition", b"2\n"),
             ("sda/device/vpd_pg80", b"\0\x80\0\x24    SATA1\0"),
@@ -173,18 +187,27 @@ mod tests {
         link("md0/slaves/sda1", "sda/sda1");
         link("md0/slaves/nvme0n1p2", "nvme0n1/nvme0n1p2");
         link("dm-0/slaves/md0", "md0");
-        for (number, device, name, serial) in [
-            ("254:0", "vda", "/dev/vda", "VIRT1"),
-            ("254:16", "vdb", "/dev/vdb", ""),
-            ("259:2", "nvme0n1/nvme0n1p2", "/dev/nvme0n1p2", "NVME1"),
-            ("8:1", "sda/sda1", "/dev/sda1", "SATA1"),
-            ("8:16", "sdb", "/dev/sdb", "USB1"),
-            ("253:0", "dm-0", "/dev/mapper/vg-data", "NVME1,SATA1"),
+        for (number, device, name, serial, drives) in [
+            ("254:0", "vda", "/dev/vda", "VIRT1", "vda"),
+            ("254:16", "vdb", "/dev/vdb", "", "vdb"),
+            ("254:17", "vdb/vdb1", "/dev/vdb1", "", "vdb"),
+            ("259:2", "nvme0n1/nvme0n1p2", "/dev/nvme0n1p2", "NVME1", "nvme0n1"),
+            ("8:1", "sda/sda1", "/dev/sda1", "SATA1", "sda"),
+            ("8:16", "sdb", "/dev/sdb", "USB1", "sdb"),
+            ("253:0", "dm-0", "/dev/mapper/vg-data", "NVME1,SATA1", "nvme0n1 sda"),
         ] {
             link(&format!("sys/dev/block/{number}"), device);
-            assert_eq!(describe(root.path(), number), Some((name.to_owned(), serial.to_owned())));
+            let found = describe(root.path(), number).unwrap();
+            assert_eq!([found.device, found.serial, found.drives.join(" ")], [name, serial, drives]);
         }
         assert_eq!(describe(root.path(), "0:45"), None);
+    }
+
+    #[test]
+    fn datasets_of_one_zfs_pool_have_one_drive() {
+        let mounts = "tank /a zfs rw\ntank/b/c /b zfs rw\ndisk /c tmpfs rw\n";
+        let pools = ["tank", "tank/b/c", "disk"].map(|source| zfs_pool(mounts, source).unwrap_or_default());
+        assert_eq!(pools, ["zfs:tank", "zfs:tank", ""]);
     }
 
     #[test]

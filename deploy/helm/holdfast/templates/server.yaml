@@ -14,7 +14,7 @@ spec:
   podManagementPolicy: Parallel
   {{- include "holdfast.pod" $it | nindent 2 }}
       serviceAccountName: {{ $name }}-server
-      # During a rollout, the preStop hook waits until the pod is safe to stop.
+      # During a rollout or an eviction, or if a claim was deleted, the preStop hook waits until the pod is safe to stop.
       terminationGracePeriodSeconds: 3600
       {{- if not $server.shareNodes }}
       affinity:
@@ -28,6 +28,10 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            {{- if $server.shareNodes }}
+            # Placement takes each pod for a host, and the fault tolerance counts nodes.
+            - {name: HOLDFAST_MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            {{- end }}
             - {name: REVISION, valueFrom: {fieldRef: {fieldPath: "metadata.labels['controller-revision-hash']"}}}
             # These two also serve the commands of "kubectl exec".
             - {name: HOLDFAST_VOLMGR, value: {{ include "holdfast.servers" (list .Release $server.quorum) | quote }}}

@@ -134,9 +134,9 @@ function tiles(volume) {
 /** @param {VolumeDetails} volume */
 function faultTolerance({ tolerance, is_degraded, is_limited_by_metadata, code }) {
   if (tolerance === null) return tile("Fault tolerance", NONE, "Unknown");
-  const [figures, sharing] = tolerance.split("; ");
+  const [figures, ...remarks] = tolerance.split("; ");
   const cause = is_limited_by_metadata ? "Limited by the metadata's replicas" : `Erasure code ${code}`;
-  const limit = sharing ? "Disks share a device" : cause;
+  const limit = remarks.join("; ").replace(/^./, (first) => first.toUpperCase()) || cause;
   return tile("Fault tolerance", figures, is_degraded ? "Degraded until rebuilt" : limit);
 }
 

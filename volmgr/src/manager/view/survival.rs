@@ -1,35 +1,32 @@
-//! What a volume survives now: its block groups and metadata replicas, with the domains and devices that they are in.
+//! What a volume survives now: its block groups and metadata replicas, and the volume managers, with the domains and devices that they are in.
 
 use holdfast_common::{DiskId, NodeId, OrderedMap, VolumeId};
 use holdfast_proto::control::{Disk, Role, Survival, TableReport, VolumeState};
 use holdfast_proto::node::DiskLocation;
 
 use super::{View, place_of};
-use crate::state::{Member, VolumeInfo};
-use crate::survival::{Domains, Weakest, spare_shards};
+use crate::state::{GroupInfo, VolumeInfo};
+use crate::survival::{Domains, Weakest, device_numbers, spare_shards};
 
-/// The disk of a metanode's log.
+/// The disk of a Raft log.
 const LOG_DISK: DiskId = DiskId(0);
 
-/// The best known identity of a disk's device on its host.
+/// What identifies a drive on its host.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Device {
+enum Drive {
     Serial(String),
     Name(String),
     FileSystem(u64),
-    Unknown(Member),
 }
 
-impl Device {
-    fn of(member: Member, location: DiskLocation, file_system: u64) -> Self {
-        match location {
-            DiskLocation { serial, .. } if !serial.is_empty() => Self::Serial(serial),
-            // Subvolumes of one block device differ in st_dev, whereas file systems without one may have equal names.
-            DiskLocation { device, .. } if device.starts_with("/dev/") => Self::Name(device),
-            _ if file_system != 0 => Self::FileSystem(file_system),
-            DiskLocation { device, .. } if !device.is_empty() => Self::Name(device),
-            _ => Self::Unknown(member),
-        }
+impl Drive {
+    /// All that is known of the drives below a disk.
+    fn below(DiskLocation { serial, device, drives, .. }: DiskLocation, file_system: u64) -> Vec<Self> {
+        let serials = serial.split_terminator(',').map(|it| Self::Serial(it.to_owned()));
+        // Subvolumes of one block device differ in `st_dev`, whereas file systems without one may have equal names.
+        let device = (device.starts_with("/dev/") || (file_system == 0 && !device.is_empty())).then_some(device);
+        let names = drives.into_iter().chain(device).map(Self::Name);
+        serials.chain(names).chain((file_system != 0).then_some(Self::FileSystem(file_system))).collect()
     }
 }
 
@@ -41,21 +38,24 @@ fn number_of<K: Ord>(numbers: &mut OrderedMap<K, usize>, key: K) -> usize {
 impl View<'_> {
     /// The domains of the data and log disks in service.
     fn serving_domains(&self) -> OrderedMap<(NodeId, DiskId), Domains> {
-        let (mut places, mut devices, mut domains) = (OrderedMap::new(), OrderedMap::new(), OrderedMap::new());
+        let (mut places, mut disks, mut drives) = (OrderedMap::new(), Vec::new(), Vec::new());
         for (id, node) in self.state.nodes().iter().filter(|(id, node)| !node.removed && self.is_alive(**id)) {
             let (place, details) = (place_of(node), self.manager.disk_details.shown(self.now_ms, *id, node));
-            let [zone, rack, host] = [("", ""), (place.rack, ""), (place.rack, place.host)]
-                .map(|within| number_of(&mut places, (place.zone, within)));
+            let mut machines = details.iter().filter_map(|it| it.location.as_ref()).map(|it| it.machine.as_str());
+            let machine = machines.find(|it| !it.is_empty()).unwrap_or(place.host);
+            let [zone, rack, host] = [("", ""), (place.rack, ""), (place.rack, machine)]
+                .map(|(rack, host)| number_of(&mut places, (place.zone, rack, host.to_owned())));
             let log =
-                (node.role == Role::Metanode).then(|| Disk { disk: LOG_DISK.0, healthy: true, ..Disk::default() });
+                (node.role != Role::Datanode).then(|| Disk { disk: LOG_DISK.0, healthy: true, ..Disk::default() });
             for disk in self.disks_of(*id, node).into_iter().chain(log).filter(|disk| disk.healthy) {
-                let member = Member { disk: DiskId(disk.disk), node: *id };
                 let location = details.iter().find(|it| it.disk() == disk.disk).and_then(|it| it.location.clone());
-                let device = Device::of(member, location.unwrap_or_default(), disk.file_system);
-                domains.insert((*id, member.disk), [zone, rack, host, number_of(&mut devices, (place.host, device))]);
+                let below = Drive::below(location.unwrap_or_default(), disk.file_system);
+                drives.push(Vec::from_iter(below.into_iter().map(|drive| (machine.to_owned(), drive))));
+                disks.push(((*id, DiskId(disk.disk)), [zone, rack, host]));
             }
         }
-        domains
+        let numbered = disks.into_iter().zip(device_numbers(drives));
+        numbered.map(|((disk, [zone, rack, host]), device)| (disk, [zone, rack, host, device])).collect()
     }
 
     /// `None` unless the volume is active and has block groups.
@@ -69,6 +69,8 @@ impl View<'_> {
             metadata: metadata.tolerance(),
             is_exceeded: data.is_exceeded || metadata.is_exceeded,
             shares_devices: data.shares_devices || metadata.shares_devices,
+            writes: self.weakest_writes(info).tolerance(),
+            volmgrs: self.weakest_volmgrs().tolerance(),
         })
     }
 
@@ -76,6 +78,32 @@ impl View<'_> {
     fn serving(&self, disks: impl Iterator<Item = (NodeId, DiskId)>) -> Vec<Domains> {
         let domains = self.domains.get_or_init(|| self.serving_domains());
         disks.filter_map(|disk| domains.get(&disk).copied()).collect()
+    }
+
+    fn serving_members(&self, group: &GroupInfo) -> Vec<Domains> {
+        self.serving(group.members.iter().map(|member| (member.node, member.disk)))
+    }
+
+    /// Of the layouts whose writes need more slots than their reads. Any one block group of each suffices.
+    fn weakest_writes(&self, info: &VolumeInfo) -> Weakest {
+        let mut weakest = Weakest::default();
+        for (number, layout) in info.storage.current_layouts().filter(|(_, it)| it.least_parity() >= it.data_shards) {
+            let groups = info.local_groups().filter(|group| group.layout == number);
+            let sets = Vec::from_iter(groups.map(|group| self.serving_members(group)));
+            if !sets.is_empty() {
+                weakest.add_any(&sets, 1 + layout.least_parity() as usize);
+            }
+        }
+        weakest
+    }
+
+    fn weakest_volmgrs(&self) -> Weakest {
+        let members = self.state.volmgrs().wanted();
+        let current = members.iter().filter(|node| !self.manager.is_volmgr_behind(**node));
+        let serving = self.serving(current.map(|node| (*node, LOG_DISK)));
+        let mut weakest = Weakest::default();
+        weakest.add(&serving, spare_of(serving.len(), members.len() / 2 + 1));
+        weakest
     }
 
     /// Of the layouts that have data or receive it.
@@ -90,7 +118,7 @@ impl View<'_> {
                 || report.usage.iter().any(|usage| usage.layout == number && usage.chunks_count > 0);
             let by_chunks = spare_shards(layout, &report.chunks, is_reduced).min(by_table);
             for group in info.local_groups().filter(|group| is_used && group.layout == number) {
-                let serving = self.serving(group.members.iter().map(|member| (member.node, member.disk)));
+                let serving = self.serving_members(group);
                 weakest.add(&serving, spare_of(serving.len(), layout.data_shards as usize).min(by_chunks));
             }
         }

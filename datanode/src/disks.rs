@@ -63,7 +63,7 @@ impl Claimed {
             file_system: space.file_system,
             ..DiskStatus::default()
         };
-        let location = DiskLocation { disk: theirs.disk.0, ..locate(path) };
+        let location = DiskLocation { disk: theirs.disk.0, replaces: theirs.replaces.0, ..locate(path) };
         Ok(Self { path: path.to_owned(), lock, directory, location, status })
     }
 

@@ -84,17 +84,17 @@ fn format_all(directory: &Path, disks: &[PathBuf]) -> Result<(), StartError> {
         check_empty(disk)?;
     }
     let node = NodeSuperblock::fresh().map_err(StartError::io(directory))?;
-    disks.iter().try_for_each(|disk| format_disk(disk, &node))?;
+    disks.iter().try_for_each(|disk| format_disk(disk, &node, DiskId(0)))?;
     // Last, because it is what makes the node formatted: a crash before can be formatted again.
     Ok(node.write(directory, NODE_KIND)?)
 }
 
 /// Makes a directory another disk of a formatted datanode, whether that runs or not. It gets its id when the datanode is first started with it.
-/// A disk of another datanode of the cluster keeps its id and its data.
+/// A disk of another datanode of the cluster keeps its id and its data. The disk inherits the label of the one that it `replaces`, unless that is 0.
 ///
 /// # Errors
 /// [`StartError`]; any other formatted disk is left as it is.
-pub async fn add_disk(directory: &Path, disk: &Path) -> Result<(), StartError> {
+pub async fn add_disk(directory: &Path, disk: &Path, replaces: DiskId) -> Result<(), StartError> {
     let (directory, disk) = (directory.to_owned(), disk.to_owned());
     let add = move || {
         let node = NodeSuperblock::read(&directory, NODE_KIND)?;
@@ -102,17 +102,18 @@ pub async fn add_disk(directory: &Path, disk: &Path) -> Result<(), StartError> {
         let _lock = lock_disk(&disk, &directory)?;
         match DiskSuperblock::read(&disk) {
             Ok(used) if node.is_registered() && used.cluster() == node.cluster() && used.node != node.node => {
-                Ok(DiskSuperblock { node: node.node, format_nonce: node.format_nonce, ..used }.write(&disk)?)
+                Ok(DiskSuperblock { node: node.node, format_nonce: node.format_nonce, replaces, ..used }
+                    .write(&disk)?)
             }
-            _ => check_empty(&disk).and_then(|()| format_disk(&disk, &node)),
+            _ => check_empty(&disk).and_then(|()| format_disk(&disk, &node, replaces)),
         }
     };
     spawn_blocking(add).await?
 }
 
-fn format_disk(disk: &Path, node: &NodeSuperblock) -> Result<(), StartError> {
+fn format_disk(disk: &Path, node: &NodeSuperblock, replaces: DiskId) -> Result<(), StartError> {
     recover::create(&RealDirectory::new(disk)).map_err(StartError::io(disk))?;
-    DiskSuperblock::fresh(node.format_nonce).write(disk)?;
+    DiskSuperblock { replaces, ..DiskSuperblock::fresh(node.format_nonce) }.write(disk)?;
     sync_parent(disk).map_err(StartError::io(disk))
 }
 

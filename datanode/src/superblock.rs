@@ -23,13 +23,15 @@ pub struct DiskSuperblock {
     pub disk: DiskId,
     /// Drawn when its node was formatted, the same on all of the node's disks.
     pub format_nonce: FormatNonce,
+    /// The disk whose label it inherits; 0: none.
+    pub replaces: DiskId,
 }
 
 impl DiskSuperblock {
     /// Superblock of a disk that is being formatted.
     #[must_use]
     pub fn fresh(format_nonce: FormatNonce) -> Self {
-        Self { cluster: ClusterId([0; 16]), node: NodeId(0), disk: DiskId(0), format_nonce }
+        Self { cluster: ClusterId([0; 16]), node: NodeId(0), disk: DiskId(0), format_nonce, replaces: DiskId(0) }
     }
 
     /// The cluster, once its node has registered.
@@ -63,6 +65,7 @@ impl DiskSuperblock {
             node: NodeId(record.node),
             disk: DiskId(record.disk),
             format_nonce: FormatNonce(record.format_nonce),
+            replaces: DiskId(record.replaces),
         })
     }
 
@@ -72,7 +75,13 @@ impl DiskSuperblock {
     /// [`SuperblockError::Io`].
     pub fn write(&self, directory: &Path) -> Result<(), SuperblockError> {
         let cluster = self.cluster().map(|cluster| cluster.0.to_vec()).unwrap_or_default().into();
-        let record = Record { cluster, node: self.node.0, disk: self.disk.0, format_nonce: self.format_nonce.0 };
+        let record = Record {
+            cluster,
+            node: self.node.0,
+            disk: self.disk.0,
+            format_nonce: self.format_nonce.0,
+            replaces: self.replaces.0,
+        };
         superblock::write(directory, DISK_KIND, &record)
     }
 }
@@ -85,7 +94,13 @@ mod tests {
     fn a_disk_is_no_node_and_reads_back() {
         let directory = tempfile::tempdir().unwrap();
         let fresh = DiskSuperblock::fresh(FormatNonce(8));
-        let used = DiskSuperblock { cluster: ClusterId([7; 16]), node: NodeId(3), disk: DiskId(5), ..fresh };
+        let used = DiskSuperblock {
+            cluster: ClusterId([7; 16]),
+            node: NodeId(3),
+            disk: DiskId(5),
+            replaces: DiskId(2),
+            ..fresh
+        };
         for disk in [fresh, used] {
             disk.write(directory.path()).unwrap();
             assert_eq!(DiskSuperblock::read(directory.path()).unwrap(), disk);

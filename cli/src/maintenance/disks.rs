@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use holdfast_admin::cluster::{disks_of, label_of, name_of};
 use holdfast_admin::health::DiskState;
 use holdfast_admin::text::{show_size, word};
 use holdfast_admin::{Admin, Error, RecoveredDisk};
+use holdfast_common::DiskId;
 use holdfast_datanode::NODE_KIND;
 use holdfast_host::config::{CONFIG_DEFAULT, Config};
 use holdfast_host::ownership::give_to_node;
@@ -43,12 +44,13 @@ pub(crate) struct NewDisk {
 }
 
 const ADD_HELP: &str = "\
-The volume manager must be reachable, because it assigns the disk ID. To use the disk, add it to the
-datanode's disks and restart the datanode. Writes go to other datanodes during the restart.";
+To use the disk, add it to the datanode's disks and restart the datanode. Writes go to other datanodes
+during the restart. A disk at the path of a former one gets that one's label.";
 
 const REPLACE_HELP: &str = "\
 A working disk is drained while it stays in service. The data of a failed disk is rebuilt on other
-disks. Afterwards, restart the datanode with the new disk, as the command's output describes.";
+disks. Afterwards, restart the datanode with the new disk, as the command's output describes. The new
+disk gets the old one's label.";
 
 const RECOVER_HELP: &str = "\
 Fix the cause of the failure first. The disk's datanode writes and reads a test file, loads the disk,
@@ -153,7 +155,7 @@ pub(crate) async fn run(args: Administer<DiskCommand>) -> Result<()> {
         }
         DiskCommand::Label(asked) => label(&admin.await?, asked, json).await,
         DiskCommand::Add(new) => {
-            add(&new).await?;
+            add(&new, DiskId(0)).await?;
             let node = NodeSuperblock::read(&new.dir, NODE_KIND)?.node.0;
             print(
                 json,
@@ -173,10 +175,10 @@ pub(crate) async fn run(args: Administer<DiskCommand>) -> Result<()> {
     }
 }
 
-async fn add(new: &NewDisk) -> Result<()> {
+async fn add(new: &NewDisk, replaces: DiskId) -> Result<()> {
     let unmounted = holdfast_datanode::unmounted_disk(&new.dir, &new.disk);
     let created = new.disk.ancestors().take_while(|it| it.file_name().is_some() && !it.exists()).last();
-    holdfast_datanode::add_disk(&new.dir, &new.disk).await?;
+    holdfast_datanode::add_disk(&new.dir, &new.disk, replaces).await?;
     give_to_node(created.unwrap_or(&new.disk), &new.dir)?;
     if let Some(last) = unmounted {
         eprintln!(
@@ -284,9 +286,18 @@ async fn replace(admin: &Admin, disk: u64, new: &NewDisk, json: bool) -> Result<
         new.dir.display()
     );
     ensure!(owner.alive, "datanode {node} is offline; start it first, so that the data on disk {disk} can be used");
-    add(new).await?;
-    let labelling = label_of(&owner, disk).map(|label| format!(", and label it: holdfast disk label {label} DISK"));
-    let formatted = |how| formatted(node, new, how) + labelling.as_deref().unwrap_or_default();
+    if !old.healthy
+        && owner.member_disks.contains(&disk)
+        && !owner.removed_disks.contains(&disk)
+        && let Some(volume) = admin.volumes().await?.iter().find(|it| it.unreadable_groups > 0)
+    {
+        bail!(
+            "volume '{}' has unreadable data, and may need disk {disk}; nothing was changed. Bring back the disks that 'holdfast status' names, or give this one up with 'holdfast disk remove {disk}'",
+            volume.name
+        );
+    }
+    add(new, DiskId(disk)).await?;
+    let formatted = |how| formatted(node, new, how);
     if !old.healthy {
         let (held_data, removed) = remove(admin, disk).await?;
         let value = json!({ "node": node, "path": new.disk, "disk": disk, "held_data": held_data });

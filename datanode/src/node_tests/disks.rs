@@ -1,5 +1,7 @@
 //! Claims about a node some of whose disks cannot be read, or are not there.
 
+use holdfast_common::DiskId;
+
 use super::*;
 
 fn damage(disk: &std::path::Path, copies: &[&str]) -> Vec<(PathBuf, Vec<u8>)> {
@@ -126,7 +128,7 @@ async fn a_node_starts_without_its_disks_and_takes_returned_and_new_ones_into_se
     assert_eq!(status(rig.read(&node, vec![range(12, 2, 0, 4096)]).await.0.results[0].status), Status::Ok);
     assert_eq!(status(rig.put(&node, 12, 49, 8 * KIB).await.status), Status::BelowFloor);
 
-    add_disk(&rig.path("node"), &rig.path("disk1")).await.unwrap();
+    add_disk(&rig.path("node"), &rig.path("disk1"), DiskId(0)).await.unwrap();
     healthy(&rig, &[(11, true), (12, true)]).await;
     assert_eq!(status(rig.put(&node, 11, 60, 8 * KIB).await.status), Status::Ok);
     node.shutdown().await;
@@ -283,10 +285,10 @@ async fn a_disk_that_is_added_gets_its_id_at_the_next_start_and_others_keep_thei
     let node = rig.start().await;
     rig.put(&node, 11, 1, 8 * KIB).await;
     // While it runs.
-    add_disk(&rig.path("node"), &rig.path("disk2")).await.unwrap();
-    add_disk(&rig.path("node"), &rig.path("disk2")).await.unwrap();
+    add_disk(&rig.path("node"), &rig.path("disk2"), DiskId(0)).await.unwrap();
+    add_disk(&rig.path("node"), &rig.path("disk2"), DiskId(0)).await.unwrap();
     for (directory, disk) in [("node", "disk1"), ("node", "node"), ("nowhere", "disk3")] {
-        assert!(add_disk(&rig.path(directory), &rig.path(disk)).await.is_err(), "{disk} for {directory}");
+        assert!(add_disk(&rig.path(directory), &rig.path(disk), DiskId(0)).await.is_err(), "{disk} for {directory}");
     }
     assert!(!rig.path("disk3").exists());
     node.shutdown().await;

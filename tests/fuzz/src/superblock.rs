@@ -30,7 +30,7 @@ static WRITTEN: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
         heartbeat_interval_ms: 500,
         log: Some([6; 16]),
     };
-    let disk = DiskSuperblock { cluster: CLUSTER, node: NodeId(5), disk: DiskId(7), format_nonce: NONCE };
+    let disk = DiskSuperblock { cluster: CLUSTER, node: NodeId(5), disk: DiskId(7), ..DiskSuperblock::fresh(NONCE) };
     let directory = directory();
     let written = |write: &dyn Fn(&Path) -> Result<(), SuperblockError>| {
         write(directory.path()).expect("the file system is in memory");

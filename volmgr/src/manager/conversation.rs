@@ -393,6 +393,7 @@ impl Conversation {
         let World { state, now, .. } = world;
         let due = (heard.activate.pop_front().map(Op::ActivateVolume))
             .or_else(|| heard.retire.pop().map(Op::RetireGroups))
+            .or_else(|| world.manager.inherited_label(state, heard.node).map(Op::LabelDisks))
             .or_else(|| world.manager.new_disk_locations(state, heard.node).map(Op::LabelNode))
             .or_else(|| world.manager.stores.confirmation(state, heard.node).map(Op::ConfirmDrops))
             .or_else(|| world.manager.ended_task(state).map(Op::EndTask))

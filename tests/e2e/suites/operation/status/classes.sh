@@ -26,6 +26,24 @@ reported class_unplaceable archive
 holdfast disk label cold "$(disk_of datanode4)"
 healthy
 
+# A disk that unreadable data needs is not given up for a replacement. A replacement gets the old disk's label.
+old=$(disk_of datanode3)
+halt datanode{1..4}
+mv /srv/datanode3-disk{,.away}
+launch datanode3
+reported away_disk /srv/datanode3-disk
+within 30 'any(.problems[]; .kind == "unreadable_groups")'
+if holdfast disk replace "$old" --dir /srv/datanode3 --disk /srv/new-disk 2> refusal; then false; fi
+grep "may need disk $old" refusal
+launch datanode{1,2,4}
+within 30 'all(.problems[]; .kind != "unreadable_groups")'
+holdfast disk replace "$old" --dir /srv/datanode3 --disk /srv/new-disk
+halt datanode3
+sed -i 's|/srv/datanode3-disk|/srv/new-disk|' datanode3.toml
+launch datanode3
+healthy
+query '.[] | select(.path == "/srv/new-disk").label == "cold"' disk list
+
 for name in datanode{1,2}; do holdfast node label "$(id_of "$name")" --zone east; done
 for name in datanode{3,4}; do holdfast node label "$(id_of "$name")" --zone west; done
 holdfast volume create zoned --code 1+3 --zones 2

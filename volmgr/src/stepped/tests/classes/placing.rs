@@ -1,6 +1,9 @@
 //! Slots keep their label and their zone.
 
-use holdfast_proto::control::{ChunkCount, GroupMember, RemoveNodeRequest, ReplaceMemberRequest, SetHealingRequest};
+use holdfast_proto::control::{
+    ChunkCount, DiskDetail, GroupMember, RemoveNodeRequest, ReplaceMemberRequest, SetHealingRequest,
+};
+use holdfast_proto::node::DiskLocation;
 
 use super::*;
 
@@ -191,6 +194,38 @@ fn a_volume_that_gains_hosts_is_spread_over_them() {
 }
 
 #[test]
+fn a_default_code_follows_the_hosts_only_if_that_is_safe() {
+    let code_after = |hosts: &str, is_chosen, prepare: fn(&mut Site)| {
+        let mut site = if is_chosen { Site::plain(4, 2) } else { Site::with_default_volume("aaaaaa") };
+        site.put_on_hosts(hosts);
+        prepare(&mut site);
+        site.pass(30_000);
+        assert_eq!(site.show().data_shards, 4, "more disks may be about to join");
+        site.pass(40_000);
+        site.show().data_shards
+    };
+    let fill =
+        |site: &mut Site| site.beats.iter_mut().flat_map(|it| &mut it.disks).for_each(|it| it.used_bytes = 40 * GIB);
+    assert_eq!(code_after("aaabbc", false, |_| ()), 3);
+    assert_eq!(code_after("aaabbc", true, |_| ()), 4);
+    assert_eq!(code_after("aaaabc", false, |_| ()), 4, "2+1 has less parity");
+    assert_eq!(code_after("aaabbc", false, fill), 4);
+    assert_eq!(code_after("aaabbc", false, |site| site.silence(&[1])), 4);
+    assert_eq!(code_after("aaabbc", false, |site| site.beats[1].protocol_level = 7), 4);
+}
+
+#[test]
+fn a_code_that_was_changed_back_stays() {
+    let mut site = Site::with_default_volume("aaaaaa");
+    site.put_on_hosts("aaabbc");
+    site.pass(70_000);
+    assert_eq!(site.show().data_shards, 3);
+    site.set(class("standard", 4, 2)).unwrap();
+    site.pass(70_000);
+    assert_eq!(site.show().data_shards, 4);
+}
+
+#[test]
 fn a_volume_gets_block_groups_after_one_of_its_three_hosts_is_given_up() {
     let mut site = Site::with_default_volume("abc");
     site.call(VolmgrRequest::SetHealing(SetHealingRequest { grace_ms: Some(1000), ..Default::default() })).unwrap();
@@ -228,6 +263,73 @@ fn disks_on_one_device_count_as_one() {
         site.beats.iter_mut().flat_map(|beat| &mut beat.disks).take(sharers_count).for_each(|it| it.file_system = 7);
         site.pass(500);
         assert_eq!((survived(&mut site)[0], site.show().survival.unwrap().shares_devices), ((0, disks), disks < 2));
+    }
+}
+
+impl Site {
+    /// Has the datanode of each disk report where it is.
+    fn locate(&mut self, location: impl Fn(u64) -> DiskLocation) {
+        for beat in &mut self.beats {
+            let detail = |it: &Disk| DiskDetail {
+                location: Some(DiskLocation { disk: it.disk, ..location(it.disk) }),
+                ..Default::default()
+            };
+            beat.disk_details = beat.disks.iter().map(detail).collect();
+        }
+        self.pass(500);
+    }
+}
+
+#[test]
+fn partitions_of_a_drive_and_pods_of_a_machine_fail_together() {
+    let mut site = Site::with_default_volume("aabbcc");
+    let on = |disk, drive: &str| DiskLocation {
+        device: format!("/dev/{disk}"),
+        drives: vec![drive.into()],
+        ..Default::default()
+    };
+    site.locate(|disk| on(disk, &format!("sd{disk}")));
+    assert_eq!(survived(&mut site)[0], (1, 2));
+    site.locate(|disk| on(disk, "sda"));
+    assert_eq!(survived(&mut site)[0], (1, 1));
+    site.locate(|disk| DiskLocation { machine: "one".into(), ..on(disk, &format!("sd{disk}")) });
+    assert_eq!(survived(&mut site)[0], (0, 2));
+}
+
+#[test]
+fn three_copies_take_writes_without_a_host_only_if_there_is_a_fourth() {
+    for (zones, hosts) in [("aaa", 0), ("aaaa", 1)] {
+        let mut site = Site::zoned(zones, 1, 2, 0);
+        site.allocate(0, 1, 8).unwrap();
+        assert_eq!((survived(&mut site)[0].0, site.show().survival.unwrap().writes.unwrap().hosts), (2, hosts));
+    }
+}
+
+#[test]
+fn a_new_disk_inherits_the_label_of_the_one_that_it_replaces_once() {
+    for (path, replaces, label) in [("/new", 1, Some("ssd")), ("/old", 0, Some("ssd")), ("/new", 0, None)] {
+        let mut site = Site::new("a");
+        site.label("ssd", &[1]).unwrap();
+        site.locate(|_| DiskLocation { path: "/old".into(), ..Default::default() });
+        let (address, beat) = (site.state().nodes()[&NodeId(node_of(1))].address.clone(), site.beats.pop().unwrap());
+        let request = RegisterRequest {
+            cluster: beat.cluster.clone(),
+            node: beat.node,
+            role: Role::Datanode.into(),
+            address,
+            generation: 2,
+            disks: vec![Disk { disk: 0, ..beat.disks[0] }],
+            protocol_level: PROTOCOL_LEVEL,
+            ..Default::default()
+        };
+        site.call(VolmgrRequest::Register(request)).unwrap();
+        site.beats.push(HeartbeatRequest { generation: 2, disks: vec![Disk { disk: 2, ..beat.disks[0] }], ..beat });
+        site.locate(|_| DiskLocation { path: path.into(), replaces, ..Default::default() });
+        let label_of = |site: &Site| site.state().disk_labels().get(&holdfast_common::DiskId(2)).cloned();
+        assert_eq!(label_of(&site).as_deref(), label);
+        site.label("", &[2]).unwrap();
+        site.pass(1000);
+        assert_eq!(label_of(&site), None);
     }
 }
 

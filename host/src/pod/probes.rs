@@ -43,7 +43,7 @@ pub(super) async fn serve(site: &Arc<Site>) -> Result<Acceptor> {
 async fn answer(site: Arc<Site>, path: String) -> io::Result<Response<String>> {
     let phase = *site.phase.lock();
     if path == "/stop" && phase != Phase::Preparing {
-        Box::pin(hold_rollout(&site)).await;
+        Box::pin(hold_stop(&site)).await;
     }
     let mut response = Response::new(String::new());
     *response.status_mut() = match path.as_str() {
@@ -54,20 +54,25 @@ async fn answer(site: Arc<Site>, path: String) -> io::Result<Response<String>> {
     Ok(response)
 }
 
-/// Readiness is not enough: a rollout takes its first pod whatever the state of the others, and a disk may have failed since they became ready.
-async fn hold_rollout(site: &Site) {
+/// Readiness is not enough for a rollout or an eviction: a rollout takes its first pod whatever the state of the others, and a disk may
+/// have failed since they became ready.
+/// A pod whose claim was deleted waits too, because Kubernetes keeps that claim only as long as the pod runs.
+async fn hold_stop(site: &Site) {
     let (args, mut waiting) = (&site.args, Waiting::default());
     let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", site.api.namespace(), args.pod.set);
     loop {
-        let may_be_rollout = match site.api.get::<Value>(&path).await {
-            Ok(set) => is_replacing(&set, args.pod.ordinal, &args.revision),
+        let ignored: &[&str] = match site.api.get::<Value>(&path).await {
+            Ok(set) if is_replacing(&set, args.pod.ordinal, &args.revision) => &[],
+            Ok(set) if is_wanted(&set, args.pod.ordinal) && is_evicted(site).await => &[],
+            // The rebuild of this pod's own disk may need its successor.
+            Ok(set) if is_wanted(&set, args.pod.ordinal) && loses_claim(site, &set).await => {
+                &["degraded", "unwritable"]
+            }
             // Uninstalling deletes the service account, its role and the StatefulSet.
-            Err(error) => !matches!(error.status(), Some(401 | 403 | 404)),
+            Err(error) if !matches!(error.status(), Some(401 | 403 | 404)) => &[],
+            _ => return,
         };
-        if !may_be_rollout {
-            return;
-        }
-        let Err(reason) = Box::pin(check_own_stop(site)).await else { return };
+        let Err(reason) = Box::pin(check_own_stop(site, ignored)).await else { return };
         waiting.because("not safe to stop", &reason);
         tokio::time::sleep(STOP_PAUSE).await;
     }
@@ -76,24 +81,61 @@ async fn hold_rollout(site: &Site) {
 /// Whether a StatefulSet wants another revision of a pod. Its controller deletes the pod before it updates the status.
 fn is_replacing(set: &Value, ordinal: usize, revision: &str) -> bool {
     let (metadata, status) = (&set["metadata"], &set["status"]);
-    let is_wanted = metadata["deletionTimestamp"].is_null() && set["spec"]["replicas"].as_u64() > Some(ordinal as u64);
-    is_wanted && (status["observedGeneration"] != metadata["generation"] || status["updateRevision"] != revision)
+    is_wanted(set, ordinal)
+        && (status["observedGeneration"] != metadata["generation"] || status["updateRevision"] != revision)
+}
+
+fn is_wanted(set: &Value, ordinal: usize) -> bool {
+    set["metadata"]["deletionTimestamp"].is_null() && set["spec"]["replicas"].as_u64() > Some(ordinal as u64)
+}
+
+/// Whether `kubectl drain` or an autoscaler is taking this pod.
+async fn is_evicted(site: &Site) -> bool {
+    let path = format!("/api/v1/namespaces/{}/pods/{}", site.api.namespace(), site.pod_name(site.args.pod.ordinal));
+    let pod = site.api.get::<Value>(&path).await.unwrap_or_default();
+    let is_eviction = |it: &Value| it["reason"] == "EvictionByEvictionAPI" && it["status"] == "True";
+    pod["status"]["conditions"].as_array().is_some_and(|conditions| conditions.iter().any(is_eviction))
+}
+
+/// Whether one of this pod's claims may be about to be deleted.
+async fn loses_claim(site: &Site, set: &Value) -> bool {
+    let (namespace, pod) = (site.api.namespace(), site.pod_name(site.args.pod.ordinal));
+    for template in set["spec"]["volumeClaimTemplates"].as_array().map_or(&[][..], Vec::as_slice) {
+        let name = template["metadata"]["name"].as_str().unwrap_or_default();
+        let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}-{pod}");
+        match site.api.get::<Value>(&path).await {
+            Ok(claim) if claim["metadata"]["deletionTimestamp"].is_null() => {}
+            Err(error) if matches!(error.status(), Some(401 | 403 | 404)) => {}
+            _ => return true,
+        }
+    }
+    false
 }
 
 /// Finds its nodes by their addresses, because a disk may be unreadable.
-async fn check_own_stop(site: &Site) -> Result<()> {
+async fn check_own_stop(site: &Site, ignored: &[&str]) -> Result<()> {
     let admin = site.admin().await?;
     let cluster = admin.cluster().await?;
-    check_stop(&admin, &cluster, |node| site.roles.iter().any(|role| role.listen.to_string() == node.address)).await
+    let is_own = |node: &Node| site.roles.iter().any(|role| role.listen.to_string() == node.address);
+    check_stop(&admin, &cluster, is_own, ignored).await
 }
 
-/// Fails while stopping a pod's nodes would cause an outage that waiting can avoid.
-pub(super) async fn check_stop(admin: &Admin, cluster: &Cluster, is_of_pod: impl Fn(&Node) -> bool) -> Result<()> {
+/// Fails while stopping a pod's nodes would cause an outage that waiting can avoid, except for the `ignored` kinds of obstacles.
+pub(super) async fn check_stop(
+    admin: &Admin,
+    cluster: &Cluster,
+    is_of_pod: impl Fn(&Node) -> bool,
+    ignored: &[&str],
+) -> Result<()> {
     let nodes: Vec<u64> = cluster.nodes.iter().filter(|it| it.alive && is_of_pod(it)).map(|it| it.node).collect();
     if nodes.is_empty() {
         return Ok(());
     }
-    match Box::pin(stopping::check(admin, &nodes)).await?.iter().find(|it| !it.is_permanent()) {
+    match Box::pin(stopping::check(admin, &nodes))
+        .await?
+        .iter()
+        .find(|it| !it.is_permanent() && !ignored.contains(&it.code()))
+    {
         Some(obstacle) => bail!("{obstacle}"),
         None => Ok(()),
     }

@@ -38,7 +38,7 @@ pub(super) async fn run(site: &Site) -> Infallible {
 async fn become_ready(site: &Site) -> Result<()> {
     let (admin, cluster, record) = Box::pin(round(site)).await?;
     for (ordinal, nodes) in record.pods.iter().filter(|(ordinal, _)| **ordinal != site.args.pod.ordinal) {
-        let checked = probes::check_stop(&admin, &cluster, |node| nodes.contains(&node.node)).await;
+        let checked = probes::check_stop(&admin, &cluster, |node| nodes.contains(&node.node), &[]).await;
         checked.with_context(|| format!("{} is not safe to stop", site.pod_name(*ordinal)))?;
     }
     Ok(())

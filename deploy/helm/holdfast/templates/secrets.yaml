@@ -33,6 +33,7 @@ rules:
       - {{ $.Release.Name }}-{{ . }}
       {{- end }}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ .Release.Name }}-server]}
+  - {apiGroups: [""], resources: [pods, persistentvolumeclaims], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

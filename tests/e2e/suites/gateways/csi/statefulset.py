@@ -76,7 +76,8 @@ class StatefulSet(contextlib.ExitStack):
             self.api.objects |= {name: version() for name in SECRETS}
 
     def want(self, revision):
-        self.api.objects["hf"] = {"spec": {"replicas": 3}, "status": {"updateRevision": revision}}
+        spec = {"replicas": 3, "volumeClaimTemplates": [{"metadata": {"name": it}} for it in ["meta", "disk"]]}
+        self.api.objects["hf"] = {"spec": spec, "status": {"updateRevision": revision}}
 
     def secret(self, name, key):
         return base64.b64decode(self.api.objects[name].get("data", {}).get(key, ""))

@@ -159,20 +159,28 @@ def test_the_first_pod_founds_nothing_after_losing_its_disks_and_the_secrets(pod
     assert (pods.record()["cluster"], pods.secret("key", "AWS_SECRET_ACCESS_KEY")) == (cluster, key)
 
 
-def test_the_hook_holds_only_an_unsafe_rollout(pods):
+def test_the_hook_holds_only_an_unsafe_rollout_eviction_or_loss_of_a_claim(pods):
     pods.kill(0)
     wait_for(lambda: sum(not it["alive"] for it in pods.admin("node list")) >= 2)
     assert pods.probe(2, "/stop")
-    pods.want("2")
     with ThreadPoolExecutor() as pool:
+        pods.api.objects["disk-hf-1"] = {"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z"}}
+        replaced = pool.submit(pods.probe, 1, "/stop")
+        wait_for(lambda: ": not safe to stop: the volume managers" in pods.log(1))
+        pods.api.objects["hf-2"] = {"status": {"conditions": [{"reason": "EvictionByEvictionAPI", "status": "True"}]}}
         hook = pool.submit(pods.probe, 2, "/stop")
         wait_for(lambda: ": not safe to stop: the volume managers" in pods.log(2))
-        assert not hook.done()
+        assert not hook.done() and not replaced.done()
         pods.start(0)
-        assert hook.result()
+        assert hook.result() and replaced.result()
+        logged = len(pods.log(1))
         pods.kill(0, 2)
+        # A leader notices a crash only after a few seconds.
+        wait_for(lambda: "holdfast_node::complaint" in pods.log(1)[logged:])
+        del pods.api.objects["disk-hf-1"]
+        pods.want("2")
         hook = pool.submit(pods.probe, 1, "/stop")
-        wait_for(lambda: ": not safe to stop" in pods.log(1))
+        wait_for(lambda: ": not safe to stop" in pods.log(1)[logged:])
         assert not hook.done() and pods.probe(1, "/live")
         del pods.api.objects["hf"]
         assert hook.result()

@@ -14,6 +14,7 @@ mod disk;
 mod door;
 mod empty_table;
 mod faults;
+mod host_failures;
 mod kernel;
 mod liveness;
 mod machine;

@@ -23,7 +23,7 @@ mod takeover;
 mod trees;
 mod volumes;
 
-pub(crate) use bulk::use_bulk_file;
+pub(crate) use bulk::{EXCHANGE_BYTES, exchange_files, use_bulk_file};
 pub(crate) use burnt::{Lines, name_burnt_chunks};
 pub(crate) use churn::rewrite_one_file;
 pub(crate) use classes::work_on_classes;

@@ -7,6 +7,7 @@ use crate::clock::SECOND;
 use crate::cluster;
 use crate::coverage::Coverage;
 use crate::faults::{self, FATE};
+use crate::host_failures;
 use crate::liveness;
 use crate::machines::CLIENTS;
 use crate::plan::Plan;
@@ -97,6 +98,10 @@ pub(crate) fn work(seed: u64, options: Options) -> World {
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);
     if features.has(Feature::BadPaths) {
         liveness::run(&mut world);
+        return world;
+    }
+    if features.has(Feature::HostFailures) {
+        host_failures::run(&mut world);
         return world;
     }
     if !features.has(Feature::NoFaults) {

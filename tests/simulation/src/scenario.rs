@@ -142,6 +142,8 @@ pub enum Feature {
     PausedVolmgrs,
     /// Only the network fails, one path or host at a time, and no call may fail or stall; needs `tcp-backoff`.
     BadPaths,
+    /// Each host fails in turn with all its roles, while both clients write files and read each other's. No call may fail.
+    HostFailures,
     /// Nothing fails, not even the small faults that all other runs have.
     NoFaults,
     /// After the faults, one file is rewritten until every disk has been scrubbed.
@@ -193,6 +195,7 @@ impl Feature {
             | Self::DatanodeFaults
             | Self::PausedVolmgrs
             | Self::BadPaths
+            | Self::HostFailures
             | Self::NoFaults
             | Self::FilledMetanodes
             | Self::Brief => 0,

@@ -13,6 +13,12 @@ fn a_scrub_completes_its_pass_while_a_file_is_rewritten() {
 }
 
 #[test]
+fn clients_read_and_write_while_each_host_is_down() {
+    (0..2).for_each(|seed| holds(seed, &[Feature::HostFailures]));
+    holds(2, &[Feature::HostFailures, Feature::ShortGrace]);
+}
+
+#[test]
 fn metanodes_that_a_volume_has_filled_accept_changes_once_its_files_are_removed() {
     (0..2).for_each(|seed| holds(seed, &[Feature::FilledMetanodes]));
     (0..2).for_each(|seed| holds(seed, &[Feature::FilledMetanodes, Feature::Lone]));

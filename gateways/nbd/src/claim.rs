@@ -9,6 +9,7 @@ use holdfast_client::{FileHandle, Lock, OpenMode, XattrMode};
 use holdfast_common::InodeId;
 use holdfast_common::limits::SESSION_LEASE_MS;
 
+use crate::session::client_key;
 use crate::{Error, Session};
 
 /// Long enough for the session of a dead holder to expire, in case it cannot be fenced.
@@ -22,7 +23,7 @@ pub enum Usage {
     Idle,
     /// The server with this description does.
     Exported(String),
-    /// A server failed while a client was connected.
+    /// A server failed, or became unreachable, while a client was connected.
     Unclean,
 }
 
@@ -63,16 +64,26 @@ pub(crate) async fn is_attached(session: &Session, inode: InodeId) -> Result<boo
     Ok(!xattrs_with(session, inode, &attached_prefix(inode)).await?.is_empty())
 }
 
+/// Neither opens the image nor tests its lock: either would end the suspended session of its server.
 pub(crate) async fn usage(session: &Session, inode: InodeId) -> Result<Usage, Error> {
-    if let Some((_, server)) = recorded_server(session, inode).await? {
-        let handle = session.file_system.open(inode, OpenMode { read: true, ..OpenMode::default() }).await?;
-        let conflict = session.file_system.test_lock(whole_file(inode, handle)).await?;
-        session.file_system.release(handle).await?;
-        if conflict.is_some() {
-            return Ok(Usage::Exported(server));
-        }
+    if let Some((key, server)) = recorded_server(session, inode).await?
+        && session.file_system.is_client_alive(&client_key(key)).await?
+    {
+        return Ok(Usage::Exported(server));
     }
     Ok(if is_attached(session, inode).await? { Usage::Unclean } else { Usage::Idle })
+}
+
+/// Refuses an image that has a client. Trying its lock would cost an unreachable server that client's unflushed writes.
+pub(crate) async fn require_no_client(session: &Session, inode: InodeId) -> Result<(), Error> {
+    if !is_attached(session, inode).await? {
+        return Ok(());
+    }
+    match usage(session, inode).await? {
+        Usage::Idle => Ok(()),
+        Usage::Exported(server) => Err(Error::InUse(server)),
+        Usage::Unclean => Err(Error::Unclean),
+    }
 }
 
 /// Lasts as long as its session.

@@ -27,7 +27,7 @@ pub enum Error {
     )]
     NotFenced,
     #[error(
-        "its last server failed while a client was connected, so unflushed writes may be lost; stop that client, then run 'holdfast image release'"
+        "its last server failed or became unreachable while a client was connected, so unflushed writes may be lost; stop that client, then run 'holdfast image release'"
     )]
     Unclean,
     #[error("its session was closed, and the image was {0} meanwhile")]

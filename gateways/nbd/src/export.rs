@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use crate::backing::Backing;
-use crate::claim::Claim;
+use crate::claim::{self, Claim};
 use crate::disk::Disk;
 use crate::metrics::Metrics;
 use crate::protocol::request::{Command, Errno, Outcome, Request};
@@ -77,6 +77,9 @@ impl Export {
                 (file_system.open(image.inode, OpenMode { read: true, ..OpenMode::default() }).await?, None, true)
             }
             Access::Writable { is_shared, force } => {
+                if !force {
+                    claim::require_no_client(&image.session, image.inode).await?;
+                }
                 let claim = Claim::take(&image.session, image.inode, force).await?;
                 claim.record(force).await?;
                 (claim.handle, Some(claim), is_shared)

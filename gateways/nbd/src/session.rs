@@ -14,6 +14,11 @@ pub struct Session {
     pub(crate) opener: Opener,
 }
 
+/// The prefix keeps a forged attribute from naming the session of a mount.
+pub(crate) fn client_key(key: u128) -> Vec<u8> {
+    format!("nbd:{key:032x}").into_bytes()
+}
+
 impl Session {
     /// Opens a new session. The opener must leave `async_directories` off: a claim must be durable before the first write.
     pub async fn open(opener: Opener) -> Result<Self, Error> {
@@ -21,8 +26,7 @@ impl Session {
     }
 
     async fn with_key(mut opener: Opener, key: u128) -> Result<Self, Error> {
-        // The prefix keeps a forged attribute from naming the session of a mount.
-        opener.client_key = Some(format!("nbd:{key:032x}").into_bytes());
+        opener.client_key = Some(client_key(key));
         Ok(Self { file_system: Box::pin(opener.open()).await?, key, opener })
     }
 

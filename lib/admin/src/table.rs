@@ -326,7 +326,7 @@ impl Table {
 
     /// Mounted clients.
     pub async fn sessions(&mut self) -> Result<Vec<SessionInfo>> {
-        Ok(self.ask(Op::ListSessions(ListSessions {})).await?.sessions)
+        Ok(self.ask(Op::ListSessions(ListSessions::default())).await?.sessions)
     }
 
     /// File locks of all clients, by inode.

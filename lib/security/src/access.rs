@@ -317,6 +317,7 @@ fn read(who: Who<'_>, request: &ReadRequest) -> Verdict {
             | Op::Lock(_),
         )
         | None => (who.reads(volume), "read this volume"),
+        Some(Op::ListSessions(op)) if !op.client_key.is_empty() => (who.reads(volume), "read this volume"),
         // A gateway deletes no bucket that is mounted.
         Some(Op::ListSessions(_)) => {
             (who.writes(volume) && who.0.limits() == Limits::default(), "list the clients of this volume")

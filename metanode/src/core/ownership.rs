@@ -54,6 +54,13 @@ pub(crate) fn stamp(open: &mut OpenSession, peer: &Peer) {
     }
 }
 
+/// Whether a session's key stems from this one, whichever credential opened it.
+pub(crate) fn was_opened_with(stamped: &[u8], key: &[u8]) -> bool {
+    stamped
+        .strip_suffix(key)
+        .is_some_and(|prefix| prefix.is_empty() || prefix.get(2 * size_of::<u64>()..) == Some(b"/"))
+}
+
 /// Checks the request of a service against the current table. It may add a trash and schedules while it creates a volume, but never
 /// replace them (decision 33).
 pub(crate) fn check_initial_setting(table: &Table, request: &MutateRequest) -> Result<(), Denial> {

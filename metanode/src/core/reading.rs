@@ -1,6 +1,7 @@
 //! Reads: the leader only, behind a read barrier, from the state as it then is.
 
 mod scans;
+mod sessions;
 
 pub(crate) use scans::{reads_all, scan};
 
@@ -16,7 +17,7 @@ use holdfast_consensus::ReadError;
 use holdfast_proto::Wire as _;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    Code, FileMap, FsStat, Inline, KeepAlive, KeyPage, Kind, Open, ReadRequest, ReadResponse, SessionKind, StatFs,
+    Code, FileMap, FsStat, Inline, KeepAlive, KeyPage, Kind, Open, ReadRequest, ReadResponse, StatFs,
 };
 use holdfast_proto::security::Limits;
 use holdfast_table::{Denial, Table};
@@ -139,15 +140,11 @@ impl<V: View> Reader<'_, V> {
                 response.stat.get_or_insert_default().freeing_bytes = reclaiming::freeing_bytes(self.view);
                 Ok(())
             }
-            op @ Op::ListSessions(_) => {
-                self.view.table(|table| self.answer_from(table, op, response))?;
-                if request.session != 0 && self.view.leases(|leases| leases.need_commands()) {
-                    response.sessions.clear();
-                    return Err(NOT_YET);
-                }
-                self.view.leases(|leases| leases.describe_sessions(&mut response.sessions));
+            Op::ListSessions(op) if !op.client_key.is_empty() => {
+                response.sessions = self.find_sessions(&op.client_key);
                 Ok(())
             }
+            op @ Op::ListSessions(_) => self.list_sessions(op, response),
             op if reads_all(request) => {
                 // A frozen copy: nobody waits while it is read.
                 scan(&self.view.table(Table::clone), op, &holdfast_table::CheckProgress::default(), response);
@@ -179,11 +176,6 @@ impl<V: View> Reader<'_, V> {
                 response.events = page.collect();
             }
             Op::Query(op) => response.report = Some(Box::new(table.query(op)?)),
-            Op::ListSessions(_) => {
-                response.sessions = table.session_infos();
-                // A repeated deletion must not take the first one for a mount.
-                response.sessions.retain(|it| it.kind() != SessionKind::LockFence);
-            }
             Op::StatFs(op) => {
                 let inode =
                     Some(InodeId(op.inode)).filter(|it| table.access(self.limits).reaches(*it)).unwrap_or_default();

@@ -21,7 +21,7 @@ async fn a_leader_reports_and_lists_the_level_of_a_session_once_it_has_heard_its
     client.read(&cluster, keep_alive(vec![], None)).await;
     let heard = ClientLevels { lowest: Some(PROTOCOL_LEVEL), ..ClientLevels::default() };
     until("its level is reported", || reports(&heard)).await;
-    let listed = client.read(&cluster, read_request::Op::ListSessions(ListSessions {})).await.sessions;
+    let listed = client.read(&cluster, read_request::Op::ListSessions(ListSessions::default())).await.sessions;
     assert_eq!(listed[0].protocol_level, Some(PROTOCOL_LEVEL));
 }
 

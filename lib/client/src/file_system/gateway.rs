@@ -74,7 +74,13 @@ impl FileSystem {
     }
 
     pub async fn sessions(&self) -> Result<Vec<SessionInfo>, Error> {
-        Ok(self.ask(Op::ListSessions(ListSessions {})).await?.sessions)
+        Ok(self.ask(Op::ListSessions(ListSessions::default())).await?.sessions)
+    }
+
+    /// Whether a session has this client key, and is not suspended. Asking ends no session.
+    pub async fn is_client_alive(&self, client_key: &[u8]) -> Result<bool, Error> {
+        let found = self.ask(Op::ListSessions(ListSessions { client_key: client_key.to_vec().into() })).await?.sessions;
+        Ok(found.iter().any(|it| it.client_key.ends_with(client_key) && it.suspended_ms.is_none()))
     }
 
     /// Attributes with the data version. They may come from the cache.

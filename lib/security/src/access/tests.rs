@@ -211,6 +211,7 @@ fn reads() {
         Acquire => WRITERS,
         Walk | Resolve | ListKeys | ReadEvents | Query => "open admin client read-only",
         ListSessions => "open admin client",
+        ListSessions { client_key: "key".into() } => READERS,
         ListChunks | CheckTable | FindFiles | ListLocks | ListHolds => ADMINS,
     }
 }

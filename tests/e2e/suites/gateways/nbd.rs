@@ -249,7 +249,7 @@ fn modes_refuse_writes_and_a_snapshot_is_exported_for_reading(room: &mut Room) {
     let site = Site::with_image(room, "ruled/disk");
     let server = site.serve("ruled/disk --socket s");
     let mut client = server.connect();
-    site.ok("holdfast quota set ruled --size 4K");
+    site.ok("holdfast image create ruled/unused --size 4K; holdfast quota set ruled --size 4K");
     assert_eq!([client.write(0, 1 << 20, &[1; 8192]), client.write(0, 0, b"old")], [ENOSPC, 0]);
     for mode in ["append-only", "read-only"] {
         site.ok(&format!("holdfast volume set ruled --mode {mode}"));
@@ -258,7 +258,7 @@ fn modes_refuse_writes_and_a_snapshot_is_exported_for_reading(room: &mut Room) {
             [EPERM, EPERM, 0]
         );
     }
-    site.fails("holdfast nbd serve ruled/disk --socket t", "read-only");
+    site.fails("holdfast nbd serve ruled/unused --socket t", "read-only");
     site.ok("holdfast snapshot create ruled s; holdfast volume set ruled --mode read-write");
     assert_eq!(client.write(FUA, 0, b"new"), 0);
     let reader = site.serve("ruled/.snapshots/s/disk --socket r --read-only");
@@ -398,6 +398,9 @@ fn a_secure_cluster_requires_client_certificates_and_applies_credentials(room: &
     let exempt = site.serve(&format!("{plain} --insecure --force"));
     server.wait_for_line("the export has failed");
     let reader = site.serve("demo/vms/disk --socket s --read-only --credential reader.pem");
+    for credential in ["vms", "reader"] {
+        assert_eq!(site.info(&format!("demo/vms --credential {credential}.pem"))["state"], "exported");
+    }
     site.ok(&format!("qemu-img compare data {}; qemu-img compare data {}", exempt.uri(), reader.uri()));
     site.ok("holdfast credential revoke vms");
     exempt.wait_for_line("the export has failed");

@@ -380,6 +380,23 @@ fn a_command_is_suspended_for_a_minute_or_until_another_job_looks_for_it() {
 }
 
 #[test]
+fn a_search_for_a_key_shows_only_the_suspension_and_ends_no_session() {
+    let mut pair = Pair::of(SessionKind::Command, None);
+    let key = bytes::Bytes::from("silent");
+    let find = |pair: &mut Pair, client_key| {
+        let op = read_request::Op::ListSessions(holdfast_proto::meta::ListSessions { client_key });
+        let request = crate::core::testing::question(pair.other, op);
+        let found = reading::attempt(&mut pair.rig.view(), &request, Default::default(), Ok(()), Waited::default());
+        Vec::from_iter(found.unwrap().sessions.iter().map(|it| (it.session, it.suspended_ms.is_some())))
+    };
+    assert_eq!(find(&mut pair, key.clone()), [(0, false)]);
+    pair.pass(12);
+    assert_eq!((find(&mut pair, key.clone()), find(&mut pair, key.slice(1..))), (vec![(0, true)], Vec::new()));
+    pair.pass(2);
+    assert!(pair.resumes());
+}
+
+#[test]
 fn an_s3_gateway_is_not_suspended_and_an_older_client_does_not_resume() {
     let mut pair = Pair::of(SessionKind::S3, None);
     pair.pass(12);

@@ -169,7 +169,7 @@ fn a_client_reaches_no_other_volume_and_no_raft_log(_: &mut Room) {
 fn a_client_cannot_use_or_end_the_session_of_another(_: &mut Room) {
     let cluster = cluster_with_files();
     let admin = Direct::new(&cluster, "observer", "--admin");
-    let sessions = || admin.read(Read::ListSessions(meta::ListSessions {})).sessions;
+    let sessions = || admin.read(Read::ListSessions(meta::ListSessions::default())).sessions;
     let mounted = mount_as(&cluster, &credential(&cluster, "web", "--volume demo"), "demo");
     let victim = sessions().into_iter().find(|session| session.credential() == "web").unwrap();
     let mut rival = Direct::new(&cluster, "rival", "--volume demo");

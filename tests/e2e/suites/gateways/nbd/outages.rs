@@ -7,7 +7,7 @@ use holdfast_tests::{Claim, Room, claims, processes};
 use nix::sys::signal::Signal::{self, SIGCONT, SIGSTOP};
 
 use super::assert_fenced;
-use super::harness::{FUA, WRITE, header};
+use super::harness::{FLUSH, FUA, WRITE, header};
 use crate::site::Site;
 
 pub(super) const CLAIMS: &[Claim] = &claims![
@@ -31,14 +31,21 @@ fn an_export_resumes_after_an_outage_unless_writes_were_lost_or_its_image_was_us
         assert_eq!(client.write(FUA, 0, b"old"), 0);
         (server, client)
     });
-    let servers = exports.each_ref().map(|(server, _)| server.pid());
+    // This volume keeps the session, suspended.
+    site.ok("holdfast volume create kept; holdfast image create kept/listed --size 4M");
+    let listed = site.serve("kept/listed --socket listed");
+    let (mut listed_client, unflushed) = (listed.connect(), vec![1; 128 << 10]);
+    assert_eq!(listed_client.write(FUA, 0, b"old"), 0);
+    let servers = Vec::from_iter(exports.iter().map(|(server, _)| server.pid()).chain([listed.pid()]));
     let [(idle, mut client), (left, leaving), mut lost, superseded @ ..] = exports;
     let datanodes = Vec::from_iter((0..6).map(|index| room.cluster().pid("datanode", index).unwrap()));
     signal_all(&datanodes, SIGSTOP);
-    assert_eq!(lost.1.write(0, 0, &vec![1; 128 << 10]), 0);
+    assert_eq!([lost.1.write(0, 0, &unflushed), listed_client.write(0, 0, &unflushed)], [0, 0]);
     signal_all(&servers, SIGSTOP);
     signal_all(&datanodes, SIGCONT);
     site.wait_for("client list paused", "length == 0");
+    for_state("the session is suspended", seconds(60), || site.info("kept")["state"] == "unclean");
+    site.fails("holdfast nbd serve kept/listed --socket standby", "unreachable");
 
     assert!(site.serve("paused/taken --socket other --force").stop());
     site.ok("holdfast image resize paused/resized --size 8M; holdfast image delete paused/deleted --yes
@@ -49,6 +56,9 @@ fn an_export_resumes_after_an_outage_unless_writes_were_lost_or_its_image_was_us
     signal_all(&servers, SIGCONT);
 
     assert_eq!((client.reply(), client.write(FUA, 6, b"!"), client.read(0, 7)), (0, 0, b"oldnew!".to_vec()));
+    assert_eq!((listed_client.call(FLUSH, 0, 0), listed_client.read(0, 128 << 10)), (0, unflushed));
+    assert_eq!(site.info("kept")["state"], "exported");
+    assert!(listed.stop());
     assert_eq!(left.connect().read(0, 3), b"old");
     assert!(left.stop());
     assert_fenced(&site, lost.0, lost.1);

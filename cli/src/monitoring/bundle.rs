@@ -15,7 +15,7 @@ use serde_json::json;
 use super::stats::RequestsArgs;
 use crate::common::admin::{AdminArgs, print};
 use crate::identity;
-use crate::logging::FILE_PREFIX;
+use crate::logging::{FILE_PREFIX, SUBDIRECTORY};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:\n  holdfast debug bundle\n  holdfast debug requests /mnt/photos")]
@@ -92,9 +92,13 @@ fn fill(directory: &Path, args: &BundleArgs) -> Result<()> {
             without_urls(&without_key_command(&String::from_utf8_lossy(&text))),
         )?;
     }
-    let logs = config::logging(Some(Path::new(CONFIG_DEFAULT))).dir.and_then(|dir| std::fs::read_dir(dir).ok());
-    for log in
-        logs.into_iter().flatten().flatten().filter(|log| log.file_name().to_string_lossy().starts_with(FILE_PREFIX))
+    let logs =
+        config::logging(Some(Path::new(CONFIG_DEFAULT))).dir.into_iter().flat_map(|dir| [dir.join(SUBDIRECTORY), dir]);
+    for log in logs
+        .flat_map(std::fs::read_dir)
+        .flatten()
+        .flatten()
+        .filter(|log| log.file_name().to_string_lossy().starts_with(FILE_PREFIX))
     {
         note(&directory.join(log.file_name()), Command::new("tail").args(["--bytes", LOG_TAIL]).arg(log.path()))?;
     }

@@ -1,25 +1,28 @@
 //! The log of a process: to standard error, or to a file a day. Times are RFC 3339 in UTC.
 
-mod daily;
-
+use std::fs::{DirBuilder, Permissions};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use holdfast_control::EVENT_TARGET;
 use serde::Deserialize;
 use tracing::{Level, Metadata};
+use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-pub use self::daily::DailyFiles;
-
 /// Beginning of the names of log files; the date follows.
 pub const FILE_PREFIX: &str = "holdfast.log";
+/// Holds the log files if their directory is shared with other programs.
+pub const SUBDIRECTORY: &str = "holdfast";
+/// Files that are kept; older ones are deleted.
+const FILES_MAX: usize = 14;
 /// Names of levels in syslog and Python.
 const LEVEL_ALIASES: [(&str, &str); 7] = [
     ("warning", "warn"),
@@ -44,8 +47,33 @@ pub fn hide_routine_events(hide: bool) {
     HIDES_ROUTINE_EVENTS.store(hide, Ordering::Relaxed);
 }
 
+/// Creates a directory that other users cannot enter, or closes an existing one that holds only these logs. False if it is shared.
+fn make_private(dir: &Path, prefix: &str) -> io::Result<bool> {
+    std::fs::create_dir_all(dir.parent().unwrap_or(dir))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let mode = dir.metadata()?.permissions().mode();
+    let close = || {
+        let is_log = |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().starts_with(prefix);
+        mode & 0o002 == 0
+            && std::fs::read_dir(dir).is_ok_and(|entries| entries.flatten().all(is_log))
+            && std::fs::set_permissions(dir, Permissions::from_mode(mode & !0o007)).is_ok()
+    };
+    Ok(mode & 0o001 == 0 || close())
+}
+
+/// One log file a day. Logs name files, volumes and addresses, so their directory keeps other users out.
+pub fn daily_files(dir: &Path, prefix: &str) -> Result<RollingFileAppender> {
+    let mut dir = std::path::absolute(dir)?;
+    if !make_private(&dir, prefix)? {
+        dir.push(SUBDIRECTORY);
+        ensure!(make_private(&dir, prefix)?, "other users can enter {}", dir.display());
+    }
+    let files = RollingFileAppender::builder().rotation(Rotation::DAILY).max_log_files(FILES_MAX);
+    Ok(files.filename_prefix(prefix).build(dir)?)
+}
+
 /// Reports failed writes on standard error.
-struct LogFiles(DailyFiles);
+struct LogFiles(RollingFileAppender);
 
 impl Write for LogFiles {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
@@ -142,7 +170,7 @@ impl Logging {
         match &self.dir {
             None => log.with_writer(io::stderr.with_filter(is_shown)).finish().with(filter).init(),
             Some(dir) => {
-                let files = DailyFiles::open(dir, FILE_PREFIX);
+                let files = daily_files(dir, FILE_PREFIX);
                 let files = files.with_context(|| format!("cannot write log files in {}", dir.display()))?;
                 log.with_writer(Mutex::new(LogFiles(files))).finish().with(filter).init();
             }
@@ -160,6 +188,26 @@ mod tests {
 
     fn logging(level: &str) -> Logging {
         Logging { level: Some(level.to_owned()), dir: None }
+    }
+
+    #[test]
+    fn other_users_cannot_reach_log_files_and_a_shared_directory_stays_open() {
+        let root = tempfile::tempdir().unwrap();
+        let is_open = |dir: &Path| dir.metadata().unwrap().permissions().mode() & 0o007 != 0;
+        for (name, file, used) in
+            [("new", None, "new"), ("own", Some("log.2020-01-01"), "own"), ("shared", Some("other"), "shared/holdfast")]
+        {
+            let (dir, used) = (root.path().join(name), root.path().join(used));
+            if let Some(file) = file {
+                std::fs::create_dir(&dir).unwrap();
+                std::fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
+                std::fs::write(dir.join(file), "").unwrap();
+            }
+            daily_files(&dir, "log").unwrap().write_all(b"line").unwrap();
+            assert_eq!((is_open(&used), is_open(&dir)), (false, dir != used), "{name}");
+            let mut files = std::fs::read_dir(used).unwrap().map(|it| std::fs::read(it.unwrap().path()).unwrap());
+            assert!(files.any(|text| text == b"line"), "{name}");
+        }
     }
 
     #[test]

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use holdfast_process::logging::DailyFiles;
 use nix::unistd::dup2_stderr;
+use tracing_appender::rolling::RollingFileAppender;
 
 /// Syslog tag, and name of the fallback directory.
 const TAG: &str = "holdfast-mount";
@@ -68,10 +68,10 @@ fn severity(line: &str) -> u8 {
 }
 
 /// Not the service's log directory: root must not create files where another user can plant links.
-fn fallback_file() -> Option<DailyFiles> {
+fn fallback_file() -> Option<RollingFileAppender> {
     let parent: PathBuf =
         if nix::unistd::geteuid().is_root() { "/var/log".into() } else { std::env::home_dir()?.join(".local/state") };
-    DailyFiles::open(&parent.join(TAG), "mount.log").ok()
+    holdfast_process::logging::daily_files(&parent.join(TAG), "mount.log").ok()
 }
 
 #[cfg(test)]

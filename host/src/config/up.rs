@@ -81,7 +81,7 @@ pub struct UpArgs {
     #[cfg(feature = "console")]
     #[arg(long, value_name = "URL", requires = "s3", requires = "console")]
     pub(crate) s3_endpoint: Option<holdfast_console::Endpoint>,
-    /// Serve plain HTTP beyond loopback: the console, and S3 with --secure
+    /// Serve plain HTTP beyond loopback: the console, and S3 of a secure cluster
     #[arg(long)]
     pub(crate) insecure: bool,
     /// Run the web console, and on a loopback address print a login link [default: 127.0.0.1:7480]

@@ -21,12 +21,15 @@ use crate::service::{Context, Service};
 
 const MEMORY_BYTES_DEFAULT: u64 = 2 << 30;
 const MEMORY_BYTES_MIN: usize = 128 << 20;
+const EXPOSED: &str = "in a secure cluster, S3 beyond loopback requires HTTPS; use 'holdfast s3 serve' with --tls-cert and --tls-key, or --insecure";
 
 /// A checked configuration.
 pub struct S3Gateway {
     pub(crate) config: Config,
     blob_volumes: Vec<String>,
     cache: CacheConfig,
+    /// It serves plain HTTP beyond loopback, without `insecure`.
+    is_exposed: bool,
 }
 
 impl S3Gateway {
@@ -40,10 +43,7 @@ impl S3Gateway {
             _ => bail!("TLS needs both 'tls_cert' and 'tls_key'"),
         };
         let is_exposed = tls.is_none() && !listen.ip().is_loopback() && !section.insecure;
-        ensure!(
-            !is_exposed || !credential.as_deref().is_some_and(Path::exists),
-            "in a secure cluster, S3 beyond loopback requires HTTPS; use 'holdfast s3 serve' with --tls-cert and --tls-key, or --insecure"
-        );
+        ensure!(!is_exposed || !credential.as_deref().is_some_and(Path::exists), EXPOSED);
         let memory_bytes = usize::try_from(section.memory.unwrap_or(MEMORY_BYTES_DEFAULT))?;
         ensure!((MEMORY_BYTES_MIN..=1 << 40).contains(&memory_bytes), "'memory' must be from 128M to 1T");
         let most = memory_bytes / Config::BYTES_PER_BUCKET;
@@ -96,10 +96,16 @@ impl S3Gateway {
                 .map_or(Ok(Duration::from_secs(24 * 3600)), |text| parse_duration(&text))?,
         };
         let cache = CacheConfig::new(section.cache_dir.as_deref(), section.cache_size)?;
-        Ok(Self { config, cache, blob_volumes: section.blob_volumes })
+        Ok(Self { config, cache, is_exposed, blob_volumes: section.blob_volumes })
     }
 
     pub(crate) async fn start(&self) -> Result<Server> {
+        if self.is_exposed {
+            // The credential of a cluster on this machine is found only by connecting.
+            let keyring = self.config.keyring()?;
+            Box::pin(holdfast_admin::Admin::connect(&self.config.volmgr, &keyring)).await?;
+            ensure!(keyring.credential().is_none(), EXPOSED);
+        }
         let credential = self
             .config
             .credential

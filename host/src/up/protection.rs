@@ -39,8 +39,18 @@ impl Protection {
         Self::decide(args, mode, security::is_declared_open(volmgr))
     }
 
-    /// `mode` is `None` for a new cluster.
+    /// `mode` is `None` for a new cluster. An exposed gateway is refused here, before the cluster is secured for good.
     fn decide(args: &UpArgs, mode: Option<Mode>, is_declared_open: bool) -> Result<Self> {
+        let chosen = Self::choose(args, mode, is_declared_open)?;
+        if let Some(address) = args.exposed_s3().filter(|_| chosen.is_secure || chosen.is_to_be_secured) {
+            bail!(
+                "S3 at {address} would use plain HTTP beyond loopback; run 'holdfast s3 serve' with TLS, or add --insecure"
+            );
+        }
+        Ok(chosen)
+    }
+
+    fn choose(args: &UpArgs, mode: Option<Mode>, is_declared_open: bool) -> Result<Self> {
         let dir = args.dir.display();
         let Some(mode) = mode.filter(|mode| *mode != Mode::Required) else {
             ensure!(mode.is_none() || !args.open, "{dir} holds a secure cluster, which cannot be opened; omit --open");
@@ -117,7 +127,10 @@ mod tests {
             ("", Some(Mode::Required), true, Some((true, false))),
             ("--open", Some(Mode::Required), false, None),
             ("", Some(Mode::Open), false, Some((false, true))),
-            ("--s3 0.0.0.0:9000", Some(Mode::Open), false, Some((false, true))),
+            ("--s3 0.0.0.0:9000 --insecure", Some(Mode::Open), false, Some((false, true))),
+            ("--s3 0.0.0.0:9000", Some(Mode::Open), false, None),
+            ("--s3 0.0.0.0:9000", None, false, None),
+            ("--s3 0.0.0.0:9000 --open", None, false, Some((false, false))),
             ("", Some(Mode::Enrolling), false, Some((false, true))),
             ("", Some(Mode::Mixed), false, Some((true, true))),
             ("", Some(Mode::Open), true, Some((false, false))),

@@ -22,6 +22,10 @@ use crate::token::Token;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What the clients in this process have last learned from a cluster, for [`Keyring::catch_up`].
+static FOUND: Mutex<Option<(PathBuf, Credential)>> = Mutex::new(None);
+static REVOKED: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+
 /// Shared by all clones. The default has no credential: it uses plaintext, and accepts everyone.
 #[derive(Clone, Debug, Default)]
 pub struct Keyring(Arc<Shared>);
@@ -87,15 +91,34 @@ impl Keyring {
 
     /// Takes the credential that is announced for the server at the other end, if it is seeking one, and follows its file.
     pub(crate) async fn seek(&self, socket: &TcpStream) {
-        if !self.0.is_seeking || self.trust().credential.is_some() {
-            return;
+        if self.is_seeking()
+            && let Some(found) = Box::pin(local::find(socket)).await
+        {
+            *FOUND.lock() = Some(found.clone());
+            self.adopt(found);
         }
-        if let Some((path, credential)) = Box::pin(local::find(socket)).await {
-            if self.0.announced.set(path.clone()).is_ok() {
-                tokio::spawn(follow(Arc::downgrade(&self.0), path));
-            }
-            self.set(credential, None);
+    }
+
+    fn is_seeking(&self) -> bool {
+        self.0.is_seeking && self.trust().credential.is_none()
+    }
+
+    fn adopt(&self, (path, credential): (PathBuf, Credential)) {
+        if self.0.announced.set(path.clone()).is_ok() {
+            tokio::spawn(follow(Arc::downgrade(&self.0), path));
         }
+        self.set(credential, None);
+    }
+
+    /// Takes the announced credential and the revocations that the connections of this process have learned. It is for a listener
+    /// beside a mount or gateway, which never connects itself. Must be called inside a tokio runtime.
+    pub fn catch_up(&self) {
+        let found = FOUND.lock().clone();
+        if let Some(found) = found.filter(|_| self.is_seeking()) {
+            self.adopt(found);
+        }
+        let revoked = REVOKED.lock().clone();
+        self.distrust(&revoked);
     }
 
     /// Reads a credential, and reloads it whenever the file changes. With `may_be_absent`, it is [`Self::seeking`] until the file appears.
@@ -134,7 +157,10 @@ impl Keyring {
             }
             is_news
         });
-        self.0.epoch.fetch_add(has_changed.into(), Ordering::Release);
+        if has_changed {
+            self.0.epoch.fetch_add(1, Ordering::Release);
+            *REVOKED.lock() = revoked.to_vec();
+        }
     }
 
     fn replace(&self, trust: Trust) {

@@ -70,6 +70,7 @@ impl Endpoint {
 
     async fn connection(self: Arc<Self>, socket: TcpStream, mut place: Place) {
         let keyring = if self.is_open { Keyring::default() } else { self.keyring.clone() };
+        keyring.catch_up();
         let Ok(Ok((stream, accepted))) = timeout(HANDSHAKE_TIMEOUT, keyring.accept(socket)).await else { return };
         let mut accepted = match accepted.and_then(|it| keyring.permit(&it.caller, Action::Metrics).map(|()| it)) {
             Ok(accepted) if place.establish() => accepted,

@@ -29,8 +29,7 @@ pub(super) async fn start(listen: SocketAddr, plan: &Plan, volmgr: &str) -> Resu
         domains: vec!["localhost".to_owned()],
         cors_origins: plan.args.cors_origins.clone(),
         guess_content_type: plan.args.guess_content_type,
-        // Requests are signed, and `up` warns of the plain HTTP.
-        insecure: plan.args.insecure || !(plan.args.secure || plan.args.encrypt),
+        insecure: plan.args.insecure,
         ..S3Config::default()
     };
     let mut gateway = S3Gateway::new(section, volmgr.to_owned())?;

@@ -36,6 +36,7 @@ impl Gateway {
         drop(ports);
         let (mut command, log) = (holdfast.command(), holdfast.work().join(format!("gateway-{day}")));
         command.args(["s3", "serve", "--listen", &address, "--metrics", &metrics, "--volmgr", holdfast.volmgr()]);
+        command.arg("--open-metrics");
         command.env("HOLDFAST_S3_DAY", day).env_remove("HOLDFAST_LOG").env_remove("HOLDFAST_LOG_DIR");
         let process = Process(command.stdout(Stdio::null()).stderr(File::create(&log)?).spawn()?);
         Ok(Self { process, address, metrics, log })

@@ -7,6 +7,7 @@ use holdfast_tests::command::holdfast_binary;
 pub(super) const CLAIMS: &[Claim] = &claims![
     120 => only_the_owner_and_root_find_the_credential,
     180 => an_open_directory_is_secured_at_its_next_start_unless_it_is_declared_open,
+    120 => a_credential_that_was_found_protects_ports_like_a_named_one,
     120 => up_enrolls_its_removed_node_again,
 ];
 
@@ -57,6 +58,27 @@ fn an_open_directory_is_secured_at_its_next_start_unless_it_is_declared_open(_: 
     assert_eq!(restart(&mut cluster, &[]), ("required".to_owned(), false));
     refused(&run_as(&cluster, "none", "volume list"), "requires a credential");
     assert!(fs::read(cluster.mount_again("demo").point().join("file")).unwrap() == [7; 1 << 20]);
+}
+
+fn a_credential_that_was_found_protects_ports_like_a_named_one(_: &mut Room) {
+    let mut hosts = holdfast_tests::hosts::Hosts::new(1);
+    let host = hosts.host(1);
+    host.ok("./holdfast install --prefix /usr");
+    host.refuses("holdfast up --dir refused --no-mount --s3 10.0.0.1:9000", "--insecure");
+    host.ok(&format!(
+        "holdfast up --mount /mnt/demo --json {} > ready 2> said &
+        until [ -s ready ]; do kill -0 $!; sleep 0.1; done
+        mkdir /mnt/measured; holdfast mount 127.0.0.1/demo /mnt/measured -o metrics=127.0.0.1:7410
+        holdfast credential create scraper --viewer",
+        SMALL.join(" ")
+    ));
+    host.refuses("holdfast s3 serve --listen 10.0.0.1:9000", "requires HTTPS");
+    host.refuses("curl -fsS --noproxy '*' http://127.0.0.1:7410/metrics", "403");
+    let scrape = "curl -fsS --noproxy '*' --cacert scraper.pem --cert scraper.pem --connect-to ::127.0.0.1:7410 https://client.holdfast/metrics";
+    host.ok(scrape);
+    host.ok("holdfast credential revoke scraper");
+    wait::for_state("the mount knows of the revocation", seconds(60), || host.run(scrape).stderr.contains("403"));
+    host.ok("umount /mnt/measured");
 }
 
 fn up_enrolls_its_removed_node_again(_: &mut Room) {

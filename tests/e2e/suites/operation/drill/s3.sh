@@ -34,7 +34,9 @@ follow docs/access/s3-identities.md#import-minios-policies
 
 follow docs/access/s3.md#run-a-gateway
 aws --endpoint-url http://127.0.0.1:9001 s3 cp s3://demo/notes/hello.txt - | grep hello
-curl -fsS http://127.0.0.1:9101/metrics | grep '_count{layer="s3",operation="get_object"} 1'
+[ "$(curl -s --noproxy '*' -o /dev/null -w '%{http_code}' http://127.0.0.1:9101/metrics)" = 403 ]
+holdfast credential create scraper --viewer
+curl -fsS --noproxy '*' --cacert scraper.pem --cert scraper.pem --connect-to ::127.0.0.1:9101 https://client.holdfast/metrics | grep '_count{layer="s3",operation="get_object"} 1'
 stop $!
 
 # ON is a value of the S3 API, but has the form of a placeholder.

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 holdfast up --dir /srv/up --listen "$HOLDFAST_VOLMGR" --no-mount --metanodes 1 --code 2+1 --datanodes 3 --metrics 127.0.0.1:7409 --open-metrics
 holdfast image create demo/disk.img --size 1M
-holdfast nbd serve demo/disk.img --metrics 127.0.0.1:7410
+holdfast nbd serve demo/disk.img --metrics 127.0.0.1:7410 --open-metrics
 holdfast snapshot schedule demo hourly --every 1h --keep 2
 holdfast scrub start --wait
 within 60 '["snapshot_schedule", "scrub", "log_scrub", "raft_log"] - [.duties[] | select(.success_age_ms).duty] == []'

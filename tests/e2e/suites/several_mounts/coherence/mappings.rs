@@ -70,7 +70,7 @@ fn a_mapping_that_outlives_its_session_gives_way_to_another_mounts(room: &mut Ro
 }
 
 fn a_mount_warns_of_a_mapping_only_beside_another_writer(room: &mut Room) {
-    let (there, here, mount) = room.directory_twice_with(&["-o", &format!("metrics={METRICS}")]);
+    let (there, here, mount) = room.directory_twice_with(&["-o", &format!("metrics={METRICS},open_metrics")]);
     let file = open(&here.join("rows"));
     file.set_len(4096).unwrap();
     let mut map = Mapping::new(&file, 4096, true).unwrap();

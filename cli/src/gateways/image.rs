@@ -28,8 +28,8 @@ Examples:
   holdfast image delete demo/disk.img";
 
 const RELEASE_HELP: &str = "\
-The server loses its unflushed writes, and fails all further requests. Stop the image's NBD client
-first: if it reconnects to the next server, it continues without knowing of the loss.
+The server loses its unflushed writes, and fails all further requests. Its client must be restarted.
+The next server refuses it on a Unix socket, but cannot recognize it over TCP: stop it first.
 
 Examples:
   holdfast image release demo/disk.img";

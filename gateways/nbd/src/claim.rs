@@ -15,6 +15,8 @@ use crate::{Error, Session};
 /// Long enough for the session of a dead holder to expire, in case it cannot be fenced.
 const TAKEOVER_WAIT: Duration = Duration::from_millis(SESSION_LEASE_MS as u64 * 3 / 2);
 const XATTR_PREFIX: &str = "user.holdfast.nbd.";
+/// Processes that are recorded as an image's clients, and as its stale clients.
+pub(crate) const PROCESSES_MAX: usize = 64;
 
 /// Whether a server writes an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,12 @@ fn server_xattr(inode: InodeId) -> String {
     format!("{XATTR_PREFIX}{inode}.server")
 }
 
+/// Its value lists processes, the oldest first. It outlasts [`Claim::clear`].
+fn stale_xattr(inode: InodeId) -> String {
+    format!("user.holdfast.stale_clients.{inode}")
+}
+
+/// The value of each is the client's process, if that is known.
 fn attached_prefix(inode: InodeId) -> String {
     format!("{XATTR_PREFIX}{inode}.attached.")
 }
@@ -130,14 +138,34 @@ impl Claim {
         if !force && is_attached(&self.session, self.inode).await? {
             return Err(Error::Unclean);
         }
-        self.clear().await?;
+        self.release().await?;
         let Session { key, opener, .. } = &self.session;
         self.set(server_xattr(self.inode), format!("{key:032x} {}", opener.description)).await
     }
 
     /// `serial` must be new each time: a removal that timed out may still be executed, and must not hit a later mark.
-    pub(crate) async fn mark_attached(&self, serial: u64) -> Result<(), Error> {
-        self.set(format!("{}{serial}", attached_prefix(self.inode)), String::new()).await
+    pub(crate) async fn mark_attached(&self, serial: u64, process: Option<&str>) -> Result<(), Error> {
+        self.set(format!("{}{serial}", attached_prefix(self.inode)), process.unwrap_or_default().to_owned()).await
+    }
+
+    /// The processes that were connected when an earlier server lost the image.
+    pub(crate) async fn stale_clients(&self) -> Result<Vec<String>, Error> {
+        let listed = self.session.xattr(self.inode, &stale_xattr(self.inode)).await?.unwrap_or_default();
+        Ok(listed.split_whitespace().map(str::to_owned).collect())
+    }
+
+    /// Removes the records of an earlier server. Its clients are recorded as stale first, in case this process dies in between.
+    pub(crate) async fn release(&self) -> Result<(), Error> {
+        let mut stale = self.stale_clients().await?;
+        let former_count = stale.len();
+        for name in xattrs_with(&self.session, self.inode, &attached_prefix(self.inode)).await? {
+            let process = self.session.xattr(self.inode, &String::from_utf8_lossy(&name)).await?;
+            stale.extend(process.filter(|it| !it.is_empty()));
+        }
+        if stale.len() > former_count {
+            self.set(stale_xattr(self.inode), stale[stale.len().saturating_sub(PROCESSES_MAX)..].join(" ")).await?;
+        }
+        self.clear().await
     }
 
     /// Flushes first.

@@ -32,6 +32,8 @@ pub enum Error {
     Unclean,
     #[error("its session was closed, and the image was {0} meanwhile")]
     Superseded(&'static str),
+    #[error("the client was connected before a takeover, which may have lost its unflushed writes; restart it")]
+    StaleClient,
     #[error("the cluster does not answer")]
     Unreachable,
     #[error("another client is connected to this writable export")]

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use crate::backing::Backing;
-use crate::claim::{self, Claim};
+use crate::claim::{self, Claim, PROCESSES_MAX};
 use crate::disk::Disk;
 use crate::metrics::Metrics;
 use crate::protocol::request::{Command, Errno, Outcome, Request};
@@ -48,6 +48,8 @@ struct Clients {
     count: usize,
     /// How often the image was marked as attached.
     serial: u64,
+    /// Those that were marked since it last had no client.
+    processes: Vec<Option<String>>,
 }
 
 /// An open image.
@@ -64,6 +66,8 @@ pub struct Export {
     /// One permit for each connection.
     places: Semaphore,
     clients: Mutex<Clients>,
+    /// Processes that would continue as if the image had their unflushed writes.
+    stale_clients: Vec<String>,
     /// Requests can fail faster than they can be logged.
     unlogged: parking_lot::Mutex<Option<Error>>,
 }
@@ -87,6 +91,10 @@ impl Export {
         };
         let (size_bytes, block_bytes) = (image.attributes().await?.size_bytes, image.block_size().await?.bytes());
         let disk = Disk { file_system, handle, block_bytes: block_bytes.into() };
+        let stale_clients = match &claim {
+            Some(claim) => claim.stale_clients().await?,
+            None => Vec::new(),
+        };
         metrics.up.set(1);
         Ok(Self {
             device: Device { name: image.name, size_bytes, block_bytes, is_read_only: claim.is_none(), is_shared },
@@ -97,6 +105,7 @@ impl Export {
             has_failed: AtomicBool::new(false),
             places: Semaphore::new(if is_shared { Semaphore::MAX_PERMITS } else { 1 }),
             clients: Mutex::default(),
+            stale_clients,
             unlogged: Default::default(),
         })
     }
@@ -171,15 +180,26 @@ impl Export {
     }
 
     /// Admits a client. Must be followed by [`Self::detach`].
-    pub(crate) async fn attach(&self) -> Result<SemaphorePermit<'_>, Error> {
+    pub(crate) async fn attach(&self, process: Option<&str>) -> Result<SemaphorePermit<'_>, Error> {
         self.is_intact(&self.backing())?;
+        if self.stale_clients.iter().any(|stale| Some(stale.as_str()) == process) {
+            *self.unlogged.lock() = Some(Error::StaleClient);
+            return Err(Error::StaleClient);
+        }
         let place =
             timeout(RECONNECT_WAIT, self.places.acquire()).await.ok().and_then(Result::ok).ok_or(Error::Busy)?;
         let backing = self.leased().await?;
         let mut clients = self.clients.lock().await;
-        if let (0, Some(claim)) = (clients.count, &backing.claim) {
+        if clients.count == 0 {
+            clients.processes.clear();
+        }
+        if let Some(claim) = &backing.claim
+            && clients.processes.len() < PROCESSES_MAX
+            && !clients.processes.iter().any(|marked| marked.as_deref() == process)
+        {
             clients.serial += 1;
-            claim.mark_attached(clients.serial).await?;
+            claim.mark_attached(clients.serial, process).await?;
+            clients.processes.push(process.map(str::to_owned));
         }
         clients.count += 1;
         self.metrics.connections.inc();

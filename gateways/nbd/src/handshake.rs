@@ -29,6 +29,7 @@ pub(crate) async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
 /// Returns `None` if the client leaves without an export.
 pub(crate) async fn negotiate<'a>(
     mut stream: Stream,
+    process: Option<&str>,
     exports: &'a [Arc<Export>],
     tls: Option<&TlsAcceptor>,
 ) -> io::Result<Option<Attached<'a>>> {
@@ -38,7 +39,7 @@ pub(crate) async fn negotiate<'a>(
     loop {
         let (option, data) = read_option(&mut stream).await?;
         let (reply, next) = match negotiation.answer(option, &data) {
-            (reply, Next::Transmit(index, features)) => match exports[index].attach().await {
+            (reply, Next::Transmit(index, features)) => match exports[index].attach(process).await {
                 Ok(place) => return Ok(Some(Attached { stream, export: &exports[index], features, place, reply })),
                 Err(error) => negotiation::unavailable(option, &error.to_string()),
             },

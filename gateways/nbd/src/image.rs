@@ -159,6 +159,6 @@ impl Image {
 
     /// Fences its server, if it has one, and marks it clean.
     pub async fn release(&self) -> Result<(), Error> {
-        Claim::take(&self.session, self.inode, true).await?.clear().await
+        Claim::take(&self.session, self.inode, true).await?.release().await
     }
 }

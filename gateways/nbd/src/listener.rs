@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_serving::{Address, Stream, bind_unix};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::{TcpListener, UnixListener, UnixStream};
 
 /// Frees a writable export about a minute after its idle client's host has died, given Linux's default of nine probes.
 const KEEPALIVE: TcpKeepalive =
@@ -45,22 +45,40 @@ impl Listener {
     }
 }
 
-impl holdfast_serving::Listener for Listener {
+/// The other end of a connection.
+pub struct Peer {
     /// Clients of a Unix socket are given the loopback address.
-    type Accepted = (Stream, IpAddr);
+    pub(crate) address: IpAddr,
+    /// A word that names no other process, on any host. `None` over TCP, and outside this PID namespace.
+    pub(crate) process: Option<String>,
+}
+
+fn process_of(stream: &UnixStream) -> Option<String> {
+    let pid = stream.peer_cred().ok()?.pid().filter(|pid| *pid > 0)?;
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = String::from_utf8_lossy(&stat);
+    // Field 22 of proc_pid_stat(5). The second is the command's name, which may contain anything.
+    let started = stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(22 - 3));
+    Some(format!("{}/{pid}/{}", boot.trim(), started.unwrap_or_default()))
+}
+
+impl holdfast_serving::Listener for Listener {
+    type Accepted = (Stream, Peer);
 
     fn poll_next(&self, context: &mut Context<'_>) -> Poll<io::Result<Self::Accepted>> {
         match &self.socket {
             Socket::Unix(listener) => {
                 let (stream, _) = ready!(listener.poll_accept(context))?;
                 SockRef::from(&stream).set_send_buffer_size(UNIX_SEND_BUFFER_BYTES)?;
-                Poll::Ready(Ok((Box::new(stream), std::net::Ipv4Addr::LOCALHOST.into())))
+                let peer = Peer { address: std::net::Ipv4Addr::LOCALHOST.into(), process: process_of(&stream) };
+                Poll::Ready(Ok((Box::new(stream), peer)))
             }
             Socket::Tcp(listener) => {
                 let (stream, peer) = ready!(listener.poll_accept(context))?;
                 stream.set_nodelay(true)?;
                 SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
-                Poll::Ready(Ok((Box::new(stream), peer.ip())))
+                Poll::Ready(Ok((Box::new(stream), Peer { address: peer.ip(), process: None })))
             }
         }
     }

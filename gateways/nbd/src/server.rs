@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::handshake::{self, Attached};
+use crate::listener::Peer;
 use crate::{Export, Listener, TlsAcceptor, transmission};
 
 const LIMITS: AdmissionLimits = AdmissionLimits {
@@ -55,7 +56,7 @@ impl Server {
         let admission = Admission::new(LIMITS);
         let mut reopening: JoinSet<_> = self.exports.iter().cloned().map(Export::keep_open).collect();
         let serving = serve_until(listener, stop, DRAIN_MAX, |(stream, peer), stopping| {
-            let place = permit().and_then(|()| admission.enter(peer).ok_or_else(too_many));
+            let place = permit().and_then(|()| admission.enter(peer.address).ok_or_else(too_many));
             Some(Arc::clone(&self).connection(stream, peer, place, stopping))
         });
         tokio::select! { () = serving => {}, () = self.report() => {} }
@@ -65,20 +66,21 @@ impl Server {
     fn connection(
         self: Arc<Self>,
         stream: Stream,
-        peer: IpAddr,
+        peer: Peer,
         place: io::Result<Place>,
         stopping: Stopping,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let served = async { Box::pin(self.serve(stream, place?, stopping)).await }.await;
+            let served = async { Box::pin(self.serve(stream, &peer, place?, stopping)).await }.await;
             if let Some(error) = served.err().filter(|error| !LEFT.contains(&error.kind())) {
-                *self.unlogged.lock() = Some((peer, error));
+                *self.unlogged.lock() = Some((peer.address, error));
             }
         })
     }
 
-    async fn serve(&self, stream: Stream, mut admitted: Place, stopping: Stopping) -> io::Result<()> {
-        let negotiating = Box::pin(handshake::negotiate(stream, &self.exports, self.tls.as_ref()));
+    async fn serve(&self, stream: Stream, peer: &Peer, mut admitted: Place, stopping: Stopping) -> io::Result<()> {
+        let negotiating =
+            Box::pin(handshake::negotiate(stream, peer.process.as_deref(), &self.exports, self.tls.as_ref()));
         let negotiated = timeout(HANDSHAKE_MAX, negotiating).await??;
         let Some(Attached { mut stream, export, features, place, reply }) = negotiated else { return Ok(()) };
         let serving = async {

@@ -185,8 +185,12 @@ fn a_second_writer_is_refused_and_a_takeover_fences_the_first(room: &mut Room) {
     assert_eq!(old.write(FUA, 0, b"bad"), EIO);
     assert_fenced(&site, first, old);
     assert_eq!(site.info("demo/taken")["state"], "exported");
-    assert_eq!(second.connect().read(0, 3), b"old");
+    assert!(second.refuses_reconnection());
+    second.wait_for_line("restart it");
+    assert_eq!(site.ok(&format!("nbdcopy {} back; head -c 3 back", second.uri())), "old");
     assert!(second.stop());
+    let third = site.serve("demo/taken --socket b");
+    assert!(third.refuses_reconnection() && third.stop());
 }
 
 fn a_frozen_server_changes_nothing_after_a_takeover(room: &mut Room) {
@@ -198,7 +202,7 @@ fn a_frozen_server_changes_nothing_after_a_takeover(room: &mut Room) {
     wait::for_state("it is frozen", seconds(30), || processes::state(first.pid()) == Some('T'));
 
     let second = site.serve("demo/frozen --socket b --force");
-    assert_eq!(second.connect().write(FUA, 0, b"new"), 0);
+    site.ok(&format!("printf new > new; nbdcopy --flush new {}", second.uri()));
     old.0.write_all(&header(TRIM, 0, 4096).repeat(3)).unwrap();
     processes::signal(first.pid(), Signal::SIGCONT);
     assert_eq!([old.reply(), old.reply(), old.reply()], [EIO; 3]);
@@ -350,6 +354,8 @@ fn flushed_and_fua_writes_survive_a_power_failure(room: &mut Room) {
     wait::for_state("the sessions have expired", seconds(60), || states() == ["unclean", "idle"]);
     site.fails("holdfast nbd serve demo/fua --socket fua", "unflushed writes may be lost");
     site.ok("holdfast image release demo/fua --yes");
+    let released = site.serve("demo/fua --socket fua");
+    assert!(released.refuses_reconnection() && released.stop());
     assert!(site.serve("demo/fua demo/unused --socket fua").stop());
 }
 

@@ -15,6 +15,8 @@ pub(super) const FLUSH: u32 = 3;
 pub(super) const TRIM: u32 = 4;
 pub(super) const WRITE_ZEROES: u32 = 6;
 pub(super) const FUA: u32 = 1 << 16;
+/// The client's flags, and `NBD_OPT_EXPORT_NAME` with the empty name.
+const DEFAULT_EXPORT: &[u8] = b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0";
 
 impl Site {
     /// On the shared cluster, with a new image of 64 MiB.
@@ -52,10 +54,15 @@ impl Process {
         client
     }
 
+    /// Whether the default export refuses this process.
+    pub(super) fn refuses_reconnection(&self) -> bool {
+        self.dial().is_closed_after(DEFAULT_EXPORT)
+    }
+
     /// A connection to the default export.
     pub(super) fn connect(&self) -> Client {
         let mut client = self.dial();
-        client.0.write_all(b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0").unwrap();
+        client.0.write_all(DEFAULT_EXPORT).unwrap();
         client.receive(10);
         client
     }

@@ -156,6 +156,7 @@ pub(crate) struct Manager {
     pub(crate) recovery: recovery::Recovery,
     answers: Answers,
     security_reports: OrderedMap<NodeId, security::Reported>,
+    certificates: security::Usage,
     key_holders: encryption::KeyHolders,
     /// Unlike the rest, they outlast a term.
     pub(crate) master_keys: MasterKeys,

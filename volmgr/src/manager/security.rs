@@ -3,6 +3,7 @@
 mod keys;
 mod overview;
 mod revocation;
+mod usage;
 mod validation;
 
 use holdfast_common::{NodeId, VolumeId};
@@ -16,6 +17,7 @@ use holdfast_proto::{SecurityRequest, VolmgrRequest};
 use holdfast_security::authority::CLOCK_SKEW_S;
 use holdfast_security::{Action, Denied, Peer, Token, authorize, credential_id};
 
+pub(super) use self::usage::Usage;
 use super::audit::sanitized;
 use super::{Denial, Manager, Now, VolmgrResponse};
 use crate::master_key::Entropy;
@@ -204,7 +206,8 @@ impl Manager {
         let security = state.security();
         if request.finish {
             if !request.force {
-                let what = "these credentials would stop working; renew or revoke them, or wait for the nodes";
+                let what =
+                    "these credentials would stop working; renew and install them, revoke them, or wait for the nodes";
                 unless_any(&self.security_overview(now, state).outdated, what)?;
             }
             // Without its volume managers, nothing could be repaired.

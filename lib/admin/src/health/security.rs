@@ -59,7 +59,7 @@ fn of_expiring(claims: &Claims, now_s: i64) -> Problem {
     let (name, verb) = (&claims.name, if claims.expires_s < now_s { "expired" } else { "expires" });
     let remedy = match claims.node() {
         Some(_) => "the node has not renewed it: check its log".to_owned(),
-        None => format!("run 'holdfast credential renew {name}'"),
+        None => format!("run 'holdfast credential renew {name}' and install the new file"),
     };
     Grade::Note.of(
         "credential_expiring",

@@ -15,6 +15,7 @@ impl Conversation {
     pub(super) fn open(&mut self, world: World<'_>, mut request: VolmgrRequest, event: Event) -> Result<Step, Denial> {
         let World { state, now, .. } = world;
         self.admit(state, now, &request)?;
+        world.manager.certificates.note(now, &self.caller, &request);
         let first = match event {
             Event::Denied(denial) => return Err(denial),
             Event::Begun => (!world.manager.may_answer_unread(&request)).then_some(Step::Read),

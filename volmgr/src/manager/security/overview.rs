@@ -24,8 +24,15 @@ impl Manager {
         let is_expiring = |claims: &&Claims| {
             claims.expires_s.saturating_sub_unsigned(WARNING_S.min(claims.lifetime_s() / 3)) <= now_s
         };
+        // The files of earlier renewals that mounts and gateways still use.
+        let is_superseded = |used: &Claims| {
+            let recorded = security.claims(used.id).filter(|it| !security.is_revoked(it.id));
+            recorded.is_some_and(|it| it.expires_s > used.expires_s || it.authority > used.authority)
+        };
+        let superseded = Vec::from_iter(self.certificates.current(now).filter(|(used, _)| is_superseded(used)));
+        let all = security.unrevoked().chain(superseded.iter().map(|(used, _)| *used));
         // Logins expire whenever their holders stop using them.
-        let mut expiring: Vec<_> = security.unrevoked().filter(|it| it.role().is_none()).filter(is_expiring).collect();
+        let mut expiring: Vec<_> = all.filter(|it| it.role().is_none()).filter(is_expiring).collect();
         expiring.order_by_key(|claims| (claims.expires_s < now_s, claims.expires_s));
         // A node may not have received the certificate that is on record.
         let is_outdated = |claims: &&Claims| match claims.node().map(|grant| NodeId(grant.node)) {
@@ -33,6 +40,9 @@ impl Manager {
             Some(node) if state.nodes().contains_key(&node) => !self.has_renewed(state, node),
             _ => claims.authority < security.authority(),
         };
+        let unrenewed = security.unrevoked().filter(is_outdated).map(|claims| claims.name.clone());
+        let uninstalled = superseded.iter().filter(|(used, _)| is_outdated(used));
+        let uninstalled = uninstalled.map(|(used, host)| format!("{} (an earlier file, in use on {host})", used.name));
         let clients = if security.mode() == Mode::Required { Vec::new() } else { self.clients(now, state) };
         Overview {
             mode: security.policy.mode,
@@ -40,7 +50,7 @@ impl Manager {
             unconfirmed: self.unconfirmed(state),
             plaintext: abridged(clients.into_iter().flat_map(plaintext).collect()),
             expiring: expiring.into_iter().take(EXPIRING_MAX).cloned().collect(),
-            outdated: abridged(security.unrevoked().filter(is_outdated).map(|claims| claims.name.clone()).collect()),
+            outdated: abridged(unrenewed.chain(uninstalled).collect()),
             now_s,
             encryption,
             is_declared_open: None,

@@ -9,7 +9,7 @@ use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{
     AccessKey, AdminGrant, Applicant, AuditRecord, Authority, AuthorityKey, Claims, CreateCredentialRequest,
     CreateTokenRequest, EnableRequest, EnrollRequest, Mode, NodeGrant, RenewCredentialRequest, ReportRequest,
-    RequireRequest, RevokeCredentialRequest,
+    RequireRequest, RevokeCredentialRequest, RotateRequest,
 };
 use holdfast_security::Token;
 
@@ -308,6 +308,26 @@ impl Rig {
         )
         .unwrap();
     }
+}
+
+#[test]
+fn a_rotation_is_not_finished_while_a_mount_uses_an_old_file() {
+    let mut rig = Rig::secure();
+    let old = rig.create_admin(&admin(), 1);
+    let next = Some(Authority { number: 2, ..Authority::default() });
+    rig.by(admin(), Request::Rotate(RotateRequest { current: 1, next, ..Default::default() })).unwrap();
+    let renewal = RenewCredentialRequest { name: old.name.clone(), valid_s: 0, public_key: key(2) };
+    let new = issued(rig.by(admin(), Request::RenewCredential(renewal)).unwrap());
+    let mut finish_after_lookup = |mount: Claims| {
+        let lookup = VolmgrRequest::ShowVolume(ShowVolumeRequest { volume: 1, ..Default::default() });
+        rig.volmgr.handle_as(rig.now, 0, lookup, Peer::Holder(mount.into()));
+        rig.settle();
+        let finish = RotateRequest { current: 2, finish: true, ..Default::default() };
+        rig.by(Claims { authority: 2, ..admin() }, Request::Rotate(finish)).unwrap_err()
+    };
+    assert!(finish_after_lookup(old).contains("user1 (an earlier file"));
+    // Only the volume manager's own certificate is left to renew.
+    assert!(!finish_after_lookup(new).contains("user1"));
 }
 
 #[test]

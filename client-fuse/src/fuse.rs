@@ -368,7 +368,7 @@ impl Operations for Adapter {
     async fn release(&self, call: &Call, file: Handle) -> Result<()> {
         self.caches.pages.release(call.node(), file);
         self.lost_locks.openers.lock().remove(&file.0);
-        self.file_system.release(handle(file)).await.map_err(errno)
+        self.file_system.release_unflushed(handle(file)).await.map_err(errno)
     }
 
     async fn fallocate(&self, call: &Call, request: Allocate) -> Result<()> {

@@ -262,7 +262,7 @@ impl Opening {
                 file_system.activate();
                 for (file, _) in file_system.handles() {
                     // The handle ended with the connection. A lost write stays with its file.
-                    let _ = file_system.release(file).await;
+                    let _ = file_system.release_unflushed(file).await;
                 }
                 Ok(file_system)
             }

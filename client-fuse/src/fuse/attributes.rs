@@ -52,7 +52,7 @@ impl Adapter {
         let truncated = self.set_attributes(call, inode, set).await;
         if truncated.is_err() {
             // The kernel will never release what it was not told of.
-            self.file_system.release(file).await.map_err(errno)?;
+            self.file_system.release_unflushed(file).await.map_err(errno)?;
         }
         truncated
     }

@@ -76,7 +76,7 @@ impl Adapter {
         let (file_system, running) = (self.file_system.clone(), self.activity.begin());
         self.runtime.spawn(async move {
             // A lost write stays with the file.
-            let _ = file_system.release(file).await;
+            let _ = file_system.release_unflushed(file).await;
             drop(running);
         });
     }

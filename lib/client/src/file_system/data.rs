@@ -80,7 +80,7 @@ impl FileSystem {
         let Answer::Opened(attr, handle) = self.run_paced(call).await? else { return Err(missing()) };
         let attributes = attributes_of(&attr)?;
         if open.write && !attributes.flags.allow_write(open.append) {
-            self.release(handle).await?;
+            self.release_unflushed(handle).await?;
             return Err(Error::Refused { code: Code::NotPermitted, detail: "immutable or append-only".to_owned() });
         }
         Ok((attributes, handle))
@@ -246,8 +246,20 @@ impl FileSystem {
         }
     }
 
-    /// Gives up a handle and its locks. Data that [`Self::flush`] has not committed may stay buffered, to be packed with other files.
+    /// Closes a handle: [flushes](Self::flush) it if it allows writing, and gives it up with its locks, even if that fails.
     pub async fn release(&self, handle: FileHandle) -> Result<(), Error> {
+        let flushed = self.flush_if_writable(handle).await;
+        flushed.and(self.release_unflushed(handle).await)
+    }
+
+    /// A reader has nothing to flush, and must not be told of a write that another handle lost (R22).
+    pub(crate) async fn flush_if_writable(&self, handle: FileHandle) -> Result<(), Error> {
+        if self.open_file(handle)?.0.write { self.flush(handle).await } else { Ok(()) }
+    }
+
+    /// Gives up a handle and its locks, for a kernel that flushes at each close. Data may stay buffered, to be packed with other files.
+    #[doc(hidden)]
+    pub async fn release_unflushed(&self, handle: FileHandle) -> Result<(), Error> {
         let (mode, file) = self.open_file(handle)?;
         let unlocked = self.tell_of_handle(LockAction::Release, file.inode, handle).await;
         if mode.write

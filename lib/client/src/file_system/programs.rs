@@ -31,6 +31,6 @@ impl FileSystem {
         if self.mounted.shell.with(|core, _| core.files.has_writer(inode)) {
             return Ok(());
         }
-        self.release(self.open(inode, OpenMode { write: true, ..OpenMode::default() }).await?).await
+        self.release_unflushed(self.open(inode, OpenMode { write: true, ..OpenMode::default() }).await?).await
     }
 }

@@ -4,7 +4,7 @@ use crate::{Attributes, Error, FileHandle, FileSystem, OpenMode, Owner};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 
-/// An open file. Dropping it closes it without reporting errors; only [`Self::sync`] confirms that data is stored.
+/// An open file. Dropping it closes it in the background; [`Self::close`] waits for that, and reports its errors.
 #[derive(Debug)]
 pub struct File {
     file_system: FileSystem,
@@ -72,6 +72,11 @@ impl File {
     /// fsync(2).
     pub async fn sync(&self) -> Result<(), Error> {
         self.file_system.fsync(self.handle).await
+    }
+
+    /// close(2): commits what was written.
+    pub async fn close(self) -> Result<(), Error> {
+        self.file_system.flush_if_writable(self.handle).await
     }
 }
 

@@ -140,7 +140,7 @@ fn a_crash_fails_dirty_and_locked_handles_and_spares_clean_ones() {
         let (old, mut ledger) = kept(&cluster).await;
         let ((inode, clean), (_, dirty)) = (create(&old, "clean").await, create(&old, "dirty").await);
         let (locked, closed) = (old.open(inode, BOTH).await.unwrap(), old.open(inode, READ).await.unwrap());
-        old.release(closed).await.unwrap();
+        old.release_unflushed(closed).await.unwrap();
         old.try_lock(lock(inode, locked)).await.unwrap();
         write(&old, clean, 0, "synced").await.unwrap();
         old.fsync(clean).await.unwrap();
@@ -188,12 +188,12 @@ fn a_crash_reports_every_one_of_many_closed_files() {
         for number in 0..1100 {
             let (inode, handle) = create(&old, &number.to_string()).await;
             write(&old, handle, 0, "lost").await.unwrap();
-            timeout(Duration::ZERO, old.release(handle)).await.unwrap_err();
+            timeout(Duration::ZERO, old.release_unflushed(handle)).await.unwrap_err();
             inodes.push(inode);
         }
         let new = crash(&cluster, &old, &mut ledger).await;
         for inode in &inodes {
-            new.release(new.open(*inode, READ).await.unwrap()).await.unwrap();
+            new.release_unflushed(new.open(*inode, READ).await.unwrap()).await.unwrap();
         }
         assert_eq!(new.untold_losses(), inodes);
         assert!(new.fsync(new.open(inodes[0], READ).await.unwrap()).await.is_err());
@@ -209,7 +209,7 @@ fn a_loss_is_reported_once_more_after_another_mount_has_deleted_the_file() {
         let (inode, handle) = create(&old, "file").await;
         write(&old, handle, 0, "lost").await.unwrap();
         let new = crash(&cluster, &old, &mut ledger).await;
-        new.release(handle).await.unwrap();
+        new.release_unflushed(handle).await.unwrap();
         let report = async || {
             Vec::from_iter(new.sync_and_report(false).await.unwrap().data.iter().map(|it| (it.inode, it.is_gone)))
         };

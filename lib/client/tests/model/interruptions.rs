@@ -38,7 +38,7 @@ fn a_dropped_read_leaves_its_blocks_to_the_next_reader() {
         let data: Vec<u8> = (0..1 << 20).map(|at: u32| at.to_le_bytes()[1]).collect();
         fs.write(handle, WriteAt::Offset(0), data.clone().into(), false).await.unwrap();
         fs.fsync(handle).await.unwrap();
-        fs.release(handle).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
         let mut cut_short = 0;
         for moment in moments() {
             // A mount of its own: its cache and map are empty.
@@ -53,7 +53,7 @@ fn a_dropped_read_leaves_its_blocks_to_the_next_reader() {
             for seen in [waiting.await.unwrap(), other.read(handle, 0, 1 << 20).await] {
                 assert!(seen.unwrap().concat() == data, "dropped after {moment:?}");
             }
-            other.release(handle).await.unwrap();
+            other.release_unflushed(handle).await.unwrap();
             other.shutdown().await.unwrap();
             assert_eq!(other.held_bytes(), 0, "dropped after {moment:?}");
         }
@@ -81,7 +81,7 @@ fn a_dropped_write_is_there_whole_or_not_at_all() {
             fs.fsync(handle).await.unwrap();
             let wanted: &[u8] = if seen == b"before" { b"AFTERe" } else { b"AFTERDLE" };
             assert_eq!(read(&fs, handle).await, wanted, "dropped after {moment:?}");
-            fs.release(handle).await.unwrap();
+            fs.release_unflushed(handle).await.unwrap();
         }
         assert!(there > 5 && gone > 5, "{there} there, {gone} gone");
         fs.shutdown().await.unwrap();
@@ -100,15 +100,15 @@ fn a_dropped_fsync_and_a_dropped_close_leave_the_flush_to_go_on() {
             if number % 2 == 0 {
                 let _ = timeout(moment, fs.fsync(handle)).await;
                 fs.fsync(handle).await.unwrap();
-                fs.release(handle).await.unwrap();
+                fs.release_unflushed(handle).await.unwrap();
             } else {
-                let _ = timeout(moment, fs.release(handle)).await;
+                let _ = timeout(moment, fs.release_unflushed(handle)).await;
                 settle().await;
                 assert_eq!(fs.fsync(handle).await, Err(Error::BadHandle), "it was closed, dropped or not");
             }
             let seen = other.open(inode, READ).await.unwrap();
             assert_eq!(read(&other, seen).await, b"written", "dropped after {moment:?}");
-            other.release(seen).await.unwrap();
+            other.release_unflushed(seen).await.unwrap();
         }
         fs.shutdown().await.unwrap();
         assert_eq!(fs.held_bytes(), 0);
@@ -181,7 +181,7 @@ fn a_dropped_truncation_cuts_what_was_written_before_it_and_nothing_later() {
             let was_cut = seen == b"bef\0\0\0\0\0\0\0\0\0LATER";
             assert!(was_cut || seen == b"before the cLATER", "{:?} after {moment:?}", String::from_utf8_lossy(&seen));
             cut += u32::from(was_cut);
-            fs.release(handle).await.unwrap();
+            fs.release_unflushed(handle).await.unwrap();
         }
         assert!((5..60).contains(&cut), "{cut} were cut");
         fs.shutdown().await.unwrap();
@@ -197,13 +197,13 @@ fn a_dropped_open_leaves_nothing_open() {
         let (inode, handle) = create(&fs, "file").await;
         write(&fs, handle, 0, "text").await.unwrap();
         fs.fsync(handle).await.unwrap();
-        fs.release(handle).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
         assert_eq!(fs.held_bytes(), 0);
         for moment in moments() {
             let _ = timeout(moment, fs.open(inode, BOTH)).await.map(|opened| {
                 drop(tokio::spawn({
                     let fs = fs.clone();
-                    async move { fs.release(opened.unwrap()).await.unwrap() }
+                    async move { fs.release_unflushed(opened.unwrap()).await.unwrap() }
                 }))
             });
             settle().await;

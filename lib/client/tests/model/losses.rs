@@ -25,7 +25,7 @@ fn after_each_loss(check: impl AsyncFn(&FileSystem, InodeId, FileHandle)) {
             let (inode, first) = create(&fs, "file").await;
             write(&fs, first, 0, "kept").await.unwrap();
             fs.fsync(first).await.unwrap();
-            fs.release(first).await.unwrap();
+            fs.release_unflushed(first).await.unwrap();
             let handle = fs.open(inode, APPEND).await.unwrap();
             append(&fs, handle, "lost").await.unwrap();
             match cause {
@@ -86,7 +86,7 @@ fn the_first_append_after_a_loss_fails_also_after_reopening() {
 #[test]
 fn a_reopened_file_is_not_extended_over_lost_bytes() {
     after_each_loss(async |fs, inode, handle| {
-        fs.release(handle).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
         truncate(fs, inode, 8).await.unwrap_err();
         assert_eq!(fs.untold_losses(), [inode]);
         assert_no_gap_is_accepted(fs, inode, fs.open(inode, BOTH).await.unwrap()).await;
@@ -103,7 +103,7 @@ fn a_file_that_lost_a_write_can_be_rewritten_or_deleted() {
         assert_eq!(read(fs, new).await, b"\0new");
     });
     after_each_loss(async |fs, _, handle| {
-        fs.release(handle).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
         fs.unlink(InodeId::ROOT, b"file").await.unwrap();
         fs.shutdown().await.unwrap();
     });
@@ -144,7 +144,7 @@ fn a_file_that_git_commits_by_a_rename_to_a_new_name_survives_a_crash() {
             let (inode, handle) = create(&fs, name).await;
             write(&fs, handle, 0, "refs").await.unwrap();
             fs.flush(handle).await.unwrap();
-            fs.release(handle).await.unwrap();
+            fs.release_unflushed(handle).await.unwrap();
             fs.rename(InodeId::ROOT, name.as_bytes(), InodeId::ROOT, b"first", RenameMode::Replace).await.unwrap();
             let fs = crash(&cluster, &fs, &mut ledger).await;
             assert_eq!(read(&fs, fs.open(inode, READ).await.unwrap()).await, b"refs");

@@ -34,7 +34,7 @@ fn a_read_only_mount_reads_and_refuses_every_change_without_asking() {
         let writer = mount(&cluster, "a").await;
         let (inode, handle) = create(&writer, "file").await;
         write(&writer, handle, 0, "text").await.unwrap();
-        writer.release(handle).await.unwrap();
+        writer.release_unflushed(handle).await.unwrap();
         let fs = mount_by(&cluster, MountConfig { read_only: true, ..config("b") }).await;
         let handle = fs.open(inode, READ).await.unwrap();
         assert_eq!(read(&fs, handle).await, b"text");

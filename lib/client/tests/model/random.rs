@@ -380,14 +380,14 @@ impl Run {
     async fn close(&mut self, fs: &FileSystem, who: usize) {
         let Some(Opened { handle, inode, .. }) = self.open[who].take() else { return };
         self.check("close", fs.flush(handle).await, Ok(()));
-        self.check("release", told(&fs.release(handle).await), Ok(()));
+        self.check("release", told(&fs.release_unflushed(handle).await), Ok(()));
         // What one mount has closed, the other one sees.
         if self.nodes[&inode].nlink > 0 {
             let other = self.mounts[1 - who].clone();
             let handle = other.open(inode, OpenMode { read: true, ..OpenMode::default() }).await.unwrap();
             let seen = other.read(handle, 0, 1 << 20).await.unwrap().concat();
             assert!(seen == self.nodes[&inode].data, "seed {}, step {}: the other mount", self.seed, self.step);
-            other.release(handle).await.unwrap();
+            other.release_unflushed(handle).await.unwrap();
         }
     }
 

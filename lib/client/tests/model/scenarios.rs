@@ -86,7 +86,7 @@ fn every_handle_hears_of_a_lost_write_once_and_closing_one_does_not_take_it_from
         sleep(Duration::from_secs(5)).await;
         cluster.state().silent.clear();
         assert_eq!(fs.flush(reader).await, Err(Error::SessionLost));
-        fs.release(reader).await.unwrap();
+        fs.release_unflushed(reader).await.unwrap();
         fs.set_attributes(inode, SetAttributes { mode: Some(0o600), ..SetAttributes::default() }).await.unwrap();
         assert_eq!(fs.flush(writer).await, Err(Error::SessionLost), "close tells of it");
         assert_eq!(fs.fsync(writer).await, Err(Error::SessionLost), "and leaves it to fsync");
@@ -124,7 +124,7 @@ fn a_dropped_write_and_a_dropped_open_give_back_what_they_held() {
         cluster.state().faults = Faults::default();
         fs.fsync(handle).await.unwrap();
         assert_eq!(fs.get_attributes(inode).await.unwrap().size_bytes, (32 + taken) << 20);
-        fs.release(handle).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
         sleep(Duration::from_secs(5)).await;
         assert_eq!(fs.held_bytes(), 0);
     });
@@ -361,7 +361,7 @@ fn a_change_of_a_file_that_is_not_open_never_passes_what_is_written_later() {
         let fs = mount(&cluster, "a").await;
         let (inode, handle) = create(&fs, "file").await;
         write(&fs, handle, 0, "former content").await.unwrap();
-        fs.release(handle).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
         cluster.state().faults = Faults { lost: 100, ..Faults::default() };
         let cut = SetAttributes { size_bytes: Some(0), ..SetAttributes::default() };
         assert!(timeout(Duration::from_millis(100), fs.set_attributes(inode, cut)).await.is_err());
@@ -420,7 +420,7 @@ fn what_a_caller_that_is_gone_was_to_be_told_is_not_lost() {
             let told = matches!(first, Ok(Err(Error::SessionLost)));
             assert_eq!(fs.fsync(writer).await.is_err(), !told, "after {wait_us} us");
             let _ = timeout(patience, fs.open(inode, READ)).await;
-            fs.release(writer).await.unwrap();
+            fs.release_unflushed(writer).await.unwrap();
             sleep(Duration::from_secs(10)).await;
             assert_eq!(fs.held_bytes(), 0);
         }

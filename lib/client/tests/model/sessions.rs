@@ -28,8 +28,8 @@ fn what_was_frozen_under_a_lost_session_is_never_written_under_the_next() {
         assert!(a.fsync(handle).await.is_err());
         let seen = a.open(inode, READ).await.unwrap();
         assert_eq!(read(&a, seen).await, b"latter");
-        a.release(handle).await.unwrap();
-        a.release(seen).await.unwrap();
+        a.release_unflushed(handle).await.unwrap();
+        a.release_unflushed(seen).await.unwrap();
         a.shutdown().await.unwrap();
         b.shutdown().await.unwrap();
         assert_eq!(a.held_bytes(), 0);
@@ -66,7 +66,7 @@ fn after_a_lost_session_a_mount_sees_what_the_table_took_of_it() {
         a.fsync(appending).await.unwrap();
         assert_eq!(read(&a, handle).await, b"short, and longer!");
         for (fs, handle) in [(&a, handle), (&a, appending), (&b, other)] {
-            fs.release(handle).await.unwrap();
+            fs.release_unflushed(handle).await.unwrap();
         }
         a.shutdown().await.unwrap();
         b.shutdown().await.unwrap();
@@ -96,7 +96,7 @@ async fn with_a_loss(cluster: &Cluster, closes: bool) -> (FileSystem, InodeId, F
     write(&fs, handle, 0, "lost").await.unwrap();
     if closes {
         // It waits for the flush, and goes on without its caller.
-        assert!(timeout(Duration::from_secs(1), fs.release(handle)).await.is_err());
+        assert!(timeout(Duration::from_secs(1), fs.release_unflushed(handle)).await.is_err());
     }
     cluster.expire(cluster.sessions()[0]);
     sleep(Duration::from_secs(5)).await;
@@ -128,7 +128,7 @@ fn a_write_that_is_lost_with_nobody_there_waits_for_an_fsync_of_any_handle() {
             let reader = fs.open(inode, READ).await.unwrap();
             assert_eq!(read(&fs, reader).await, b"kept");
             assert_eq!(fs.flush(reader).await, Ok(()), "it has written nothing");
-            fs.release(reader).await.unwrap();
+            fs.release_unflushed(reader).await.unwrap();
         }
         let (reader, writer) = (fs.open(inode, READ).await.unwrap(), fs.open(inode, BOTH).await.unwrap());
         assert_eq!(write(&fs, writer, 4, " and more").await, Err(Error::SessionLost));
@@ -141,7 +141,7 @@ fn a_write_that_is_lost_with_nobody_there_waits_for_an_fsync_of_any_handle() {
         assert_eq!(fs.fsync(later).await, Ok(()), "it was told");
         assert_eq!(read(&fs, later).await, b"kept and more");
         for handle in [reader, writer, later] {
-            fs.release(handle).await.unwrap();
+            fs.release_unflushed(handle).await.unwrap();
         }
         fs.shutdown().await.unwrap();
     });

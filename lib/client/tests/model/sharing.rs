@@ -63,7 +63,7 @@ fn a_file_that_is_renamed_over_lives_on_in_its_handles() {
             write(&a, handle, 0, "old content").await.unwrap();
             let (new, writing) = create(&a, "new").await;
             write(&a, writing, 0, "new content").await.unwrap();
-            a.release(writing).await.unwrap();
+            a.release_unflushed(writing).await.unwrap();
             let by = if by_other { &b } else { &a };
             by.rename(InodeId::ROOT, b"new", InodeId::ROOT, b"target", RenameMode::Replace).await.unwrap();
             assert_eq!(b.lookup(InodeId::ROOT, b"target").await.unwrap().inode, new);
@@ -74,8 +74,8 @@ fn a_file_that_is_renamed_over_lives_on_in_its_handles() {
             assert_eq!(a.get_attributes(old).await.unwrap().nlink, 0);
             let seen = a.open(new, READ).await.unwrap();
             assert_eq!(read(&a, seen).await, b"new content");
-            a.release(handle).await.unwrap();
-            a.release(seen).await.unwrap();
+            a.release_unflushed(handle).await.unwrap();
+            a.release_unflushed(seen).await.unwrap();
             a.shutdown().await.unwrap();
             assert_eq!(a.held_bytes(), 0);
         }
@@ -98,7 +98,7 @@ fn a_file_that_is_unlinked_while_dirty_is_written_and_read_until_it_is_closed() 
             assert_eq!(read(&a, handle).await, b"dirty still");
             let attributes = a.get_attributes(inode).await.unwrap();
             assert_eq!((attributes.nlink, attributes.size_bytes), (0, 11));
-            a.release(handle).await.unwrap();
+            a.release_unflushed(handle).await.unwrap();
             a.shutdown().await.unwrap();
             assert_eq!(a.held_bytes(), 0);
         }
@@ -121,7 +121,7 @@ fn an_unlinked_file_that_is_freed_under_its_writer_takes_its_data_along_without_
         cluster.command(Op::FreeDead(FreeDead { inodes, max_extents: 100 }));
         assert!(fs.get_attributes(inode).await.is_err());
         fs.fsync(handle).await.unwrap();
-        fs.release(handle).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
         fs.shutdown().await.unwrap();
         assert_eq!(fs.held_bytes(), 0);
         cluster.state().table.check().unwrap();
@@ -149,7 +149,7 @@ fn two_mounts_that_write_different_pages_of_a_file_both_find_both() {
                     let wanted: &[u8] = if page % 2 == 0 { b"even" } else { b"odd." };
                     assert_eq!(&seen[page * 4096..page * 4096 + 4], wanted, "seed {seed}, page {page}");
                 }
-                fs.release(handle).await.unwrap();
+                fs.release_unflushed(handle).await.unwrap();
             }
         }
     });
@@ -173,7 +173,7 @@ fn lines_that_are_appended_by_many_handles_of_one_mount_are_all_there() {
                         fs.fsync(handle).await.unwrap();
                     }
                 }
-                fs.release(handle).await.unwrap();
+                fs.release_unflushed(handle).await.unwrap();
             })
         });
         for writer in writers.collect::<Vec<_>>() {
@@ -226,7 +226,7 @@ fn one_file_under_two_names_is_one_file() {
         let linked = b.link(inode, InodeId::ROOT, b"second").await.unwrap();
         assert_eq!((linked.inode, linked.nlink), (inode, 2));
         a.unlink(InodeId::ROOT, b"first").await.unwrap();
-        a.release(handle).await.unwrap();
+        a.release_unflushed(handle).await.unwrap();
         let seen = b.lookup(InodeId::ROOT, b"second").await.unwrap();
         assert_eq!((seen.inode, seen.nlink, seen.size_bytes), (inode, 1, 5));
         let handle = b.open(inode, READ).await.unwrap();

@@ -235,8 +235,8 @@ fn data_that_finds_no_disk_is_lost_and_told_once_and_the_next_is_not() {
         write(&fs, other, 0, "more").await.unwrap();
         fs.fsync(other).await.unwrap();
         assert_eq!(fs.fsync(handle).await, Ok(()));
-        fs.release(handle).await.unwrap();
-        fs.release(other).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
+        fs.release_unflushed(other).await.unwrap();
         fs.shutdown().await.unwrap();
         assert_eq!(fs.held_bytes(), 0);
     });
@@ -352,7 +352,7 @@ fn full_disks_beside_silent_ones_lose_nothing_and_the_data_lands_when_these_are_
         cluster.state().silent.clear();
         fs.fsync(handle).await.unwrap();
         assert_eq!(read(&fs, handle).await, b"kept");
-        fs.release(handle).await.unwrap();
+        fs.release_unflushed(handle).await.unwrap();
         fs.shutdown().await.unwrap();
         assert_eq!(fs.held_bytes(), 0);
     });

@@ -63,7 +63,7 @@ async fn repeated(fs: &FileSystem, chunks_count: u8, extent_bytes: u32, extents_
         fs.write(piece, 0_u64, vec![number; extent_bytes as usize].into(), false).await?;
         fs.fsync(piece).await?;
         size_bytes += fs.copy_range((piece, 0), (file, size_bytes), extent_bytes.into(), false).await?;
-        fs.release(piece).await?;
+        fs.release_unflushed(piece).await?;
     }
     let (pattern_bytes, end) = (size_bytes, extents_count * u64::from(extent_bytes));
     while size_bytes < end {

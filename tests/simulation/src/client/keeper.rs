@@ -107,7 +107,7 @@ impl Keeper {
             }
         };
         for (handle, _) in successor.fs.handles().into_iter().filter(|(_, label)| *label == 0) {
-            successor.fs.release(handle).await.expect("it has neither data nor locks");
+            successor.fs.release_unflushed(handle).await.expect("it has neither data nor locks");
         }
         mount.replace(successor);
         mount.activate();

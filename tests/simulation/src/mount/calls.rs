@@ -100,7 +100,7 @@ impl Mount {
 
     pub(crate) async fn release(&self, handle: FileHandle) -> Result<(), Error> {
         self.repeated(|fs, is_repeated| async move {
-            match fs.release(handle).await {
+            match fs.release_unflushed(handle).await {
                 Err(Error::BadHandle) if is_repeated => Ok(()),
                 released => released,
             }

@@ -10,7 +10,7 @@ use crate::store::Key;
 
 /// The protocol level of nodes and clients that a volume with a store requires.
 pub const STORES_PROTOCOL_LEVEL: u32 = 7;
-/// The protocol level of datanodes that heed the owner of a store.
+/// The protocol level of nodes that heed the owner of a store.
 pub const OWNERS_PROTOCOL_LEVEL: u32 = 8;
 /// The feature level of tables that know stores.
 pub const STORES_LEVEL: u32 = 24;

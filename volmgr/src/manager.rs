@@ -401,6 +401,7 @@ impl Manager {
             nodes: view.nodes(),
             healing: Some(view.healing()),
             stores: view.store_statuses(),
+            store_owner: Some(state.history().record.store_owner),
             ..Cluster::default()
         }
     }

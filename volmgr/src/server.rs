@@ -258,6 +258,7 @@ pub fn start_with_backups(
         let others = VolumeManager::remembered_in(directory, &known, &keyring)?;
         others.set_epoch(record.epoch);
         core.set_epoch(record.epoch);
+        core.set_home(blocking(directory, home::identify).await?);
         core.is_declared_open.store(holdfast_node::security::is_declared_open(directory), Ordering::Relaxed);
         let issuer =
             Arc::new(Issuer { core: Arc::clone(&core), peers: Arc::clone(&peers), tokens: Default::default() });

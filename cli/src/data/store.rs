@@ -66,7 +66,7 @@ pub(crate) enum StoreCommand {
         /// New address of the same objects; needs the key
         #[arg(long)]
         url: Option<StoreUrl>,
-        /// Write the object 'holdfast-store' again if it is missing, with this cluster as the owner; needs the key. Objects that the bucket lacks then count as lost
+        /// Write the object 'holdfast-store' again if it is missing; needs the key. Objects that the bucket lacks then count as lost
         #[arg(long, conflicts_with = "url")]
         restore_claim: bool,
         #[command(flatten)]

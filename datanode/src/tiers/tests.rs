@@ -58,9 +58,8 @@ fn both_read_and_only_the_owner_of_the_claim_changes_the_bucket() {
         assert!(!succeeds(other.drop_volume(object.volume)));
         assert!(succeeds(other.set_floor(object.volume, ChunkId(u64::MAX))));
         assert!(*bucket.0.lock() == before && other.health.lock().is_read_only);
-        assert!(!Claim::is_vacant(&*bucket).now_or_never().unwrap().unwrap());
 
         assert!(succeeds(owner.delete(object.volume, Incarnation::FIRST, &[object])));
-        assert!(Claim::is_vacant(&*bucket).now_or_never().unwrap().unwrap() && !owner.health.lock().is_read_only);
+        assert!(!bucket.0.lock().contains_key(&object.key()) && !owner.health.lock().is_read_only);
     }
 }

@@ -21,7 +21,7 @@ pub struct Claim {
     pub cluster: String,
     /// The store's.
     pub store: u64,
-    /// Tells a cluster from its restored copies, which have the same IDs. It is 0 until the prefix is first taken over.
+    /// Tells a cluster from its restored copies, which have the same IDs. It is 0 for one that was never restored or copied.
     pub owner: u64,
 }
 
@@ -74,15 +74,8 @@ impl Claim {
         Ok(found.owner == self.owner)
     }
 
-    /// Whether a prefix has no data of any volume.
-    pub async fn is_vacant(bucket: &dyn Bucket) -> Result<bool> {
-        let is_data = |key: &str| key.contains('-') && key != KEY && !key.starts_with(PROBES);
-        let page = bucket.list("", "", 1000).await?;
-        Ok(!page.is_truncated && !page.objects.iter().any(|(key, _)| is_data(key)))
-    }
-
     /// Claims an empty prefix for a cluster, or returns the claim that the cluster has there.
-    pub async fn acquire(bucket: &S3Bucket, cluster: &str, random: u64) -> Result<Self> {
+    pub async fn acquire(bucket: &S3Bucket, cluster: &str, owner: u64, random: u64) -> Result<Self> {
         if Self::read(bucket).await?.is_none() {
             let is_empty = bucket
                 .list("", "", 1000)
@@ -91,7 +84,7 @@ impl Claim {
                 .iter()
                 .all(|(key, _)| key.is_empty() || key.starts_with(PROBES));
             require(is_empty, "the prefix has other objects; choose an empty one")?;
-            let text = Self { cluster: cluster.to_owned(), store: store_id(random), owner: 0 }.text();
+            let text = Self { cluster: cluster.to_owned(), store: store_id(random), owner }.text();
             let put = bucket.request(KEY).put(text.clone(), content_hash(&text));
             match bucket.send("put", put.clone().header("if-none-match", "*".to_owned())).await {
                 Err(error) if error.has_status(&[400, 501]) => _ = bucket.send("put", put).await?,

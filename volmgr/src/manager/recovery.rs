@@ -2,6 +2,7 @@
 //!
 //! Any start may be that of a directory that was copied back, so nothing here depends on `holdfast volmgr restore` having run.
 
+mod homes;
 mod seals;
 mod stragglers;
 mod survey;
@@ -10,7 +11,7 @@ use holdfast_common::{NodeId, Random, VolumeId};
 use holdfast_proto::SecurityRequest;
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::reconcile::Step;
-use holdfast_proto::cluster::{AdoptVolume, BeginBranch, MergeRoster, Reconcile, Roster, SkipIds};
+use holdfast_proto::cluster::{AdoptVolume, BeginBranch, Home, MergeRoster, Reconcile, Roster, SkipIds};
 use holdfast_proto::control::{HeartbeatRequest, Role};
 use holdfast_proto::recovery::{AdoptRequest, Backup, Findings, Witness};
 use holdfast_proto::security::{Claims, Mode};
@@ -40,6 +41,8 @@ pub(crate) struct Recovery {
     pub(crate) epoch: u64,
     /// Earlier epochs of this process, which its own heartbeats may still carry.
     pub(crate) former_epochs: Vec<u64>,
+    /// This volume manager's directory; `None` in simulations.
+    pub(crate) home: Option<Home>,
     pub(crate) seals: seals::Seals,
     pub(super) survey: survey::Survey,
     stragglers: stragglers::Stragglers,
@@ -52,6 +55,7 @@ impl Recovery {
             fenced_by: self.fenced_by,
             epoch: self.epoch,
             former_epochs: self.former_epochs.clone(),
+            home: self.home.clone(),
             seals: self.seals.clone(),
             ..Self::default()
         }
@@ -111,6 +115,12 @@ impl Manager {
             let volume_gap = if self.term.0 > 1 { gap(VOLUME_GAP, branch) } else { 0 };
             return Ok(Some(Step::Begin(BeginBranch { branch, volume_gap })));
         }
+        if let Some(home) = self.own_home(state, branch) {
+            if home.store_owner.is_some() && state.stores().next().is_some() {
+                tracing::warn!("the cluster state was copied or moved; stores are read-only until they are taken over");
+            }
+            return Ok(Some(Step::Home(home)));
+        }
         if let Some(lost) = lost {
             tracing::warn!("a node has seen a later cluster state; recovering the changes that a restore has lost");
             self.recovery.are_ids_current = false;
@@ -128,7 +138,8 @@ impl Manager {
         Ok(match request {
             VolmgrRequest::Heartbeat(it) => {
                 self.check_generation(state, NodeId(it.node), it.generation)?;
-                self.recovery.survey.take_copies(state, it).map(Step::Volumes)
+                let home = self.reported_home(state, it).map(Step::Home);
+                home.or_else(|| self.recovery.survey.take_copies(state, it).map(Step::Volumes))
             }
             _ => peer.claims().filter(|claims| is_unrecorded(state, claims)).cloned().map(Step::Credential),
         })

@@ -7,6 +7,7 @@ use holdfast_proto::cluster::{ChooseVolmgrs, EndVolmgrChange};
 use holdfast_proto::control::{ChangeVolmgrsRequest, Role, VolmgrPart};
 use holdfast_proto::security::command::Change;
 use holdfast_proto::security::{Command, NodeGrant};
+use holdfast_proto::stores::OWNERS_PROTOCOL_LEVEL;
 
 use super::{Denial, Manager, Now};
 use crate::state::{ClusterState, HISTORY_LEVEL, Refusal};
@@ -42,7 +43,8 @@ impl Manager {
                 let text = format!("volume manager {id} at {} is not responding; nothing was changed", node.address);
                 return Err(Denial::busy(text));
             }
-            if state.history().is_kept() && self.protocol_level_of(*id, node).is_some_and(|it| it < HISTORY_LEVEL) {
+            let level = if state.history().record.homes.is_empty() { HISTORY_LEVEL } else { OWNERS_PROTOCOL_LEVEL };
+            if state.history().is_kept() && self.protocol_level_of(*id, node).is_some_and(|it| it < level) {
                 return Err(Denial::forbidden(format!(
                     "volume manager {id} runs an earlier release; upgrade it first"
                 )));

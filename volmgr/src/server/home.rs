@@ -1,13 +1,14 @@
 //! The volume manager's directory while it serves.
 
 use std::fmt;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use holdfast_common::ClusterId;
 use holdfast_node::superblock::{self, Copies, SuperblockError};
-use holdfast_node::{HomeLost, check_home, look_at_home};
-use holdfast_proto::cluster::VolmgrSuperblock;
+use holdfast_node::{HomeLost, check_home, locate, look_at_home};
+use holdfast_proto::cluster::{Home, VolmgrSuperblock};
 use tokio::time::MissedTickBehavior;
 
 use super::{KIND, cluster_id};
@@ -51,6 +52,14 @@ pub(super) fn read(directory: &Path) -> Result<VolmgrSuperblock, SuperblockError
 pub(super) fn read_copies(directory: &Path) -> Result<Copies<VolmgrSuperblock>, SuperblockError> {
     // Of two copies the later one counts.
     superblock::read_copies(directory, KIND, |record: &VolmgrSuperblock| record.generation)
+}
+
+/// Tells a directory from its copies: no tool copies a birth time, and a cloned drive has another serial number. Blocks.
+pub(super) fn identify(directory: &Path) -> Option<Home> {
+    let metadata = directory.metadata().ok()?;
+    let age = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let born_ns = age.and_then(|it| u64::try_from(it.as_nanos()).ok()).filter(|it| *it != 0);
+    Some(Home { directory: born_ns.unwrap_or_else(|| metadata.ino()), serials: locate(directory).serial })
 }
 
 /// Looks again and again; returns only when the directory was removed or replaced, or cannot be read.

@@ -4,7 +4,7 @@ use holdfast_common::{FormatNonce, NodeId, OrderedSet, VolumeId};
 
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::reconcile::Step;
-use holdfast_proto::cluster::{BeginBranch, ClusterReply, History as Record, Position, SkipIds};
+use holdfast_proto::cluster::{BeginBranch, ClusterReply, History as Record, Position, SetHome, SkipIds};
 use holdfast_proto::control::{Role, VolumeState};
 use holdfast_proto::security::command::Change;
 
@@ -167,6 +167,11 @@ impl ClusterState {
                 let position = self.history.record.position.get_or_insert_default();
                 position.epoch = position.epoch.max(epoch);
             }
+            Step::Home(SetHome { node, home, store_owner }) => {
+                let history = &mut self.history.record;
+                history.homes.insert(node, home.unwrap_or_default());
+                history.store_owner = store_owner.unwrap_or(history.store_owner);
+            }
             Step::Roster(merge) => self.merge_roster(merge, time_ns),
             Step::Volumes(merge) => merge.volumes.into_iter().for_each(|volume| self.merge_volume(volume)),
             Step::Adopt(adopt) => return self.adopt_volume(adopt, time_ns),
@@ -243,6 +248,8 @@ impl ClusterState {
             self.nodes.insert(id, NodeState { removed: true, format_nonce: FormatNonce::NONE, ..original });
         }
         self.security.revoke_volmgrs();
-        self.security.definitions.disown_stores(epoch);
+        // The original may still run, and use the objects in the stores. No claim has this owner.
+        self.history.record.store_owner = epoch;
+        self.history.record.homes.clear();
     }
 }

@@ -11,12 +11,13 @@ use holdfast_proto::control::Cluster;
 use holdfast_proto::definitions::Kind;
 use holdfast_proto::security::Definition;
 use holdfast_proto::store::{Key, Policy, Store};
-use holdfast_proto::stores::store_id;
 
 use crate::common::output::{parse_duration, parse_quota};
 
 const DEFAULT_POLICY: Policy =
     Policy { bytes_per_s: 0, gather_s: 3600, repack_after_s: 30 * 86_400, repack_waste_percent: 50 };
+/// The owner in a claim that belongs to no cluster.
+const NOBODY: u64 = u64::MAX;
 const NO_KEY: &str =
     "no key; give --key-file, or set HOLDFAST_STORE_ACCESS_KEY_ID and HOLDFAST_STORE_SECRET_ACCESS_KEY";
 /// Longest wait for the datanodes' first checks.
@@ -95,7 +96,9 @@ impl Settings {
 
     pub(super) async fn restore_claim(&self, admin: &Admin, store: &Store) -> Result<()> {
         let bucket = S3Bucket::new(&Store { key: Some(self.key()?.context(NO_KEY)?), ..store.clone() })?;
-        let claim = Claim { cluster: admin.cluster().await?.cluster, store: store.id, owner: store.owner };
+        let Cluster { cluster, store_owner, .. } = admin.cluster().await?;
+        // A restored or copied cluster gets the prefix only by --take-over.
+        let claim = Claim { cluster, store: store.id, owner: if store_owner.unwrap_or(0) == 0 { 0 } else { NOBODY } };
         claim.restore(&bucket).await.with_context(|| format!("cannot write the claim at {}", store.url))
     }
 
@@ -126,10 +129,6 @@ impl Settings {
             "the store was saved, but no datanode reaches it: {}; correct that, and repeat the command. See 'holdfast store --help'",
             status.error
         );
-        ensure!(
-            !(self.take_over && status.is_read_only),
-            "the store is still read-only; upgrade all volume managers, and repeat the command"
-        );
         if status.is_read_only {
             eprintln!(
                 "holdfast: warning: the store is read-only, because this cluster does not own its prefix; see --take-over"
@@ -140,30 +139,20 @@ impl Settings {
 }
 
 /// Claims the prefix of a new store, and tries each operation.
-async fn test(store: &mut Store, Cluster { cluster, stores, .. }: &Cluster, takes_over: bool) -> Result<()> {
-    let (bucket, url) = (S3Bucket::new(store)?, store.url.clone());
+async fn test(store: &mut Store, Cluster { cluster, store_owner, .. }: &Cluster, takes_over: bool) -> Result<()> {
+    ensure!(store_owner.is_some() || !takes_over, "--take-over needs upgraded volume managers");
+    let (bucket, url, owner) = (S3Bucket::new(store)?, store.url.clone(), store_owner.unwrap_or(0));
     let unusable = || format!("cannot use {url}");
     if store.id != 0 {
-        Claim { cluster: cluster.clone(), store: store.id, owner: store.owner }
-            .verify(&bucket)
-            .await
-            .with_context(unusable)?;
+        Claim { cluster: cluster.clone(), store: store.id, owner }.verify(&bucket).await.with_context(unusable)?;
     }
     let found = examine(&bucket, random()?)
         .await
         .map_err(|(verb, error)| anyhow!("cannot {verb} objects at {url}: {error}"))?;
-    let seed = random()?;
-    let claim = Claim::acquire(&bucket, cluster, seed).await.with_context(unusable)?;
-    // A claim that the cluster does not know may be that of its original.
-    let is_foreign =
-        claim.store != store_id(seed) && stores.iter().flat_map(|it| &it.store).all(|it| it.id != claim.store);
+    let claim = Claim::acquire(&bucket, cluster, owner, random()?).await.with_context(unusable)?;
     store.id = claim.store;
-    if takes_over || is_foreign {
-        store.owner = random()?.max(1);
-        // If the command ends before the store is saved, nobody owns the prefix.
-        if takes_over || Claim::is_vacant(&bucket).await.with_context(unusable)? {
-            Claim { owner: store.owner, ..claim }.write(&bucket).await.with_context(unusable)?;
-        }
+    if takes_over {
+        Claim { owner, ..claim }.write(&bucket).await.with_context(unusable)?;
     }
     store.reads_back = !found.checks_hashes;
     if found.is_versioned {

@@ -34,7 +34,7 @@ fn of_store(Status { name, store, servers, failing, error, .. }: &Status, volume
 fn of_owner(Status { name, store, is_read_only, .. }: &Status) -> Option<Problem> {
     let url = &store.as_ref().filter(|_| *is_read_only)?.url;
     let text = format!(
-        "store '{name}' at {url} is read-only, because this cluster was restored or another has taken the prefix over; nothing is uploaded or deleted. If no other cluster needs its objects, run 'holdfast store set {name} --take-over --key-file FILE'"
+        "store '{name}' at {url} is read-only, because this cluster was restored, copied or moved, or another has taken the prefix over; nothing is uploaded or deleted. If no other cluster needs its objects, run 'holdfast store set {name} --take-over --key-file FILE'"
     );
     Some(Degraded.of("store_read_only", text))
 }

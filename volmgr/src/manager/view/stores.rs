@@ -19,8 +19,8 @@ impl View<'_> {
     }
 
     /// `None` if it is not known. A datanode of an earlier release would delete objects whoever owns them.
-    fn may_serve(&self, node: NodeId, store: u64) -> Option<bool> {
-        if self.state.stores().any(|(_, it)| it.id == store && it.owner == 0) {
+    fn may_serve(&self, node: NodeId) -> Option<bool> {
+        if self.state.history().record.store_owner == 0 {
             return Some(true);
         }
         Some(self.manager.protocol_level_of(node, self.state.nodes().get(&node)?)? >= OWNERS_PROTOCOL_LEVEL)
@@ -29,7 +29,7 @@ impl View<'_> {
     /// The online datanodes, each with its last check of a store. That may be of earlier settings.
     fn checks(&self, store: u64) -> impl Iterator<Item = (NodeId, Option<&Report>)> {
         let online = self.state.nodes_of(Role::Datanode).filter(|(id, node)| !node.removed && self.is_alive(*id));
-        online.filter(move |(id, _)| self.may_serve(*id, store) != Some(false)).map(move |(id, _)| {
+        online.filter(move |(id, _)| self.may_serve(*id) != Some(false)).map(move |(id, _)| {
             (id, self.manager.stores.by_node.get(&id).and_then(|all| all.iter().find(|it| it.store == store)))
         })
     }
@@ -70,10 +70,11 @@ impl View<'_> {
         let order = |(definition, store): (&Definition, &Store)| {
             let drops =
                 if self.servers(store.id).first() == Some(&node.0) { self.store_drops(store.id) } else { Vec::new() };
-            Order { store: Some(store.clone()), revision: definition.revision, drops }
+            let owner = self.state.history().record.store_owner;
+            Order { store: Some(Store { owner, ..store.clone() }), revision: definition.revision, drops }
         };
         let stores = self.state.stores().filter(|_| self.role_of(node) == Some(Role::Datanode));
-        stores.filter(|(_, store)| self.may_serve(node, store.id) == Some(true)).map(order).collect()
+        stores.filter(|_| self.may_serve(node) == Some(true)).map(order).collect()
     }
 
     /// The online nodes drop a volume first, so that none uploads anything afterwards.

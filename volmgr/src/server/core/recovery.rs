@@ -2,6 +2,7 @@
 
 use holdfast_common::OrderedSet;
 
+use holdfast_proto::cluster::Home;
 use holdfast_proto::control::Role;
 use holdfast_proto::recovery::ReplicaReport;
 use holdfast_proto::security::AuthorityKey;
@@ -11,8 +12,9 @@ use crate::machine::ClusterMachine;
 
 impl Core {
     pub(in crate::server) fn replica_report(&self) -> ReplicaReport {
-        let status = self.group.status();
+        let (status, home) = (self.group.status(), self.manager.lock().recovery.home.clone());
         ReplicaReport {
+            home,
             position: Some(self.group.state().read().state().history().position()),
             applied: status.applied.0,
             has_leader: status.leader.is_some(),
@@ -36,6 +38,10 @@ impl Core {
 
     pub(in crate::server) fn fenced_by(&self) -> Option<u64> {
         self.manager.lock().recovery.fenced_by
+    }
+
+    pub(in crate::server) fn set_home(&self, home: Option<Home>) {
+        self.manager.lock().recovery.home = home;
     }
 
     pub(in crate::server) fn set_ca_keys(&self, keys: Vec<AuthorityKey>) {

@@ -78,10 +78,6 @@ impl Definitions {
                 if (*other == new.path) != (former.id == store.id) {
                     return Err(Refusal::OtherStore(other.clone()));
                 }
-                // A command of an earlier release drops the owner.
-                if former.id == store.id && store.owner == 0 {
-                    store.owner = former.owner;
-                }
                 store.key = store
                     .key
                     .take()
@@ -119,11 +115,6 @@ impl Definitions {
     /// Returns whether it exists.
     pub(in crate::state) fn lose(&mut self, path: &str) -> bool {
         self.0.get_mut(path).map(|it| it.is_lost = true).is_some()
-    }
-
-    /// A restored state may be a copy of a cluster that still runs, and would delete that cluster's objects. No claim has this owner.
-    pub(in crate::state) fn disown_stores(&mut self, owner: u64) {
-        self.0.values_mut().filter_map(|it| it.store.as_mut()).for_each(|store| store.owner = owner);
     }
 
     pub(super) fn for_roster(&self) -> Vec<Definition> {
@@ -175,18 +166,6 @@ mod tests {
         assert_eq!(all.delete("policy/p"), Err(Refusal::DefinitionInUse("policy/p".into(), "key/a".into())));
         ["key/a", "policy/p"].into_iter().try_for_each(|path| all.delete(path)).unwrap();
         assert_eq!(all.digest(), 0);
-    }
-
-    #[test]
-    fn a_restored_store_stays_defined_and_no_change_gives_it_back_its_first_owner() {
-        use holdfast_proto::store::{Key, Store};
-        let store = Some(Box::new(Store { id: 1, key: Some(Key::default()), ..Store::default() }));
-        let (mut all, first) = (Definitions::default(), Definition { store, ..definition("store/cold", 1, &[]) });
-        all.set(first.clone()).unwrap();
-        all.disown_stores(7);
-        assert!(!all.get("store/cold").unwrap().is_lost);
-        all.set(first).unwrap();
-        assert_eq!(all.get("store/cold").unwrap().store.as_ref().unwrap().owner, 7);
     }
 
     #[test]

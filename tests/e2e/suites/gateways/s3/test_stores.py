@@ -309,7 +309,8 @@ def test_a_store_is_tested_and_claimed_and_gets_no_plaintext(server, tmp_path):
         tier.assert_has(files)
 
 
-def test_a_restored_cluster_reads_its_store_and_changes_it_only_while_it_owns_it(server, tmp_path):
+@pytest.mark.parametrize("origin", ["backup", "directory"])
+def test_a_copy_of_a_cluster_reads_its_store_and_changes_it_only_while_it_owns_it(server, tmp_path, origin):
     files = {"old": os.urandom(MIB)}
     with relay(server.url) as proxy:
         with Cluster(tmp_path) as cluster:
@@ -318,13 +319,22 @@ def test_a_restored_cluster_reads_its_store_and_changes_it_only_while_it_owns_it
             tier.write(files)
             until(lambda: tier.stores_of("old") == {"cold"})
             cluster.ask("volmgr", "backup", tmp_path / "backup")
-        cluster.ask("volmgr", "restore", tmp_path / "backup", "--dir", tmp_path / "data/volmgr", "--yes")
+        if origin == "backup":
+            cluster.ask("volmgr", "restore", tmp_path / "backup", "--dir", tmp_path / "data/volmgr", "--yes")
+        else:
+            (tmp_path / "data").rename(tmp_path / "original")
+            subprocess.run(["cp", "-a", tmp_path / "original", tmp_path / "data"], check=True)
         objects, claim = tier.objects(), tier.bucket.get("p/holdfast-store")
         with Cluster(tmp_path) as tier.cluster:
             tier.assert_has(files)
             until(lambda: "--take-over" in tier.problems().get("store_read_only", ""))
             assert tier.cluster.ask(*tier.add[:6])[0]["state"] == "read-only"
             assert (tier.objects(), tier.bucket.get("p/holdfast-store")) == (objects, claim)
+            tier.bucket.delete_object(Key="p/holdfast-store")
+            [store] = tier.cluster.ask("store", "set", "cold", "--key-file", tier.key, "--restore-claim")
+            assert store["state"] == "read-only"
+            if origin == "directory" and not FILES:
+                return  # The take-over is the same for both; the long run repeats it.
             assert (
                 tier.cluster.ask("store", "set", "cold", "--key-file", tier.key, "--take-over")[0]["state"] == "online"
             )

@@ -34,8 +34,6 @@ pub enum Error {
     Superseded(&'static str),
     #[error("the client was connected before a takeover, which may have lost its unflushed writes; restart it")]
     StaleClient,
-    #[error("the cluster does not answer")]
-    Unreachable,
     #[error("another client is connected to this writable export")]
     Busy,
 }

@@ -25,8 +25,6 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Longest final flush. The roles of a host stop afterwards, and the service manager allows 30 s for all.
 const CLOSE_FLUSH_MAX: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A request waits 60 s for a session. Polls are counted, so that a pause of this process fails no request.
-const POLLS_MAX: u32 = 600;
 const REOPEN_PAUSES: Pauses = Pauses::from_ms(250, 5_000);
 
 /// What clients may do with an export.
@@ -131,9 +129,9 @@ impl Export {
         }
     }
 
-    /// Waits for a session with a valid lease. A write that is acknowledged without one would probably be lost.
+    /// Waits for a session with a valid lease, for as long as an outage lasts. A write that is acknowledged without one would probably be lost.
     async fn leased(&self) -> Result<Arc<Backing>, Error> {
-        for _ in 0..POLLS_MAX {
+        loop {
             let backing = self.backing();
             if backing.claim.is_none() || backing.session.file_system.session_lease().is_some() {
                 return Ok(backing);
@@ -141,7 +139,6 @@ impl Export {
             self.is_intact(&backing)?;
             sleep(POLL_INTERVAL).await;
         }
-        Err(Error::Unreachable)
     }
 
     /// Replaces each session that expires without a loss. Returns if the image was superseded.

@@ -8,6 +8,7 @@ use std::io::Write as _;
 use std::net::TcpListener;
 
 use holdfast_tests::forgetful::power::Loss;
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Cluster, Room, claims, processes};
 use libc::{EINVAL, EIO, ENOSPC, EPERM};
@@ -36,7 +37,7 @@ const CLAIMS: &[Claim] = &claims![
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    [outages::CLAIMS, CLAIMS].concat()
+    [outages::CLAIMS, CLAIMS, short_or_long(&[], outages::LONG_CLAIMS)].concat()
 }
 
 fn images_are_created_listed_resized_and_deleted(room: &mut Room) {

@@ -1,6 +1,6 @@
 //! Exports whose sessions end while their servers live.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 
 use holdfast_tests::wait::{for_state, seconds};
 use holdfast_tests::{Claim, Room, claims, processes};
@@ -14,6 +14,8 @@ pub(super) const CLAIMS: &[Claim] = &claims![
     240 => an_export_resumes_after_an_outage_unless_writes_were_lost_or_its_image_was_used,
     120 => an_evicted_export_does_not_resume,
 ];
+
+pub(super) const LONG_CLAIMS: &[Claim] = &claims![240 => requests_wait_through_an_outage_of_more_than_a_minute];
 
 fn signal_all(pids: &[u32], signal: Signal) {
     assert!(pids.iter().all(|pid| processes::signal(*pid, signal)));
@@ -70,6 +72,27 @@ fn an_export_resumes_after_an_outage_unless_writes_were_lost_or_its_image_was_us
     assert_eq!(states, ["exported", "idle", "unclean"]);
     site.ok("holdfast image release resumed/idle --yes");
     assert_fenced(&site, idle, client);
+}
+
+fn requests_wait_through_an_outage_of_more_than_a_minute(room: &mut Room) {
+    let site = Site::with_image(room, "demo/hard");
+    let server = site.serve("demo/hard --socket s");
+    let mut client = server.connect();
+    assert_eq!(client.write(FUA, 0, b"old"), 0);
+    let metanodes = Vec::from_iter((0..3).map(|index| room.cluster().pid("metanode", index).unwrap()));
+    signal_all(&metanodes, SIGSTOP);
+    // Writes are acknowledged from memory until the lease has run out.
+    client.0.set_read_timeout(Some(seconds(65))).unwrap();
+    for_state("a write waits", seconds(120), || {
+        client.0.write_all(&[&header(WRITE, 0, 3)[..], b"new"].concat()).unwrap();
+        let mut reply = [0; 16];
+        let is_waiting = client.0.read_exact(&mut reply).is_err();
+        assert_eq!(reply[7], 0, "the errno of a write");
+        is_waiting
+    });
+    signal_all(&metanodes, SIGCONT);
+    assert_eq!((client.reply(), client.call(FLUSH, 0, 0), client.read(0, 3)), (0, 0, b"new".to_vec()));
+    assert!(server.stop());
 }
 
 fn an_evicted_export_does_not_resume(room: &mut Room) {

@@ -1,6 +1,7 @@
 //! `holdfast replication`: creates, promotes and deletes replicas.
 
 mod list;
+mod source;
 
 use std::time::Duration;
 
@@ -44,6 +45,7 @@ Failed rounds are retried, and continue where they stopped. Run it at the destin
 no parity crosses the link. 'holdfast serve' runs it for each [[replication]] section.";
 
 const PROMOTE_HELP: &str = "\
+It is refused while the source answers, is writable, and has changes that were not sent.
 The source's quotas, schedules and trash settings take effect, except where the replica has its own.
 Mounts of the replica become writable. Repeat the command if it is interrupted.";
 
@@ -81,14 +83,7 @@ pub(crate) enum ReplicationCommand {
     },
     /// Make a replica writable; its source need not be reachable
     #[command(after_help = PROMOTE_HELP)]
-    Promote {
-        /// Replica
-        #[arg(value_name = VOLUME, value_parser = volumes())]
-        volume: Location,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
-    },
+    Promote(PromoteArgs),
     /// Stop replicating a volume; the replica keeps its data
     #[command(alias = "remove")]
     Delete {
@@ -131,6 +126,22 @@ pub(crate) struct NewReplication {
     pub(crate) yes: bool,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct PromoteArgs {
+    /// Replica
+    #[arg(value_name = VOLUME, value_parser = volumes())]
+    pub(crate) volume: Location,
+    /// Admin credential for the source's cluster, if it is secure
+    #[arg(long, value_name = "FILE")]
+    pub(crate) source_credential: Option<String>,
+    /// Promote even if the source is writable and has unsent changes
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+}
+
 fn volumes() -> impl clap::builder::TypedValueParser<Value = Location> {
     Location::parser(ShortForm::HostVolume, parse_volume)
 }
@@ -164,7 +175,9 @@ pub(crate) async fn run(ReplicationArgs { mut command, admin }: ReplicationArgs)
             print_round(&round, json)
         }
         ReplicationCommand::List { volume } => Box::pin(list::run(sessions, &volmgr, volume, json)).await,
-        ReplicationCommand::Promote { volume, yes } => promote(sessions, &end(volume).await?, yes, json).await,
+        ReplicationCommand::Promote(args) => {
+            Box::pin(promote(sessions, &end(args.volume.clone()).await?, &args, json)).await
+        }
         ReplicationCommand::Delete { source, destination, yes } => {
             delete(sessions, &end(source).await?, destination.as_deref(), yes, json).await
         }
@@ -244,16 +257,20 @@ fn settings(args: &NewReplication, existing: Option<Replication>) -> Replication
     Replication { interval_s, bytes_per_s: args.rate.unwrap_or(old.bytes_per_s), freshness, ..old }
 }
 
-async fn promote(sessions: &Sessions, end: &End, yes: bool, json: bool) -> Result<()> {
+async fn promote(sessions: &Sessions, end: &End, args: &PromoteArgs, json: bool) -> Result<()> {
     let (fs, job, failed) = (end.open(sessions).await?, job::unlimited(), || format!("cannot promote {end}"));
     let replica = policy(&fs).await?.incoming().cloned().ok_or(Error::NotReplica).with_context(failed)?;
+    if !args.force && !replica.is_promoting {
+        let checking = source::check(sessions, (end, &fs), &replica.source, args.source_credential.as_deref());
+        Box::pin(checking).await.with_context(failed)?;
+    }
     let content = |synced_ns| match synced_ns {
         0 => "is empty, because no round has finished".to_owned(),
         _ => format!("has the data of {}", show_time_ns(synced_ns)),
     };
     let (source, known) = (&replica.source, content(replica.freshness.unwrap_or_default().synced_ns));
     confirm::require(
-        yes,
+        args.yes,
         format!("This ends replication from {source} and discards any unfinished round. {end} {known}."),
     )
     .await?;

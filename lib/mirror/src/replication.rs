@@ -9,6 +9,6 @@ mod receiver;
 mod round;
 mod setup;
 
-pub use promotion::Promotion;
+pub use promotion::{Promotion, is_ahead, was_source_writable};
 pub use round::{record_failure, replicate};
 pub use setup::{Setup, delete};

@@ -1,16 +1,38 @@
 //! Makes a replica writable. It can be repeated after an interruption at any step.
 
+use super::history::{History, id_of, token_of};
 use super::receiver::{Receiver, unchanged};
-use crate::catalog::clean_up;
+use crate::catalog::{clean_up, policy, snapshot, take_temporary_snapshot};
+use crate::diff::Diff;
 use crate::error::{Error, Result};
 use crate::inherited;
 use crate::job::Job;
+use crate::plan::Plan;
 use crate::settings::{self, Precedence};
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_proto::volume::{Mode, Policy, Replica};
 
 const NO_SETTINGS: &str = "the source's quotas, schedules and trash settings have not arrived; set them again";
+
+/// Whether a volume is this replica's source, is writable, and has changed since the state that the replica shows.
+pub async fn is_ahead(source: &FileSystem, replica: &FileSystem) -> Result<bool> {
+    let state = policy(replica).await?.incoming().cloned().ok_or(Error::NotReplica)?;
+    if state.source_id != id_of(source) || policy(source).await?.mode() != Mode::ReadWrite {
+        return Ok(false);
+    }
+    let shown = snapshot(replica, state.shown).await?;
+    let Some(base) = History::new(source, &id_of(replica)).find(token_of(&shown)).await? else { return Ok(true) };
+    let present = take_temporary_snapshot(source, InodeId::ROOT).await?;
+    let plan = Box::pin(Plan::of(Diff { fs: source, base: &base, target: &present })).await;
+    clean_up(source).await?;
+    Ok(!plan?.is_empty())
+}
+
+/// Whether the source was writable in a replica's last round. True before the first.
+pub async fn was_source_writable(replica: &FileSystem) -> Result<bool> {
+    Ok(inherited::load(replica).await?.and_then(|it| it.policy).is_none_or(|it| it.mode() == Mode::ReadWrite))
+}
 
 /// A replica that lacks only the last step.
 pub struct Promotion<'a> {

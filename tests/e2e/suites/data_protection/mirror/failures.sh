@@ -69,7 +69,7 @@ finish
 
 # Promotion fences a running sender.
 interrupt promotion
-holdfast replication promote b/demo --yes
+holdfast replication promote b/demo --yes --force
 await query '.[0].error // "" | contains("promoted")' replication list demo
 same "$shown" /mnt/b
 touch /mnt/b/writable
@@ -101,5 +101,5 @@ listing /mnt/a > expected
 interrupt loss
 holdfast umount /mnt/a
 kill -9 $sender $source_pid
-holdfast replication promote b/demo --yes
+holdfast replication promote b/demo --yes --force
 listing /mnt/b | cmp - expected

@@ -81,7 +81,7 @@ round &
 round
 wait $!
 refused 'is a replica' holdfast replication create other demo --yes
-refused 'use --yes' holdfast replication promote other
+refused 'use --yes' holdfast replication promote other --force
 refused 'use --yes' holdfast replication delete demo
 holdfast snapshot delete demo "$(ls /mnt/a/.snapshots)" --force --yes
 refused 'lost the snapshot' holdfast replication run demo --once
@@ -101,7 +101,8 @@ round first
 same /mnt/first /mnt/second
 mkdir /mnt/first/unsent
 holdfast snapshot create first/unsent kept
-holdfast replication promote second --yes
+refused 'changes that were not sent' holdfast replication promote second --yes
+holdfast replication promote second --yes --force
 holdfast quota remove second/limited
 touch /mnt/second/limited/{1,2}
 holdfast replication create second first --yes

@@ -29,11 +29,11 @@ same /mnt/a /mnt/b
 holdfast snapshot create demo shown
 await has_same_usage
 kill_sender second
-env holdfast replication promote b/demo --yes &
+env holdfast replication promote b/demo --yes --force &
 refused promoted holdfast replication run demo --once
 kill -9 $!
 refused Read-only touch /mnt/b/writable
 same /mnt/a/.snapshots/shown /mnt/b
-holdfast replication promote b/demo --yes
+holdfast replication promote b/demo --yes --force
 same /mnt/a/.snapshots/shown /mnt/b
 touch /mnt/b/writable

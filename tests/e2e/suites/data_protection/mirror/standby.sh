@@ -74,7 +74,7 @@ holdfast snapshot create standby/site returns
 rm -r /mnt/a/site /mnt/a/own
 scribble /mnt/a/mistake 15
 refused quota holdfast replication run demo --once
-query '.notes == []' replication promote standby --yes
+query '.notes == []' replication promote standby --yes --force
 touch /mnt/part/one /mnt/bound/two
 [ "$(cd /mnt/whole/site && echo *)" = 'index one two' ]
 query 'map(.limit_inodes) | sort == [7, 100]' quota list standby

@@ -107,7 +107,9 @@ def lose_round(world: World) -> None:
 
 
 def promote(world: World) -> None:
-    world.complete(world.replica, "replication", "promote", world.replica.name, "--yes", if_done="not a replica")
+    world.complete(
+        world.replica, "replication", "promote", world.replica.name, "--yes", "--force", if_done="not a replica"
+    )
 
 
 def fail_over(world: World) -> None:

@@ -266,7 +266,7 @@ def test_a_replica_has_the_locks_and_a_failback_discards_none(cluster: Cluster, 
     assert replica.names() == ["a/b"]
     assert_refused(cluster, "volume", "delete", replica.name, "--yes", "--force")
     unsent = put(vault, "unsent", "GOVERNANCE")
-    cluster.ask("replication", "promote", replica.name, "--yes")
+    cluster.ask("replication", "promote", replica.name, "--yes", "--force")
     assert_retained(replica, *versions)
 
     assert_refused(cluster, "replication", "create", replica.name, vault.name, "--yes")
@@ -276,7 +276,7 @@ def test_a_replica_has_the_locks_and_a_failback_discards_none(cluster: Cluster, 
     versions.append(put(replica, "a/b"))
     cluster.ask("replication", "create", replica.name, vault.name, "--yes")
     cluster.ask("replication", "run", replica.name, "--once")
-    cluster.ask("replication", "promote", vault.name, "--yes")
+    cluster.ask("replication", "promote", vault.name, "--yes", "--force")
     assert_retained(vault, *versions)
 
 
@@ -292,7 +292,7 @@ def test_a_replica_keeps_a_version_that_its_source_loses(cluster: Cluster, vault
     cluster.ask("replication", "run", source, "--once")
     cluster.ask("snapshot", "rollback", source, "empty", "--yes")
     assert_refused(cluster, "replication", "run", source, "--once")
-    cluster.ask("replication", "promote", replica.name, "--yes")
+    cluster.ask("replication", "promote", replica.name, "--yes", "--force")
     assert_retained(replica, version)
 
 

@@ -160,5 +160,5 @@ def test_a_replica_serves_the_objects_and_settings_of_its_latest_round(cluster, 
     assert b"promote" in cluster.run("volume", "set", "replica", "--mode", "read-write").stderr
     base = cluster.ask("snapshot", "list", bucket.name)[0]["name"]
     assert b"--force" in cluster.run("snapshot", "delete", bucket.name, base, "--yes").stderr
-    cluster.ask("replication", "promote", "replica", "--yes")
+    cluster.ask("replication", "promote", "replica", "--yes", "--force")
     replica.put("new", b"data")

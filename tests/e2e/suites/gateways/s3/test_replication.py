@@ -49,7 +49,7 @@ def test_versions_and_metadata_are_kept(cluster, bucket):
 
     cluster.ask("snapshot", "rollback", bucket.name, "first", "--yes")
     assert state(bucket) == first
-    cluster.ask("replication", "promote", replica.name, "--yes")
+    cluster.ask("replication", "promote", replica.name, "--yes", "--force")
     assert state(replica) == second
     replica.put("c", b"accepted")
     assert len(state(replica)[0]) == len(second[0]) + 1

@@ -38,6 +38,8 @@ stop $!
 follow docs/protect/replication.md#monitor
 
 echo three > /mnt/demo/unsent
+holdfast replication promote site-b/standby --credential b.pem --source-credential none --yes 2>&1 | grep 'was writable in the last round'
+holdfast replication promote site-b/standby --credential b.pem --source-credential a.pem --yes 2>&1 | grep 'not sent'
 stop $site_a
 follow docs/protect/replication.md#fail-over
 echo four > /mnt/replica/meanwhile

@@ -11,15 +11,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
+use holdfast_admin::Table;
 use holdfast_admin::text::counted;
 use holdfast_mirror::snapshots;
+use holdfast_proto::meta::SessionKind;
 use holdfast_proto::snapshots::timestamp;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Snapshot, SnapshotHold};
 use holdfast_security::now_s;
 use serde_json::{Value, json};
 
-use crate::common::admin::{AdminArgs, cell, print};
+use crate::common::admin::{AdminArgs, cell, connect, print};
 use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
@@ -253,12 +255,28 @@ async fn create(place: &Place, name: Option<String>, json: bool) -> Result<()> {
     let name = name.unwrap_or_else(|| timestamp(now_s()));
     let taken = waiting_for_mounts(place.fs.take_snapshot(place.directory()?, &name, "")).await;
     taken.with_context(|| format!("cannot create snapshot '{name}' of {place}"))?;
+    // Not every credential can list the clients.
+    for client in Box::pin(suspended_writers(place)).await.unwrap_or_default() {
+        eprintln!("holdfast: warning: client {client} is silent; the snapshot lacks what it has not flushed");
+    }
     let text = if place.warn_if_hidden(&place.path).await? {
         format!("created snapshot '{name}' of {place}")
     } else {
         format!("created {place}/.snapshots/{name}")
     };
     print(json, json_of(&place.snapshot(&name).await?, &place.path, &[]), text)
+}
+
+/// The suspended sessions that may have acknowledged writes only in their memory.
+async fn suspended_writers(place: &Place) -> Result<Vec<String>> {
+    let admin = connect(&place.volmgr).await?;
+    let sessions = Table::of(&admin, &admin.volume(&place.volume).await?)?.sessions().await?;
+    let buffers = |kind| !matches!(kind, SessionKind::Command | SessionKind::S3 | SessionKind::Blobs);
+    Ok(sessions
+        .into_iter()
+        .filter(|it| it.suspended_ms.is_some() && buffers(it.kind()))
+        .map(|it| it.description)
+        .collect())
 }
 
 async fn list(place: &Place) -> Result<List> {

@@ -73,6 +73,7 @@ fn a_silent_mount_gives_way_only_where_it_is_needed(_: &mut Room) {
     isolate_client(&hosts);
     wait_for_suspensions(&mut hosts, "4");
     on(&mut hosts, 1, "await eval 'holdfast status | grep \"4 suspended sessions\"'");
+    on(&mut hosts, 1, "holdfast snapshot create photos partial 2>&1 | grep '/mnt/photos.* is silent'");
     on(&mut hosts, 1, "holdfast snapshot delete photos held --yes");
     wait_for_suspensions(&mut hosts, "3");
     on(&mut hosts, 1, "holdfast credential revoke revoked");

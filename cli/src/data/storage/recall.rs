@@ -1,6 +1,6 @@
 //! `holdfast storage recall`. Files return because they get a class on disks, for good or until they have arrived.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -22,10 +22,23 @@ use crate::common::progress::{Progress, bar};
 
 const PINNED: &str = "pinned";
 /// Files have it until their data has arrived. It tells a repeated command which files an interrupted one has left.
+/// Those of another class than `standard` get it with the suffix `-NUMBER`, so that they return to their own.
 const RECALLING: &str = "recalling";
 /// One round ends at this many files that have not arrived.
 const AWAITED_MAX: usize = 64;
 const POLL_PAUSE: Duration = Duration::from_millis(500);
+
+fn interim_class(own: u32) -> String {
+    if own == 0 { RECALLING.to_owned() } else { format!("{RECALLING}-{own}") }
+}
+
+/// The inverse of [`interim_class`].
+fn former_class(name: &str) -> Option<u32> {
+    match name.strip_prefix(RECALLING)? {
+        "" => Some(0),
+        suffix => suffix.strip_prefix('-')?.parse().ok(),
+    }
+}
 
 /// A file's class, and whether it has data in a store. `None` if it was deleted.
 async fn examine(place: &Place, table: &mut Table, inode: InodeId) -> Result<Option<(u32, bool)>> {
@@ -85,17 +98,22 @@ pub(super) async fn run(place: &Place, pins: bool, json: bool) -> Result<usize> 
     let (mut progress, mut awaited) = (Progress::begin(json), VecDeque::new());
     for (count, inode) in files_at(place, pinned).await?.into_iter().enumerate() {
         let Some((class, is_cold)) = examine(place, &mut table, inode).await? else { continue };
-        let is_left = Some(class) == storage.class_named(RECALLING);
+        let former = storage.class(class).and_then(|it| former_class(&it.name));
+        let class = former.unwrap_or(class);
         // A class in a store would take the file back at once.
-        let is_kept = !is_left && storage.class(class).is_some_and(|it| storage.store_of(it.layout).is_none());
-        awaited.extend((is_cold || is_left).then_some((inode, if is_kept { class } else { 0 })));
+        let is_kept = storage.class(class).is_some_and(|it| storage.store_of(it.layout).is_none());
+        awaited.extend((is_cold || former.is_some()).then_some((inode, if is_kept { class } else { 0 })));
         progress.show(|_| format!("files examined: {count}"));
     }
     if let Some((first, _)) = awaited.front().filter(|_| !pins) {
         // A read-only volume refuses this, and must do so before anything has changed.
         rejuvenate(place, *first).await.context("cannot recall files without --pin")?;
-        let class = lasting_class(&admin, name, RECALLING).await?;
-        place.fs.set_storage(&Vec::from_iter(awaited.iter().map(|it| it.0)), Some(class), None).await?;
+        let mut by_class = BTreeMap::<u32, Vec<InodeId>>::new();
+        awaited.iter().for_each(|(inode, class)| by_class.entry(*class).or_default().push(*inode));
+        for (own, inodes) in by_class {
+            let class = lasting_class(&admin, name, &interim_class(own)).await?;
+            place.fs.set_storage(&inodes, Some(class), None).await?;
+        }
     }
     let (total, mut misses_count) = (awaited.len(), 0);
     while let Some((inode, class)) = awaited.pop_front() {

@@ -239,6 +239,8 @@ def test_a_refused_or_interrupted_recall_leaves_no_file_on_disks(tier):
     assert b"read-only" in cluster.run("storage", "recall", file).stderr
     assert cluster.ask("storage", "show", file)["class"] == "standard"
     cluster.ask("volume", "set", "demo", "--mode", "read-write", "--yes")
+    cluster.ask("class", "set", "demo", "own", "--move-to", "cold", "--after", "1s")
+    cluster.ask("storage", "set", file, "--class", "own")
     tier.proxy.fault = "throttled"
     command = [BINARY, "storage", "recall", file]
     with subprocess.Popen(command, env=cluster.environment, stderr=subprocess.PIPE) as recall:
@@ -246,7 +248,7 @@ def test_a_refused_or_interrupted_recall_leaves_no_file_on_disks(tier):
         recall.terminate()
     tier.proxy.fault = ""
     until(lambda: tier.stores_of("file") == {None})
-    assert cluster.ask("storage", "recall", file)["class"] == "standard"
+    assert cluster.ask("storage", "recall", file)["class"] == "own"
     until(lambda: tier.stores_of("file") == {"cold"})
 
 

@@ -10,13 +10,16 @@ use nix::sys::signal::Signal;
 use std::fs;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
+use std::process::ExitStatus;
 
 const CLAIMS: &[Claim] = &claims![
     120 => umount_returns_while_a_bind_mount_or_another_namespace_keeps_the_mount,
     120 => umount_of_a_bind_mount_waits_for_a_flush,
     180 => umount_waits_for_a_slow_flush,
     180 => a_new_mount_waits_for_the_flush_of_the_former_one,
+    240 => an_exiting_process_does_not_wait_for_an_outage_and_its_data_is_kept,
     120 => a_new_mount_leaves_the_session_of_one_that_is_still_in_use,
     120 => umount_fails_if_the_mount_process_dies_during_its_last_flush,
     120 => the_metrics_port_is_free_when_umount_returns,
@@ -101,6 +104,29 @@ fn umount_waits_for_a_slow_flush(room: &mut Room) {
     write_and_stall(cluster, &mounted.point().join("slow"));
     outlasts_the_stall(cluster, umount(mounted.point()), 2);
     assert_eq!(fs::read(cluster.mount().join("slow")).unwrap(), b"first last");
+}
+
+/// No signal interrupts the close at an exit. A process that was not killed waits for 60 s, which only the long form tries.
+fn an_exiting_process_does_not_wait_for_an_outage_and_its_data_is_kept(room: &mut Room) {
+    // The name of its file, its last statement, its wait status, and its deadline.
+    const ENDS: [(&str, &str, i32, u64); 2] =
+        [("killed", "kill 9, $$", libc::SIGKILL, 45), ("exited", "POSIX::_exit(0)", 0, 120)];
+    let (cluster, ends) = (room.cluster(), variables::short_or_long(&ENDS[..1], &ENDS[..]));
+    let mounted = cluster.mount_with("demo", &["-o", "noinline"]);
+    let signal_datanodes =
+        |signal| (0..6).all(|index| processes::signal(cluster.pid("datanode", index).unwrap(), signal));
+    write_synced(&mounted.point().join("reserves space"), b"x").unwrap();
+    assert!(signal_datanodes(Signal::SIGSTOP));
+    let ended = Vec::from_iter(ends.iter().map(|(name, end, _, limit)| {
+        let script = format!("open(FILE, '>', $ARGV[0]) && syswrite(FILE, 'kept') or die $!; {end}");
+        Run::new("perl").args(["-MPOSIX", "-e", &script]).arg(mounted.point().join(name)).limit(seconds(*limit)).end()
+    }));
+    assert!(signal_datanodes(Signal::SIGCONT));
+    for ((name, _, status, _), ended) in ends.iter().zip(ended) {
+        assert_eq!(ended.status.map(ExitStatus::into_raw), Some(*status), "{}", ended.describe());
+        assert_eq!(fs::read(cluster.mount().join(name)).unwrap(), b"kept");
+    }
+    mounted.unmount();
 }
 
 /// The datanodes are stopped here, so that the new mount could open its session, and fence the former one.

@@ -28,9 +28,9 @@ needs_resending = pytest.mark.skipif(KERNEL < (6, 9), reason="the kernel cannot 
 class Pod:
     """Has a file open. The test itself must not: its children would close it at their start, and wait for the mounter."""
 
-    def __init__(self, node, target):
+    def __init__(self, node, target, *prefix):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        self.process = subprocess.Popen([sys.executable, "-c", INTERPRETER], cwd=target, **pipes)
+        self.process = subprocess.Popen([*prefix, sys.executable, "-c", INTERPRETER], cwd=target, **pipes)
         node.callback(self.process.kill)
         assert self("file = open('file', 'wb', 0); file.write(b'synced'); os.fsync(file)") == "ok"
         wait_for(lambda: is_held(node))
@@ -179,3 +179,23 @@ def test_dead_targets_are_replaced_without_uncovering_their_directories(controll
     run("umount", part)
     node.unmount(volume, target, protected)
     node.assert_clean()
+
+
+@pytest.mark.skipif("HOLDFAST_TEST_WHOLE" not in os.environ, reason="the driver waits for a minute")
+def test_a_mount_that_cannot_flush_is_aborted_when_its_pod_is_deleted(cluster, controller, node):
+    volume = controller.create()
+    target = node.mount(volume)
+    # The chart's mounter has hostPID, so it sees that the pod was killed.
+    pod = Pod(node, target, "nsenter", "--pid", f"--target={node.mounter.pid}")
+    with frozen(cluster.pids("metanode")):
+        assert pod("file.write(b', unsynced')") == "ok"
+        assert pod("os.kill(os.getpid(), 9)") == ""
+        pod.exit()
+        # This call stays on the mount, as the driver's own check for dead mounts does.
+        wait_for(lambda: node.stats(volume, node.staging(volume)).volume_condition.abnormal)
+        node.unmount(volume, target)
+        assert mounts_below(node.root) == []
+        wait_for_event(node, "FlushFailed")
+        assert "was aborted" in cluster.log.read_text()
+    node.assert_clean()
+    assert (node.mount(volume) / "file").read_text().startswith("synced")

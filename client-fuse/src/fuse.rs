@@ -308,7 +308,7 @@ impl Operations for Adapter {
             Box::pin(self.file_system.open_program(inode)).await
         };
         let file = file.map_err(errno)?;
-        if mode.read && mode.write && flags & (libc::O_APPEND | libc::O_DIRECT) == 0 {
+        if mode.read && mode.write && flags & libc::O_DIRECT == 0 {
             Box::pin(self.await_mapping_right(file, inode)).await;
         }
         self.opened(call, file, flags)

@@ -20,7 +20,7 @@ const LIMITATIONS: [(Capabilities, &str); 2] = [
     (
         Capabilities::DIRECT_IO_ALLOW_MMAP,
         "on this kernel, the option sharedmaps has no effect: mmap(MAP_SHARED) fails with ENODEV on a read-write descriptor that has \
-         O_APPEND or O_DIRECT, or whose file another mount is writing; it needs Linux 6.6",
+         O_DIRECT, or whose file another mount is writing; it needs Linux 6.6",
     ),
 ];
 

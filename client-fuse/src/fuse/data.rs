@@ -39,8 +39,8 @@ impl Adapter {
             Paging::Keep if self.keeps_pages(mode, &known, flags) => opened.flags |= OpenFlags::KEEP_CACHE,
             Paging::Bypass | Paging::Keep | Paging::Drop => {}
         }
-        if !self.maps_direct_handles() && !mode.write {
-            // The kernel honours O_DIRECT by itself.
+        // The kernel honours O_DIRECT by itself, but would truncate the file to the size that it knows after a failed write.
+        if !self.maps_direct_handles() && mode.read && !lacks_right && (!mode.write || flags & libc::O_DIRECT == 0) {
             opened.flags -= OpenFlags::DIRECT_IO | OpenFlags::PARALLEL_DIRECT_WRITES;
         }
         let access = match mode {
@@ -99,7 +99,11 @@ impl Adapter {
             self.write_back(call.node(), read.offset..end).await;
         }
         loop {
-            let pieces = self.file_system.read(handle(read.handle), read.offset, read.length_bytes).await;
+            let pieces = if is_direct {
+                self.file_system.read(handle(read.handle), read.offset, read.length_bytes).await
+            } else {
+                self.file_system.read_pages(handle(read.handle), read.offset, read.length_bytes).await
+            };
             let pieces = pieces.map_err(errno)?;
             let length_bytes: usize = pieces.iter().map(Bytes::len).sum();
             let reached = read.offset + length_bytes as u64;
@@ -151,7 +155,6 @@ impl Adapter {
             return Err(Errno::EPERM);
         }
         count_bytes(Layer::Fuse, "write", length_bytes);
-        let writing = || self.file_system.write(file, at, write.data, kills);
         if is_direct {
             let extends = appends || end > known.size_bytes;
             let _resize = extends.then(|| self.resize(known.inode).of_direct_write());
@@ -159,17 +162,19 @@ impl Adapter {
             let range = if extends { offset.min(known.size_bytes)..u64::MAX } else { offset..end };
             self.write_back(node, range.clone()).await;
             let direct = self.caches.pages.begin_direct_write(node, range);
-            let written = writing().await;
+            let written = self.file_system.write(file, at, write.data, kills).await;
             direct.finish().await;
             written.map_err(errno)?;
             // RWF_DSYNC, as in the stable writes of the kernel's NFS server. The kernel sends an fsync only after a cached write.
             if write.flags & libc::O_DSYNC != 0 && !mode.sync {
                 self.file_system.fsync(file).await.map_err(errno).inspect_err(|_| self.caches.changed(node))?;
             }
+        } else if appends && mode.append {
+            Box::pin(self.append_pages(file, known.inode, offset..end, write.data, kills)).await?;
         } else {
             self.caches.pages.note_cached_write(node, end);
             let _extending = self.extend(&known, end);
-            writing().await.map_err(errno)?;
+            self.file_system.write(file, at, write.data, kills).await.map_err(errno)?;
         }
         self.finish_change(call, file, kills).await?;
         Ok(length_bytes as u64)

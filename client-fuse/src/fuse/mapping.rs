@@ -1,10 +1,13 @@
-//! Takes the right to map a file for writing, which one mount has at a time (decision 24).
+//! Takes the right to map a file for writing, which one mount has at a time, and serves the appends of handles that can be mapped
+//! (decision 24).
 
 use super::Adapter;
 use super::convert::errno;
+use bytes::Bytes;
 use holdfast_client::FileHandle;
 use holdfast_common::InodeId;
 use holdfast_fuse::{Errno, Result};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// The pauses of an open that waits for another mount to report a close.
@@ -41,6 +44,27 @@ impl Adapter {
         }
         tracing::warn!(inode = inode.0, "refusing stores through a mapping: another mount has taken the file over");
         Err(Errno::EIO)
+    }
+
+    /// An append that the kernel has copied to its pages, at the end of the file that it `believed`.
+    pub(super) async fn append_pages(
+        &self,
+        file: FileHandle,
+        inode: InodeId,
+        believed: Range<u64>,
+        data: Bytes,
+        kills_suid_sgid: bool,
+    ) -> Result<()> {
+        let (node, pages) = (self.caches.node(inode), &self.caches.pages);
+        let append = pages.note_append(node, believed.clone());
+        let _extending = self.resize_to(inode, believed.end);
+        let place = (believed.start, append.is_unfinished);
+        self.file_system.append_pages(file, place, data, kills_suid_sgid).await.map_err(errno)?;
+        let is_misplaced = self.file_system.open_file(file).is_ok_and(|(_, known)| known.size_bytes != believed.end);
+        if let Some(shown) = append.shown.filter(|_| is_misplaced) {
+            pages.drop_misplaced(&self.runtime, node, shown).await;
+        }
+        Ok(())
     }
 
     /// The grant that comes with the attributes tells of other writers.

@@ -3,7 +3,7 @@
 //! Linux before 6.6 ignores the page cache in direct transfers, and later versions may cache old bytes again during a direct write.
 //! So the mount drops the pages itself, on every version, before it answers the write. [`Pages`] decides; this file notifies and waits.
 
-use super::pages::{Access, Dropping, Pages, SavedPages, Tick};
+use super::pages::{Access, Append, Dropping, Pages, SavedPages, Tick};
 use holdfast_common::limits::REQUEST_DEADLINE_MS;
 use holdfast_fuse::{Handle, NodeId, Notification, Notifier, page_bytes};
 use holdfast_metrics::serial::Mutex;
@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 /// Longest wait for a drop that may not come, or that may itself wait for the waiter.
 const DROP_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Longest wait of a refused write(2) for its drop. The call locks its last page if that is not valid, and the drop stops there.
+/// Longest wait of a refused or misplaced write(2) for its drop. The call locks its last page if that is not valid, and the drop stops there.
 const UNDO_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Longest wait of a sync for the pages of one file.
 const SYNC_WAIT_MAX: Duration = Duration::from_millis(REQUEST_DEADLINE_MS as u64);
@@ -107,6 +107,22 @@ impl PageCache {
 
     pub(super) fn note_cached_write(&self, node: NodeId, end: u64) {
         self.pages.lock().note_transfer(node, end);
+    }
+
+    pub(super) fn note_append(&self, node: NodeId, range: Range<u64>) -> Append {
+        self.pages.lock().note_append(node, range)
+    }
+
+    /// Drops the pages of an append that has landed elsewhere, before the kernel's size covers them.
+    pub(super) async fn drop_misplaced(self: &Arc<Self>, runtime: &Runtime, node: NodeId, range: Range<u64>) {
+        let (cache, pending) = (Arc::clone(self), Arc::clone(&self.unawaited));
+        let dropping = self.pages.lock().begin_dropping(range);
+        let dropped = runtime.spawn(async move {
+            // It fails only if the kernel no longer has the inode or the connection.
+            let _ = cache.carry_out(node, &dropping).await;
+            drop(pending);
+        });
+        let _ = timeout(UNDO_WAIT_MAX, dropped).await;
     }
 
     pub(super) fn begin_cached_write<'a>(

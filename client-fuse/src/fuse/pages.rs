@@ -33,6 +33,15 @@ pub(super) struct Dropping {
     begun: Tick,
 }
 
+/// An append through the page cache.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Append {
+    /// The pages that may show its bytes. A page that was not valid stays so unless it is overwritten as a whole.
+    pub(super) shown: Option<Range<u64>>,
+    /// The kernel ends a request at such a page, and sends the rest of the call with the next.
+    pub(super) is_unfinished: bool,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Tail {
     /// Size of the file when the page was filled.
@@ -161,6 +170,19 @@ impl Pages {
             (file.end, file.last_used, file.partial_drops_count) = (file.end.max(end), now, 0);
         }
         now
+    }
+
+    pub(super) fn note_append(&mut self, node: NodeId, range: Range<u64>) -> Append {
+        let (first_page, last_page) = (self.page_start(range.start), self.page_start(range.end));
+        if range.end - range.start < self.page_bytes && range.end <= self.page_end(range.start + 1) {
+            let may_be_valid = self.files.get(&node).is_some_and(|file| first_page < file.end);
+            return Append {
+                shown: may_be_valid.then_some(first_page..u64::MAX),
+                is_unfinished: last_page == range.end,
+            };
+        }
+        self.note_transfer(node, last_page);
+        Append { shown: Some(first_page..last_page), is_unfinished: false }
     }
 
     pub(super) fn begin_read(&mut self, node: NodeId, end: u64) -> Tick {

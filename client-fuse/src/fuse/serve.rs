@@ -61,6 +61,8 @@ async fn let_die(call: &Call) {
     tokio::select! {
         biased;
         () = call.interrupted() => {}
+        // The kernel interrupts no read with O_DIRECT through a handle that can be mapped.
+        () = std::future::ready(()), if call.operation() == "read" && call.is_direct_transfer() => {}
         () = stalled_exit(call), if call.operation() == "flush" => {}
     }
     tokio::time::sleep(LOOK_INTERVAL).await;

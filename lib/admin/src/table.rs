@@ -273,7 +273,7 @@ impl Table {
         let (mut extents, mut chunks, mut offset) = (Vec::<Extent>::new(), BTreeMap::new(), 0);
         while offset < attr.size_bytes {
             let length_bytes = attr.size_bytes - offset;
-            let op = ReadMap { inode: attr.inode, offset, length_bytes, max_extents: EXTENTS_MAX };
+            let op = ReadMap { inode: attr.inode, offset, length_bytes, max_extents: EXTENTS_MAX, fills_pages: false };
             let map = self.ask(Op::ReadMap(op)).await?.map.ok_or(Error::BadResponse("extent map"))?;
             // One that reaches over the end of a page comes with both.
             let last = extents.last().map(|extent| extent.file_offset);

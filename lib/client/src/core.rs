@@ -57,7 +57,7 @@ use formats::records::Key;
 use handover::Handover;
 use holdfast_common::{FileOffset, Incarnation, InodeId, NodeId, Random, SessionId, VolumeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::meta::{Code, MutateResponse, ReadResponse, Rename, mutation};
+use holdfast_proto::meta::{Code, MutateResponse, ReadMap, ReadResponse, Rename, mutation};
 use locks::Locks;
 use namespace::Cache;
 use operations::Operations;
@@ -284,9 +284,11 @@ pub(crate) enum Then {
         inode: InodeId,
         losses_count: u64,
         sync: bool,
+        /// Empty if the table chooses the offset.
+        bytes: std::ops::Range<u64>,
     },
     /// Fetches the map of this range, and continues in this state. Without a lease, only a map counts that is newer than the read.
-    Plan(InodeId, FileOffset, u64, Box<State>),
+    Plan(ReadMap, Box<State>),
     Answer(Result<Answer, Error>),
     Seek(Seek),
 }

@@ -367,7 +367,7 @@ fn say(note: &Note) {
                     %inode,
                     file = name.as_deref(),
                     "a file was changed through a shared mapping while another client wrote to it; \
-                     changes to the same page can be lost, so write it from one mount only, or with write(2)"
+                     changes to the same page can be lost, so map it on one mount only, or take turns"
                 );
             }
         }

@@ -4,6 +4,7 @@
 //! tries again when the table is [stirred](Leases::take_stirred) or time has passed. So a request that is lost, doubled or given up
 //! leaves nothing to clean up, and holds up no other (R17).
 
+mod appends;
 mod barrier;
 mod bypass;
 mod census;
@@ -16,6 +17,7 @@ mod lanes;
 mod limit;
 mod listing;
 mod local_locks;
+mod mappings;
 mod prefetch;
 mod programs;
 mod ranges;
@@ -42,7 +44,7 @@ use directories::Directories;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, SESSION_LEASE_MS};
 use holdfast_common::{InodeId, OrderedMap, OrderedSet, Rights, SessionId, Term};
 use holdfast_proto::advisory_locks::LockTable;
-use holdfast_proto::lease::{ByteRange, LockAnswer, Recall, RecallKind};
+use holdfast_proto::lease::{ByteRange, LockAnswer, Recall, RecallKind, Unsettled};
 use holdfast_proto::meta::Kind;
 use holdfast_table::{Need, Sabotage, Table};
 use ranges::Ranges;
@@ -111,8 +113,9 @@ struct Pending {
     issued_ms: u64,
     /// From then on the session's cache is not believed without this recall: every later renewal carries it.
     lapses_ms: u64,
-    /// For a recall of pages: the bytes that may be cached until it is acknowledged.
+    /// For a recall of pages: the bytes that may be cached until it is acknowledged, and those that others have changed.
     cached: ByteRange,
+    changed: Vec<ByteRange>,
     /// A request has waited for it.
     is_awaited: bool,
 }
@@ -154,6 +157,9 @@ pub(crate) struct Leases {
     directories: Directories,
     /// Only for leases on shared files; any other lease has the default.
     ranges: OrderedMap<(InodeId, SessionId), Ranges>,
+    appenders: OrderedMap<InodeId, appends::Appender>,
+    /// The writes that attaches have reported, until all sessions have attached.
+    unsettled: Vec<(SessionId, Unsettled)>,
     /// Sessions from former terms that have not attached. They may hold anything of files below `first_new`.
     absent: OrderedSet<SessionId>,
     /// Those of them that a former leader may have allowed to defer changes.
@@ -328,6 +334,7 @@ impl Lessor<'_> {
         self.all.contests.tidy(now_ms);
         self.all.local_locks.tidy(now_ms);
         self.tidy_scarcity();
+        self.tidy_writers();
         self.tidy_suspensions();
         self.all.stalled = self.all.find_stalled(now_ms);
         self.all.directories.tidy(now_ms);
@@ -414,10 +421,9 @@ impl Lessor<'_> {
         holder.recalls.insert(stamp, inode);
         let (issued_ms, lapses_ms) = (self.now_ms, holder.believes_until_ms);
         let cached = self.all.ranges_of(session, inode).cached;
-        self.all.recalls.insert(
-            (inode, stamp),
-            Pending { session, recall: Recall { stamp, ..recall }, issued_ms, lapses_ms, cached, is_awaited: false },
-        );
+        let (recall, changed) = (Recall { stamp, ..recall }, Vec::new());
+        let pending = Pending { session, recall, issued_ms, lapses_ms, cached, changed, is_awaited: false };
+        self.all.recalls.insert((inode, stamp), pending);
         self.all.stirred |= 1 << lane_of(session);
     }
 

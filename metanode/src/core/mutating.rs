@@ -80,7 +80,12 @@ pub(crate) fn admit(
             && (is_exempt || (!leases.is_suspended(session) && (!request.caches || leases.is_attached(session))))
     });
     let (claim, refusal) = match is_served.then(|| view.leases(|leases| leases.claim(session, op))).flatten() {
-        Some(claim) => (claim, None),
+        Some(claim) => {
+            if let Some(op @ Op::Commit(_)) = request.mutation.as_mut().and_then(|mutation| mutation.op.as_mut()) {
+                view.leases(|leases| leases.cut_outdated(session, op));
+            }
+            (claim, None)
+        }
         None if !waited.is_over() => return Ok(None),
         // Its sequence number is used up by an entry. Requests that wait would else take all of a session's numbers, also from the
         // commits that others wait for (R17).

@@ -243,6 +243,8 @@ pub(super) fn file_commit(inode: u64, file_offset: u64, length_bytes: u64, chunk
         appends: false,
         was_held_back: false,
         is_written_through: false,
+        is_mapped: false,
+        is_unfinished: false,
         inode,
         truncate_generation: 0,
         extents: vec![Extent { file_offset, length_bytes, chunk, chunk_offset: 0 }],

@@ -319,6 +319,8 @@ fn file(input: &mut Input<'_>) -> FileCommit {
         appends: input.is_set(),
         was_held_back: input.is_set(),
         is_written_through: input.is_set(),
+        is_mapped: false,
+        is_unfinished: false,
         inline: None,
         more_inline: Vec::new(),
         payer: None,

@@ -90,3 +90,17 @@ fn an_entry_outlives_a_late_forget_and_ends_with_the_next() {
     pages.forget(FILE);
     assert!(pages.files.is_empty());
 }
+
+#[test]
+fn an_append_through_the_cache_shows_in_whole_pages_and_in_those_that_were_read() {
+    let mut pages = opened(Access::Mappable, 0);
+    let mut append = |range| {
+        let Append { shown, is_unfinished } = pages.note_append(FILE, range);
+        (shown, is_unfinished)
+    };
+    assert_eq!([0..100, 100..PAGE].map(&mut append), [(None, false), (None, true)]);
+    assert_eq!(append(PAGE..2 * PAGE + 1), (Some(PAGE..2 * PAGE), false));
+    assert_eq!(append(2 * PAGE + 1..2 * PAGE + 2), (None, false));
+    read_to_end(&mut pages, 2 * PAGE + 2);
+    assert_eq!(pages.note_append(FILE, 2 * PAGE + 2..2 * PAGE + 3).shown, Some(2 * PAGE..u64::MAX));
+}

@@ -57,6 +57,8 @@ pub(crate) struct JobId(pub(super) u64);
 pub(crate) enum Reading {
     /// For read(2).
     Wanted,
+    /// The same, into pages that the kernel lacks.
+    Paged,
     /// Again, because what was told before was of no use: the map is asked for anew.
     Again,
     /// Ahead of a reader.
@@ -174,6 +176,7 @@ pub(crate) enum Response {
 
 /// Event that steps the core.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "it is passed once, and a box would cost each call an allocation")]
 pub(crate) enum Input {
     /// The memory budget changes.
     Resize(Budget),

@@ -52,6 +52,10 @@ impl Operations {
         Some(&self.0.get(&op)?.state)
     }
 
+    pub(super) fn states(&self) -> impl Iterator<Item = &State> {
+        self.0.values().map(|operation| &operation.state)
+    }
+
     pub(super) fn state_mut(&mut self, op: OpId) -> Option<&mut State> {
         Some(&mut self.0.get_mut(&op)?.state)
     }

@@ -39,20 +39,20 @@ impl Core {
             return Err(Error::BadHandle);
         }
         let advice = match reading {
-            Reading::Wanted if offset.0 <= FILE_BYTES_MAX => {
+            Reading::Wanted | Reading::Paged if offset.0 <= FILE_BYTES_MAX => {
                 let budget_bytes = self.settings.readahead_bytes;
                 self.readers.path_bytes = self.cluster.depth.readahead_bytes();
                 self.readers.window_bytes_max = self.cluster.depth.settings.streams.prefetch_bytes;
                 file.readahead.read(&mut self.readers, (offset, length_bytes), inode.size_bytes(), budget_bytes)
             }
-            Reading::Wanted | Reading::Again | Reading::Ahead | Reading::Layout => Advice::default(),
+            Reading::Wanted | Reading::Paged | Reading::Again | Reading::Ahead | Reading::Layout => Advice::default(),
         };
         let id = inode.id;
         if reading == Reading::Again {
             self.files.change_map(id, |inode| inode.forget_map());
         }
         self.cache.note_use(id);
-        let is_random = matches!(reading, Reading::Wanted | Reading::Again) && !advice.sequential;
+        let is_random = matches!(reading, Reading::Wanted | Reading::Paged | Reading::Again) && !advice.sequential;
         let extents_count = if is_random { self.extents_for_random_read(id, length_bytes) } else { MAP_EXTENTS };
         let state = State::Planning { handle, offset, length_bytes, advice, extents_count };
         if reading == Reading::Ahead
@@ -63,7 +63,8 @@ impl Core {
             self.plan(op);
         } else {
             // Own data that is under way may be older than what another mount has written over it.
-            self.flush(op, id, Then::Plan(id, offset, length_bytes, Box::new(state)));
+            let map = ReadMap { fills_pages: reading == Reading::Paged, ..read_map(id, offset, length_bytes) };
+            self.flush(op, id, Then::Plan(map, Box::new(state)));
         }
         Ok(())
     }
@@ -121,7 +122,7 @@ impl Core {
         if !inode.may_fetch_map() || !inode.map_fetch.begin(expected) {
             return false;
         }
-        let op = ReadMap { inode: id.0, offset: offset.0, length_bytes: MAP_BYTES, max_extents };
+        let op = ReadMap { max_extents, ..read_map(id, offset, MAP_BYTES) };
         self.ask(read_request::Op::ReadMap(op), Asker::Map(id, offset, self.session.losses_count()));
         true
     }
@@ -159,8 +160,7 @@ impl Core {
     }
 
     pub(super) fn ask_map_for(&mut self, op: OpId, inode: InodeId, offset: FileOffset, length_bytes: u64) {
-        let map = ReadMap { inode: inode.0, offset: offset.0, length_bytes, max_extents: MAP_EXTENTS };
-        self.ask(read_request::Op::ReadMap(map), Asker::MapFor(op));
+        self.ask(read_request::Op::ReadMap(read_map(inode, offset, length_bytes)), Asker::MapFor(op));
     }
 
     pub(super) fn map_for_answered(&mut self, op: OpId, answer: ReadResult) {
@@ -185,6 +185,10 @@ impl Core {
             _ => {}
         }
     }
+}
+
+fn read_map(inode: InodeId, offset: FileOffset, length_bytes: u64) -> ReadMap {
+    ReadMap { inode: inode.0, offset: offset.0, length_bytes, max_extents: MAP_EXTENTS, fills_pages: false }
 }
 
 enum Sought {

@@ -4,6 +4,7 @@ mod handover;
 mod mappings;
 mod uses;
 
+use super::files::inode::Inode;
 use super::namespace::Loan;
 use super::{Asker, Core, Moment, OpId, ReadResult, RequestId, Sabotage, State, Then};
 use crate::kernel::Invalidation;
@@ -193,6 +194,8 @@ impl Core {
         let last = Attach {
             believes_ms,
             downgrading,
+            unsettled: self.unsettled_writes(),
+            unfinished: self.files.unfinished_appends(),
             is_last: true,
             is_fine_grained: true,
             ..attach.pop_back().unwrap_or_default()
@@ -332,7 +335,15 @@ impl Core {
     }
 
     pub(super) fn invalidated(&mut self, key: (InodeId, u64)) {
-        self.recalls.pending.entry(key).and_modify(|it| it.kernel_until = None);
+        self.files.note_dropped_pages(key);
+        if let Some(it) = self.recalls.pending.get_mut(&key) {
+            it.kernel_until = None;
+            // The leader knows which bytes of these pages are outdated only until the recall is acknowledged.
+            if it.recall.kind() == RecallKind::Pages && self.files.get(key.0).is_some_and(Inode::has_mapped_data) {
+                self.writeback.expedite(key.0, &mut self.files);
+                it.flushed_through = self.files.get(key.0).map_or(0, Inode::frozen_through);
+            }
+        }
         self.end_recalls(key..=key);
     }
 

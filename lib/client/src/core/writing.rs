@@ -52,8 +52,10 @@ impl Core {
         // It becomes the time of change too, which must rise.
         let mtime_ns = if is_held { mtime_ns.max(inode.attributes().ctime_ns.saturating_add(1)) } else { mtime_ns };
         let appends = is_through && self.recalls.has_leases() && matches!(at, WriteAt::End { .. });
+        let is_merged = is_mapped && is_through;
         if appends
             || is_tentative
+            || inode.is_dirty_mapped != is_merged
             || (inode.is_dirty_in_range, inode.dirty_target, inode.dirty_uid) != (is_in_range, target, uid)
         {
             self.writeback.freeze(id, Freeze::All, &mut self.files);
@@ -61,6 +63,10 @@ impl Core {
         self.cache.note_use(id);
         let inode = self.files.inode(id).expect("a handle keeps its inode");
         (inode.is_dirty_in_range, inode.dirty_target, inode.dirty_uid) = (is_in_range, target, uid);
+        inode.is_dirty_mapped = is_merged;
+        if !is_mapped {
+            inode.is_unfinished = std::mem::take(&mut inode.is_next_unfinished);
+        }
         inode.lane = inode.kept_lane().unwrap_or(target.layout);
         let (offset, generation) = (inode.offset_of(at), inode.frozen_through());
         let written = inode.write(offset, data, mtime_ns, kill_suid_sgid, charge_bytes, now)?;
@@ -69,7 +75,7 @@ impl Core {
             inode.mapped_through = generation + 1;
         }
         // Nobody waits for a mapped page. With a commit for each, they would queue faster than they end, and delay all other calls.
-        let is_batched = is_through && is_mapped && inode.is_flushing();
+        let is_batched = is_merged && inode.is_flushing();
         inode.is_dirty_due |= is_batched;
         let batch_bytes = self.admission.throttle.batch_bytes(inode.is_flushing());
         self.admission.charge(inode.lane, length, written.replaced_bytes, now);
@@ -102,7 +108,8 @@ impl Core {
             self.recalls.check_mapped_write(id, &self.files, self.now, &mut self.out);
             self.finish(op, Ok(Answer::Done));
         } else if is_through || (is_in_range && lost_pages()) {
-            self.flush(op, id, Then::Written { inode: id, losses_count, sync });
+            let bytes = if appends { 0..0 } else { offset.0..offset.0 + length as u64 };
+            self.flush(op, id, Then::Written { inode: id, losses_count, sync, bytes });
         } else if sync {
             self.flush(op, id, Then::Report { handle, closing: false });
         } else {

@@ -105,6 +105,12 @@ impl FileSystem {
         self.read_as(Reading::Wanted, handle, offset, length_bytes).await
     }
 
+    /// As [`Self::read`], for pages that the kernel lacks. It is not part of the stable API.
+    #[doc(hidden)]
+    pub async fn read_pages(&self, handle: FileHandle, offset: u64, length_bytes: u32) -> Result<Vec<Bytes>, Error> {
+        self.read_as(Reading::Paged, handle, offset, length_bytes).await
+    }
+
     /// As [`Self::read`], but fetches only the pages or frames of the range. It is not part of the stable API.
     #[doc(hidden)]
     pub async fn read_without_readahead(
@@ -131,7 +137,7 @@ impl FileSystem {
         loop {
             let (pieces, advice) = self.plan(handle, FileOffset(offset), u64::from(length_bytes), reading).await?;
             let ranges = chunk_ranges(&pieces);
-            if reading == Reading::Wanted {
+            if matches!(reading, Reading::Wanted | Reading::Paged) {
                 first_advice = advice;
                 self.read_ahead(handle, advice);
                 if let ([only], 0, true) = (&ranges[..], offset, advice.is_small_file) {
@@ -199,7 +205,33 @@ impl FileSystem {
         data: Bytes,
         kill_suid_sgid: bool,
     ) -> Result<(), Error> {
-        let at = at.into();
+        self.write_as(handle, at.into(), data, kill_suid_sgid, false).await
+    }
+
+    /// An append that the kernel has copied to its pages at `believed`. The caller drops them if it lands elsewhere. Other mounts'
+    /// appends wait briefly for the one after an unfinished one. It is not part of the stable API.
+    #[doc(hidden)]
+    pub async fn append_pages(
+        &self,
+        handle: FileHandle,
+        (believed, is_unfinished): (u64, bool),
+        data: Bytes,
+        kill_suid_sgid: bool,
+    ) -> Result<(), Error> {
+        self.mounted
+            .shell
+            .with(|core, _| core.files.opened(handle).map(|it| it.1.is_next_unfinished = is_unfinished))?;
+        self.write_as(handle, WriteAt::End { believed }, data, kill_suid_sgid, true).await
+    }
+
+    async fn write_as(
+        &self,
+        handle: FileHandle,
+        at: WriteAt,
+        data: Bytes,
+        kill_suid_sgid: bool,
+        may_lock_page: bool,
+    ) -> Result<(), Error> {
         self.pace_write(data.len()).await;
         let mtime_ns = self.mounted.shell.runtime.wall_ns();
         self.mounted.count_transfer(data.len() as u64);
@@ -218,7 +250,7 @@ impl FileSystem {
             }
             Ok(Answer::WrittenThrough) => {
                 let (mode, Attributes { inode, .. }) = self.open_file(handle)?;
-                if mode.append && matches!(at, WriteAt::End { .. }) {
+                if mode.append && matches!(at, WriteAt::End { .. }) && !may_lock_page {
                     // It has landed where the kernel does not expect it.
                     self.mounted.shell.invalidate(Invalidation::Pages(inode)).await;
                 } else {

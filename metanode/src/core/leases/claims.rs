@@ -3,7 +3,9 @@
 //! Attributes and names are recalled *before* a change. Pages are recalled *after* it: a READ holds a page's lock, and a recall
 //! waits for that lock, so a READ must never wait for a recall of pages.
 
+use super::appends::commits_of;
 use super::directories::STALL_MS;
+use super::mappings;
 use super::{BLOCKED_LANE, Lessor, recall_of};
 use bytes::Bytes;
 use holdfast_common::{InodeId, OrderedMap, Rights, SessionId};
@@ -22,6 +24,10 @@ pub(crate) struct Claim {
     needs: Vec<(InodeId, Need)>,
     /// Its keys among all claims.
     entered: Vec<(InodeId, u64)>,
+    changes: Vec<(InodeId, mappings::Change)>,
+    /// The files to which it appends, and whether a second part may follow.
+    appends: Vec<(InodeId, bool)>,
+    has_mapped_pages: bool,
     opens: bool,
     ends_session: bool,
 }
@@ -30,7 +36,8 @@ impl Claim {
     fn new(session: SessionId, op: &Op, needs: Vec<(InodeId, Need)>) -> Self {
         let opens = matches!(op, Op::Create(create) if create.open);
         let ends_session = matches!(op, Op::OpenSession(_) | Op::CloseSession(_));
-        Self { session, needs, entered: Vec::new(), opens, ends_session }
+        let has_mapped_pages = commits_of(op).any(|file| file.is_mapped);
+        Self { session, needs, has_mapped_pages, opens, ends_session, ..Self::default() }
     }
 }
 
@@ -66,11 +73,16 @@ impl Lessor<'_> {
             needs.iter().for_each(|(inode, _)| self.all.contests.want(session, *inode, self.now_ms));
             return None;
         }
+        if !commits_of(op).all(|file| self.is_in_order(session, file)) {
+            return None;
+        }
         if let Some(op) = op.rename() {
             self.pass_on(session, InodeId(op.parent), InodeId(op.new_parent), &op.new_name);
             self.pass_on(session, InodeId(op.new_parent), InodeId(op.parent), &op.name);
         }
-        let mut claim = Claim::new(session, op, needs);
+        let appends = commits_of(op).filter(|file| !file.is_mapped && (file.appends || file.is_unfinished));
+        let appends = appends.map(|file| (InodeId(file.inode), file.is_unfinished)).collect();
+        let mut claim = Claim { changes: self.changes_of(session, op), appends, ..Claim::new(session, op, needs) };
         for (inode, need) in claim.needs.iter().filter(|(_, need)| !matches!(need, Need::Touch | Need::Look)) {
             let key = (*inode, self.all.next_stamp());
             self.all.claims.insert(key, (session, need.clone()));
@@ -97,7 +109,7 @@ impl Lessor<'_> {
     /// For an entry that changes nothing, and so is in nobody's way: else the refusals of many that want one name would keep it taken.
     /// Its answer may be a remembered one, and is followed by the same grants and recalls.
     pub(crate) fn claim_refusal(&mut self, session: SessionId, op: &Op) -> Claim {
-        Claim::new(session, op, needs_of(op, self.table))
+        Claim { changes: self.changes_of(session, op), ..Claim::new(session, op, needs_of(op, self.table)) }
     }
 
     /// Ends a claim, with the reply if its operation was executed. The grants bring the asker's own cache up to date.
@@ -119,15 +131,17 @@ impl Lessor<'_> {
             let (names, is_unsettled) = changed.entry(inode).or_default();
             match need {
                 Need::Name(name) => names.push(name),
-                Need::Content => *is_unsettled = self.recall_pages(session, inode, ByteRange::ALL),
+                Need::Content => *is_unsettled = self.recall_pages(session, inode, ByteRange::ALL, true),
                 Need::Write(range) => {
-                    *is_unsettled |= self.recall_pages(session, inode, range);
+                    *is_unsettled |= self.recall_pages(session, inode, range, !claim.has_mapped_pages);
                     self.offer_range(session, inode, range);
                 }
                 Need::Touch => self.touch(session, inode),
                 Need::Look | Need::Attributes => {}
             }
         }
+        self.note_changes(session, claim.changes, reply);
+        claim.appends.into_iter().for_each(|(inode, is_unfinished)| self.note_append(session, inode, is_unfinished));
         let mut grants = self.begin_grants(session)?;
         for (inode, (names, is_unsettled)) in changed {
             let opens = claim.opens && reply.attr.is_some_and(|attr| attr.inode == inode.0);

@@ -34,6 +34,9 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         if matches!(request.op, Some(Op::ReadMap(_))) && !self.all.breaks(Sabotage::CachedRangesLeased) {
             self.expose_all(session, inode);
         }
+        if let Some(Op::ReadMap(read)) = &request.op {
+            self.note_fill(session, read);
+        }
         let lists = matches!(request.op, Some(Op::ReadDirectory(_)))
             || !self.all.directories.is_changing(session, inode, self.now_ms);
         let lists_only_names = request.lists_only_names && name.is_some();
@@ -136,7 +139,9 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         let has_room = || all.leases.count() < all.limit.0 && all.leases.count_of(session) < SESSION_LEASES_MAX;
         let is_wanted = all.contests.is_wanted_by_other(session, inode, now_ms);
         let is_buffered = all.others(session, inode, Rights::BUFFERING).next().is_some();
-        if is_claimed || is_buffered || self.is_in_doubt(session, inode) || (held.is_empty() && !has_room()) {
+        // Its outdated pages must be written through, and must not be read back from its buffers.
+        let is_unsure = all.outdated(session, inode).next().is_some() || self.is_in_doubt(session, inode);
+        if is_claimed || is_buffered || is_unsure || (held.is_empty() && !has_room()) {
             Rights::empty()
         } else if held.contains(Rights::WRITE) && !is_wanted && !self.is_former_believed(session) {
             Rights::EXCLUSIVE

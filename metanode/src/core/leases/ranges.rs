@@ -5,7 +5,7 @@
 
 use super::{Leases, Lessor, Pending, recall_of};
 use holdfast_common::{InodeId, Rights, SessionId};
-use holdfast_proto::lease::{ByteRange, RecallKind};
+use holdfast_proto::lease::{ByteRange, Recall, RecallKind};
 use holdfast_table::Sabotage;
 
 #[derive(Clone, Copy, Debug)]
@@ -73,14 +73,20 @@ impl Lessor<'_> {
     }
 
     /// Recalls the pages of every other session that may have cached these bytes. False if the writer need not wait.
-    pub(super) fn recall_pages(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
+    pub(super) fn recall_pages(
+        &mut self,
+        session: SessionId,
+        inode: InodeId,
+        bytes: ByteRange,
+        is_merged: bool,
+    ) -> bool {
         let overlaps = |reader: &SessionId| self.all.ranges_of(*reader, inode).cached.overlaps(bytes);
         for reader in self.all.holders_of(session, inode, Rights::READ).filter(overlaps).collect::<Vec<_>>() {
             if self.all.is_suspended(reader) {
                 self.send_once(reader, inode, RecallKind::Pages);
                 continue;
             }
-            self.send(reader, recall_of(RecallKind::Pages, inode));
+            self.send(reader, Recall { is_merged, ..recall_of(RecallKind::Pages, inode) });
             if !self.all.reads_unasked(reader, inode) {
                 self.all.ranges.entry((inode, reader)).or_default().cached = ByteRange::EMPTY;
             }
@@ -119,6 +125,7 @@ impl Lessor<'_> {
             && self.table.leases_ranges()
             && all.rights(session, inode).contains(Rights::WRITE)
             && !all.is_recalled(session, inode, RecallKind::Range)
+            && all.outdated(session, inode).next().is_none()
             && !all.contests.is_wanted_by_other(session, inode, self.now_ms)
             && !self.is_in_doubt(session, inode)
             && !self.is_former_believed(session);

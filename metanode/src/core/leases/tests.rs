@@ -2,6 +2,7 @@
 
 mod concurrent;
 mod local_locks;
+mod mappings;
 mod prefetch;
 mod replicas;
 mod scarcity;

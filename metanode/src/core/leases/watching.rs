@@ -160,6 +160,8 @@ impl Lessor<'_> {
                 self.recall_cache(session, inode);
             }
         }
+        self.inherit_changes(session, page);
+        page.unfinished.iter().for_each(|inode| self.reserve_end(session, InodeId(*inode), None));
         let locks = page.locks.iter().filter(|lock| access.reaches(InodeId(lock.inode)));
         for lock in locks.filter(|_| self.all.sabotage != Sabotage::LocksNotReclaimed) {
             self.all.locks.follow(LockAction::Try, Lock { session: session.0, ..*lock }, LockVerdict::Done);

@@ -116,7 +116,7 @@ impl Access<'_> {
     }
 
     /// The client decides whether a write clears the set-user-ID bit, so privileged programs are not writable at all.
-    pub(crate) fn check_write(self, inode: u64) -> Check {
+    pub fn check_write(self, inode: u64) -> Check {
         self.check(inode, |inode| unprivileged_bits(inode) & WRITE != 0 && !is_privileged(inode))
     }
 

@@ -258,7 +258,7 @@ impl Sequence {
                 // An exception of docs/reference/semantics.md: without a look the kernel ends the copy where it last saw the source end.
                 shown(file.metadata().and_then(|_| posix::copy_range((file, at), (&self.files[other], to), length)))
             }
-            "map" if self.may_map(file) && file.metadata().unwrap().len() >= length as u64 => {
+            "map" if self.may_map() && file.metadata().unwrap().len() >= length as u64 => {
                 shown(Mapping::new(file, length, true).and_then(|mut map| {
                     map.bytes().copy_from_slice(&bytes);
                     if self.roots.len() > 1 { map.sync() } else { Ok(()) }
@@ -268,10 +268,9 @@ impl Sequence {
         }
     }
 
-    /// The exceptions of docs/access/mappings.md: a descriptor that appends, or whose file another mount may be writing.
-    fn may_map(&self, file: &File) -> bool {
-        let flags = nix::fcntl::fcntl(file, nix::fcntl::FcntlArg::F_GETFL).unwrap();
-        self.shares_maps || (self.roots.len() == 1 && flags & libc::O_APPEND == 0)
+    /// The exception of docs/access/mappings.md: another mount may be writing the file.
+    fn may_map(&self) -> bool {
+        self.shares_maps || self.roots.len() == 1
     }
 
     fn on_handles(&mut self) -> String {

@@ -49,18 +49,21 @@ fn first_byte(file: &File) -> u8 {
 
 fn appended_bytes_replace_the_zeros_of_a_cached_page(room: &mut Room) {
     let path = room.directory().join("log");
-    let append = |line: &str| open_with(&path, libc::O_APPEND).write_all(line.as_bytes()).unwrap();
-    fs::write(&path, "a\n").unwrap();
-    let (mut reader, mut seen) = (File::open(&path).unwrap(), String::new());
-    reader.read_to_string(&mut seen).unwrap();
-    append("b\n");
-    reader.read_to_string(&mut seen).unwrap();
-    assert_eq!(seen, "a\nb\n");
-    drop(reader);
-    // The second read sets no access time, so that the next open keeps the page.
-    (0..2).for_each(|_| assert_eq!(fs::read_to_string(&path).unwrap(), seen));
-    append("c\n");
-    assert_eq!(fs::read_to_string(&path).unwrap(), "a\nb\nc\n");
+    // Only the appends of a descriptor that can be mapped go through the page cache.
+    for reads in [false, true] {
+        let append = |line| File::options().read(reads).append(true).open(&path).unwrap().write_all(line).unwrap();
+        fs::write(&path, "a\n").unwrap();
+        let (mut reader, mut seen) = (File::open(&path).unwrap(), String::new());
+        reader.read_to_string(&mut seen).unwrap();
+        append(b"b\n");
+        reader.read_to_string(&mut seen).unwrap();
+        assert_eq!(seen, "a\nb\n");
+        drop(reader);
+        // The second read sets no access time, so that the next open keeps the page.
+        (0..2).for_each(|_| assert_eq!(fs::read_to_string(&path).unwrap(), seen));
+        append(b"c\n");
+        assert_eq!(fs::read_to_string(&path).unwrap(), "a\nb\nc\n");
+    }
 }
 
 fn a_direct_overwrite_replaces_cached_and_mapped_pages(room: &mut Room) {
@@ -108,8 +111,8 @@ fn read_only_descriptors_and_those_of_the_first_writing_mount_can_be_mapped(room
     let (here, there, limited) = (one.join("file"), two.join("file"), Err(libc::ENODEV));
     let writer = open(&here);
     write_page(&writer, 7);
-    for flags in [libc::O_APPEND, libc::O_DIRECT] {
-        assert_eq!(mapped_byte(&open_with(&here, flags)), limited);
+    for (flags, wanted) in [(libc::O_APPEND, Ok(7)), (libc::O_DIRECT, limited)] {
+        assert_eq!(mapped_byte(&open_with(&here, flags)), wanted);
         assert_eq!(mapped_byte(&File::options().read(true).custom_flags(flags).open(&here).unwrap()), Ok(7));
     }
     assert_eq!(mapped_byte(&open(&there)), limited, "another mount is writing");

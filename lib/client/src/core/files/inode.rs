@@ -46,6 +46,14 @@ pub(crate) struct Inode {
     dirty_since: Option<Moment>,
     /// The dirty data is buffered in the leased range of a shared file.
     pub(crate) is_dirty_in_range: bool,
+    /// See [`Frozen::is_mapped`].
+    pub(crate) is_dirty_mapped: bool,
+    /// The last write was an append that the kernel may have split, and the next may be its second part.
+    pub(crate) is_unfinished: bool,
+    /// The same for the write that is about to be buffered.
+    pub(crate) is_next_unfinished: bool,
+    /// The time of modification when the right to map it was lost with a session, until the kernel has dropped its pages.
+    pub(super) unmapped_at_ns: Option<i64>,
     /// The dirty data has no lease or a sync waits for it. It is flushed as soon as the earlier generations have ended.
     pub(crate) is_dirty_due: bool,
     /// Dirty data keeps the target for which its space was reserved.
@@ -249,6 +257,8 @@ impl Inode {
                 tentative: None,
                 appends: false,
                 is_in_range: self.is_dirty_in_range,
+                is_mapped: self.is_dirty_mapped,
+                is_unfinished: self.is_unfinished,
                 target: self.dirty_target,
             });
             self.next_generation += 1;
@@ -339,7 +349,8 @@ impl Inode {
         extents: &[Extent],
     ) -> Dropped {
         if let Some(attributes) = attributes {
-            if !self.is_appending() {
+            // The table or its leader may have changed the extents.
+            if !self.is_appending() && self.frozen(generation).is_none_or(|frozen| !frozen.is_mapped) {
                 self.map.commit(attributes.data_version, chunks, extents);
             }
             if attributes.data_version >= self.attributes.data_version {

@@ -18,7 +18,24 @@ impl Files {
 
     /// The session has ended, and other mounts may have taken the rights.
     pub(crate) fn lose_mapping_rights(&mut self) {
-        self.mappable.clear();
+        for id in std::mem::take(&mut self.mappable) {
+            self.inodes.entry(id).and_modify(|inode| inode.unmapped_at_ns = Some(inode.attributes().mtime_ns));
+        }
+    }
+
+    /// Takes the key of an invalidation that has ended. Only those of pages that no recall asked for have the number 0.
+    pub(crate) fn note_dropped_pages(&mut self, (id, number): (InodeId, u64)) {
+        self.inode(id).into_iter().filter(|_| number == 0).for_each(|inode| inode.unmapped_at_ns = None);
+    }
+
+    /// Whether the kernel may have pages from a former session that would undo what others have written since.
+    fn has_outdated_pages(&self, id: InodeId) -> bool {
+        self.get(id).is_some_and(|inode| inode.unmapped_at_ns.is_some_and(|ns| ns != inode.attributes().mtime_ns))
+    }
+
+    /// The files whose last append may have a second part.
+    pub(crate) fn unfinished_appends(&self) -> Vec<u64> {
+        self.inodes.values().filter(|inode| inode.is_unfinished).map(|inode| inode.id.0).collect()
     }
 }
 
@@ -28,7 +45,9 @@ impl Core {
         let Some(inode) = self.files.handles.get(&handle.0).filter(|it| it.mode.write).map(|it| it.inode) else {
             return false;
         };
-        if !self.recalls.has_leases() || self.cache.has_no_other_writer(inode) {
+        if !self.recalls.has_leases()
+            || (self.cache.has_no_other_writer(inode) && !self.files.has_outdated_pages(inode))
+        {
             self.files.mappable.insert(inode);
         }
         self.files.mappable.contains(&inode)
@@ -40,7 +59,7 @@ mod tests {
     use crate::core::handover::tests::{recovered, upgraded};
     use crate::core::recalls::tests::{FILE, attached};
     use crate::core::tests::bench::{BOTH, Bench};
-    use crate::core::{Call, Sabotage};
+    use crate::core::{Call, Input, Sabotage};
     use holdfast_common::Rights;
     use holdfast_proto::meta::Grant;
 
@@ -78,5 +97,21 @@ mod tests {
         assert!(bench.core.take_mapping_right(handle));
         bench.core.session_lost(bench.core.session_id());
         assert!(!bench.core.take_mapping_right(handle));
+    }
+
+    #[test]
+    fn pages_of_a_lost_session_get_the_right_back_only_if_the_file_is_unchanged() {
+        for change_ns in [0, 1] {
+            let (mut bench, handle) = attached(Sabotage::None);
+            grant(&mut bench, 1, false);
+            assert!(bench.core.take_mapping_right(handle));
+            bench.core.files.lose_mapping_rights();
+            let mut attributes = *bench.attributes(FILE.0);
+            (attributes.data_version, attributes.mtime_ns) = (9, attributes.mtime_ns + change_ns);
+            bench.core.files.see(attributes);
+            assert_eq!(bench.core.take_mapping_right(handle), change_ns == 0);
+            bench.step(Input::Invalidated((FILE, 0)));
+            assert!(bench.core.take_mapping_right(handle));
+        }
     }
 }

@@ -4,7 +4,7 @@ use super::Operation;
 use crate::core::{Answer, Asker, Call, Core, OpId, Sabotage, Seek, State, Then};
 use crate::{Error, FileHandle};
 use holdfast_common::limits::REQUEST_DEADLINE_MS;
-use holdfast_proto::meta::{CloseSession, mutation};
+use holdfast_proto::meta::{CloseSession, mutation, read_request};
 use std::time::Duration;
 
 const START_MAX: Duration = Duration::from_millis(REQUEST_DEADLINE_MS as u64);
@@ -77,7 +77,7 @@ impl Core {
     pub(in crate::core) fn go_on(&mut self, op: OpId, then: Then) {
         match then {
             Then::Answer(outcome) => self.finish(op, outcome),
-            Then::Written { inode, losses_count, sync } => {
+            Then::Written { inode, losses_count, sync, .. } => {
                 let hit = self.files.get(inode).filter(|state| state.losses_count > losses_count);
                 let error = hit.map(|state| {
                     state.loss.as_ref().map_or(Error::WriteLost("see the log".into()), |loss| loss.error.clone())
@@ -87,9 +87,9 @@ impl Core {
                     error => self.finish(op, error.map_or(Ok(Answer::WrittenThrough), Err)),
                 }
             }
-            Then::Plan(inode, offset, length_bytes, state) => {
+            Then::Plan(map, state) => {
                 self.operations.set(op, *state);
-                self.ask_map_for(op, inode, offset, length_bytes);
+                self.ask(read_request::Op::ReadMap(map), Asker::MapFor(op));
             }
             Then::Secured(inode, rename) => match (self.files.hear(inode), rename) {
                 (None, Some(rename)) => self.begin_mutation(op, mutation::Op::Rename(*rename)),

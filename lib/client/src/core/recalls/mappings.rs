@@ -1,12 +1,13 @@
 //! Notices when pages of a shared mapping may undo another client's write. Pure.
 //!
+//! The leader prevents that unless the write came from a mapping too, or the leader is of an older release.
 //! That write recalls this mount's pages. A page from before it is then either still being committed, or written back for the recall.
 //! The kernel does not say which bytes were stored, nor the recall which were written, so a conflict does not prove a loss.
 
 use super::Recalls;
-use crate::core::{Effects, Files, Moment, Note};
+use crate::core::{Core, Effects, Files, Moment, Note, State, Then};
 use holdfast_common::{InodeId, OrderedSet, Rights};
-use holdfast_proto::lease::{Kept, Recall, RecallKind};
+use holdfast_proto::lease::{Kept, Recall, RecallKind, Unsettled};
 use std::time::Duration;
 
 /// Within this time, a file is named once, and at most [`FILES_MAX`] are.
@@ -51,7 +52,7 @@ impl Recalls {
     /// Reports a recall that finds mapped pages uncommitted. Returns whether a write-back during the recall is still to be reported.
     pub(super) fn check_recall(&mut self, recall: &Recall, files: &Files, now: Moment, out: &mut Effects) -> bool {
         let id = InodeId(recall.inode);
-        if recall.kind() != RecallKind::Pages || self.conflicts.attached.remove(&id) {
+        if recall.kind() != RecallKind::Pages || self.conflicts.attached.remove(&id) || recall.is_merged {
             return false;
         }
         let is_uncommitted = files.get(id).is_some_and(|inode| {
@@ -68,6 +69,20 @@ impl Recalls {
         if self.pending.range_mut((id, 0)..=(id, u64::MAX)).any(|(_, it)| std::mem::take(&mut it.may_conflict)) {
             self.report_conflict(id, files, now, out);
         }
+    }
+}
+
+impl Core {
+    /// For an attach: a former leader may have applied them, and died before other mounts had written their pages back.
+    pub(super) fn unsettled_writes(&self) -> Vec<Unsettled> {
+        let unsettled = self.operations.states().filter_map(|state| match state {
+            State::Flushing { then: Then::Written { inode, bytes, .. }, .. }
+            | State::Settling(_, Then::Written { inode, bytes, .. }) => {
+                Some(Unsettled { inode: inode.0, offset: bytes.start, length_bytes: bytes.end - bytes.start })
+            }
+            _ => None,
+        });
+        unsettled.filter(|it| it.length_bytes > 0).take(super::PAGE_MAX).collect()
     }
 }
 

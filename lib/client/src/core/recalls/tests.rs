@@ -5,7 +5,7 @@ use crate::core::effects::{Send, Wire};
 use crate::core::tests::bench::{BOTH, Bench, commit_of, settings};
 use crate::core::{Call, Input, Note, Sabotage, Settings};
 use holdfast_common::{InodeId, Rights};
-use holdfast_proto::lease::{Recall, RecallKind, Watch, Watched};
+use holdfast_proto::lease::{Recall, RecallKind, Unsettled, Watch, Watched};
 use holdfast_proto::meta::{Grant, Grants, MutateResponse, ReadResponse, read_request};
 use holdfast_proto::volume::Rules;
 use std::time::Duration;
@@ -144,6 +144,28 @@ fn mapped_pages_conflict_with_a_write_of_another_client_until_they_are_committed
         let conflicts = bench.notes.iter().filter(|note| matches!(note, Note::MappingConflict { .. }));
         assert_eq!(conflicts.count(), count, "{steps}");
     }
+}
+
+#[test]
+fn a_recall_of_pages_is_acknowledged_once_those_of_mappings_are_committed() {
+    let (mut bench, handle) = attached(Sabotage::None);
+    let write = bench.write(handle, 7, 2);
+    let recall = Recall { inode: FILE.0, stamp: 6, kind: RecallKind::Pages.into(), ..Recall::default() };
+    renew(&mut bench, vec![Recall { is_merged: true, ..recall }]);
+    bench.write_at(handle, crate::WriteAt::Mapped(0), 4096);
+    let (key, _) = bench.invalidations.pop().unwrap();
+    bench.step(Input::Invalidated(key));
+    assert_eq!(bench.core.unsettled_writes(), [Unsettled { inode: FILE.0, offset: 7, length_bytes: 2 }]);
+    for is_mapped in [false, true] {
+        assert!(renew(&mut bench, Vec::new()).is_empty());
+        bench.store_all();
+        let commit = bench.take("Commit");
+        assert_eq!(commit_of(&commit).files[0].is_mapped, is_mapped);
+        bench.committed(&commit);
+    }
+    assert_eq!(bench.sends.iter().filter_map(watch_of).next_back().unwrap().done, [6]);
+    assert_eq!(bench.done(write), Some(Ok(())));
+    assert!(!bench.notes.iter().any(|note| matches!(note, Note::MappingConflict { .. })));
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn after_a_stalled_recall_names_of_that_kind_are_withheld_while_the_changes_last
 }
 
 /// A file that both sessions have opened for writing.
-fn shared_file() -> (Rig, [u64; 2], u64) {
+pub(super) fn shared_file() -> (Rig, [u64; 2], u64) {
     let (mut rig, [first, second]) = with_fine_sessions();
     let inode = rig.mutate(first, create(b"f", true)).attr.unwrap().inode;
     rig.mutate(first, mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(SIZE_BYTES), ..SetAttr::default() }));
@@ -89,7 +89,7 @@ fn held(grant: Option<Grant>) -> Option<(u64, u64)> {
 #[test]
 fn a_writer_buffers_from_when_a_readers_pages_are_dropped_until_it_reads_again() {
     let (mut rig, [writer, reader], inode) = shared_file();
-    let read = read_request::Op::ReadMap(ReadMap { inode, length_bytes: 1, max_extents: 1, offset: 0 });
+    let read = read_request::Op::ReadMap(ReadMap { inode, length_bytes: 1, max_extents: 1, ..ReadMap::default() });
     for _ in 0..2 {
         for offset in [0, 10] {
             assert!(write(&mut rig, writer, inode, offset).is_some_and(|it| it.is_unsettled && it.range.is_none()));

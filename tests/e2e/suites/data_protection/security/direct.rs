@@ -194,7 +194,7 @@ fn servers_enforce_read_only_and_directory_limits(_: &mut Room) {
     let mut limited = Direct::new(&cluster, "limited", "--volume demo --directory public");
     let check_reads = |limited: &Direct<'_>| {
         assert_eq!(limited.read(lookup(public, "..")).attr.unwrap().inode, public);
-        let map = Read::ReadMap(meta::ReadMap { inode, offset: 0, length_bytes: 5, max_extents: 1 });
+        let map = Read::ReadMap(meta::ReadMap { inode, length_bytes: 5, max_extents: 1, ..Default::default() });
         for op in [lookup(ROOT, "secret"), Read::GetAttr(meta::GetAttr { inode, is_stat: false }), map] {
             assert_eq!(limited.read(op).code(), Code::Stale);
         }

@@ -62,9 +62,12 @@ fn byte_of(round: usize) -> u8 {
 /// Appends records through one path, while they are read through the other. Record 0 is there before.
 fn append_beside_readers(written: &Path, read: &Path, rounds_count: usize) {
     fs::write(read, [byte_of(0); RECORD_BYTES]).unwrap();
-    let mut appender = None;
-    let append = |round| {
-        let file = appender.get_or_insert_with(|| open_with(written, libc::O_APPEND));
+    let mut appenders = [None, None];
+    let append = |round: usize| {
+        // Those of a descriptor that can be mapped go through the page cache.
+        let reads = round > rounds_count / 2;
+        let open = || File::options().read(reads).append(true).open(written).unwrap();
+        let file = appenders[usize::from(reads)].get_or_insert_with(open);
         file.write_all(&[byte_of(round); RECORD_BYTES]).unwrap();
     };
     race(read, rounds_count, append, |reader, returned| {

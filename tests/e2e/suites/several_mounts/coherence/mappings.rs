@@ -1,17 +1,22 @@
-//! One mount at a time maps a file for writing, and warns of stores beside another mount's writes.
+//! One mount at a time maps a file for writing, and its stores leave the writes of other mounts alone.
 
 use holdfast_tests::posix::{Mapping, errno};
-use holdfast_tests::sharing::{number_in, open};
+use holdfast_tests::sharing::{count, number_in, open};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, Run, claims, processes};
 use nix::sys::signal::Signal;
-use std::fs::File;
+use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::thread;
 
 pub(crate) const CLAIMS: &[Claim] = &claims![
     120 => only_the_first_writing_mount_maps_a_file_also_under_a_new_leader_and_worker,
     120 => a_mapping_that_outlives_its_session_gives_way_to_another_mounts,
-    120 => a_mount_warns_of_a_mapping_only_beside_another_writer,
+    120 => an_open_waits_for_the_close_of_the_mount_that_maps_the_file,
+    120 => stores_and_the_writes_of_another_mount_to_the_same_page_all_survive,
+    120 => appends_of_a_mapped_descriptor_stay_whole_beside_those_of_another_mount,
+    120 => a_mount_warns_of_a_mapping_only_beside_another_mounts_mapping,
 ];
 
 const METRICS: &str = "127.0.0.1:7413";
@@ -69,25 +74,98 @@ fn a_mapping_that_outlives_its_session_gives_way_to_another_mounts(room: &mut Ro
     assert_eq!(["taken", "kept"].map(|name| number_in(&File::open(there.join(name)).unwrap())), [1, 3]);
 }
 
-fn a_mount_warns_of_a_mapping_only_beside_another_writer(room: &mut Room) {
-    let (there, here, mount) = room.directory_twice_with(&["-o", &format!("metrics={METRICS},open_metrics")]);
-    let file = open(&here.join("rows"));
+fn an_open_waits_for_the_close_of_the_mount_that_maps_the_file(room: &mut Room) {
+    let (there, here, mount) = room.directory_twice();
+    let requests_count = || count(mount.point(), "layer=\"metadata\"");
+    let mut round = 0;
+    // The wait is so short that a busy machine may miss it.
+    wait::for_state("an open that found another writer can be mapped", seconds(60), || {
+        round += 1;
+        let (first, path) = (open(&there.join(round.to_string())), here.join(round.to_string()));
+        let counts = [(); 2].map(|()| (File::options().write(true).open(&path).unwrap(), requests_count()));
+        let (before, plain_count) = (counts[1].1, counts[1].1 - counts[0].1);
+        thread::scope(|scope| {
+            let second = scope.spawn(|| try_mapping(&open(&path)));
+            // It has asked more than an open that does not wait.
+            while !second.is_finished() && requests_count() <= before + plain_count {
+                thread::yield_now();
+            }
+            drop(first);
+            second.join().unwrap().is_ok()
+        })
+    });
+}
+
+fn stores_and_the_writes_of_another_mount_to_the_same_page_all_survive(room: &mut Room) {
+    const WRITES_COUNT: usize = 100;
+    let (there, here, _mount) = room.directory_twice();
+    let file = open(&here.join("file"));
+    file.set_len(8192).unwrap();
+    let (mut map, other) = (Mapping::new(&file, 8192, true).unwrap(), open(&there.join("file")));
+    map.bytes()[1000] = 7;
+    let mut stores_count = 0_u32;
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| (0..WRITES_COUNT as u64).for_each(|at| other.write_all_at(&[1], 4 + at).unwrap()));
+        while !writer.is_finished() {
+            assert_eq!(map.bytes()[..4], stores_count.to_le_bytes(), "a store was lost");
+            stores_count += 1;
+            map.bytes()[..4].copy_from_slice(&stores_count.to_le_bytes());
+            if stores_count.is_multiple_of(64) {
+                map.sync().unwrap();
+            }
+            thread::yield_now();
+        }
+    });
+    map.bytes()[5000] = 8;
+    other.set_len(2000).unwrap();
+    map.sync().unwrap();
+    let mut wanted = [&stores_count.to_le_bytes()[..], &[1; WRITES_COUNT]].concat();
+    wanted.resize(2000, 0);
+    wanted[1000] = 7;
+    assert_eq!([&here, &there].map(|mount| fs::read(mount.join("file")).unwrap()), [wanted.clone(), wanted]);
+}
+
+fn appends_of_a_mapped_descriptor_stay_whole_beside_those_of_another_mount(room: &mut Room) {
+    // Most cross the end of a page, where the kernel splits them.
+    const RECORD_BYTES: usize = 3001;
+    const RECORDS_COUNT: usize = 40;
+    let (there, here, _mount) = room.directory_twice();
+    let open = |mount: &std::path::Path| File::options().read(true).append(true).create(true).open(mount.join("log"));
+    let logs = [open(&here).unwrap(), open(&there).unwrap()];
+    (&logs[0]).write_all(&[0; RECORD_BYTES]).unwrap();
+    let mut map = Mapping::new(&logs[0], RECORD_BYTES, true).unwrap();
+    map.bytes().fill(3);
+    thread::scope(|scope| {
+        for (byte, mut log) in (1..).zip(&logs) {
+            scope.spawn(move || (0..RECORDS_COUNT).for_each(|_| log.write_all(&[byte; RECORD_BYTES]).unwrap()));
+        }
+    });
+    let mut cached = vec![0; (2 * RECORDS_COUNT + 1) * RECORD_BYTES];
+    logs[0].read_exact_at(&mut cached, 0).unwrap();
+    assert!(cached == fs::read(there.join("log")).unwrap(), "the mounts differ");
+    let count_of = |byte| cached.chunks(RECORD_BYTES).filter(|record| record.iter().all(|it| *it == byte)).count();
+    assert_eq!([1, 2, 3].map(count_of), [RECORDS_COUNT, RECORDS_COUNT, 1]);
+}
+
+fn a_mount_warns_of_a_mapping_only_beside_another_mounts_mapping(room: &mut Room) {
+    let (there, here, mount) =
+        room.directory_twice_with(&["-o", &format!("sharedmaps,metrics={METRICS},open_metrics")]);
+    let (other, file) = (open(&there.join("rows")), open(&here.join("rows")));
     file.set_len(4096).unwrap();
-    let mut map = Mapping::new(&file, 4096, true).unwrap();
-    let other = open(&there.join("rows"));
+    let [mut map, mut other_map] = [&file, &other].map(|file| Mapping::new(file, 4096, true).unwrap());
     for byte in 1..4 {
         map.bytes()[0] = byte;
-        map.sync().unwrap();
-        file.write_all_at(&[byte], 1).and_then(|()| other.write_all_at(&[byte], 2)).unwrap();
+        other.write_all_at(&[byte], 2).and_then(|()| file.write_all_at(&[byte], 1)).unwrap();
         assert_eq!(map.bytes()[..3], [byte; 3]);
     }
-    assert_eq!(conflicts_count(), 0, "ordinary writes and synced stores are safe");
+    assert_eq!(conflicts_count(), 0, "ordinary writes are safe");
     assert!(!mount.said().contains(WARNING));
 
     // The kernel may write a page back by itself before the other write comes.
     wait::for_state("conflicts are counted", seconds(60), || {
         map.bytes()[0] ^= 1;
-        other.write_all_at(&[9], 2).unwrap();
+        other_map.bytes()[2] ^= 1;
+        other_map.sync().unwrap();
         conflicts_count() >= 3
     });
     let (said, named) = (mount.said(), format!("inode={} file=\"rows\"", file.metadata().unwrap().ino()));

@@ -22,6 +22,10 @@ pub(crate) struct Frozen {
     pub(crate) appends: bool,
     /// It was buffered in the leased range of a shared file.
     pub(crate) is_in_range: bool,
+    /// It has only pages of a mapping, and no lease. The leader cuts out the bytes that others have changed since they were read.
+    pub(crate) is_mapped: bool,
+    /// See [`super::Inode::is_unfinished`].
+    pub(crate) is_unfinished: bool,
     pub(crate) target: Target,
     /// Bytes of quota that its writes were charged.
     pub(crate) charged_bytes: u64,
@@ -33,11 +37,17 @@ impl Frozen {
     fn is_continued_by(&self, next: &Self) -> bool {
         let is_plain = |it: &Self| !it.appends && !it.is_in_range && it.tentative.is_none();
         let ascends = next.ranges.ranges.first().is_some_and(|(offset, _)| *offset >= self.end);
-        is_plain(self) && is_plain(next) && ascends && self.target == next.target
+        let kind = |it: &Self| (it.target, it.is_mapped, it.is_unfinished);
+        is_plain(self) && is_plain(next) && ascends && kind(self) == kind(next)
     }
 }
 
 impl super::Inode {
+    /// Whether any data that [is mapped](Frozen::is_mapped) is not committed.
+    pub(crate) fn has_mapped_data(&self) -> bool {
+        (self.is_dirty_mapped && !self.dirty.is_empty()) || self.flushing.iter().any(|frozen| frozen.is_mapped)
+    }
+
     /// Makes the second oldest generation a part of the oldest, if it continues that. Not if anybody waits for the oldest alone:
     /// that may be a truncation, which later data must not precede (R9).
     pub(crate) fn merge_into_oldest(&mut self, generation: u64) -> bool {

@@ -117,6 +117,8 @@ impl Core {
             inline: inlines.next(),
             more_inline: inlines.collect(),
             uid: frozen.uid,
+            is_mapped: frozen.is_mapped,
+            is_unfinished: frozen.is_unfinished,
             is_first_overwrite: frozen.is_first_overwrite,
         }
     }

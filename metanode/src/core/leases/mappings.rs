@@ -1,0 +1,190 @@
+//! Keeps the write-back of a shared mapping from undoing the changes of other sessions (decision 24).
+//!
+//! A kernel writes whole pages back. Those that it filled before a change are written at the latest when they are recalled, and a
+//! mount acknowledges that recall only once they are committed. Until then the changed bytes are cut out of its mapped commits.
+
+use super::{LeaseAccess, Leases, Lessor};
+use holdfast_common::{InodeId, Order, Rights, SessionId};
+use holdfast_proto::lease::{Attach, ByteRange, RecallKind};
+use holdfast_proto::meta::mutation::Op;
+use holdfast_proto::meta::{Code, Extent, FallocateMode, FileCommit, MutateResponse, ReadMap};
+
+/// Writers do not wait for a suspended session. It is ended when one of its recalls has more changed ranges than this.
+const RANGES_MAX: usize = 1024;
+
+/// What an operation does to the content of a file that another session has open for writing.
+#[derive(Debug)]
+pub(super) enum Change {
+    /// The file at this index of a commit writes these bytes, or appends as many.
+    Write {
+        index: usize,
+        ranges: Vec<ByteRange>,
+        appends: bool,
+    },
+    /// As far as the reply says, if it does.
+    Zero(ByteRange),
+    /// From this offset, as far as the reply says.
+    Copy(u64),
+    Truncate(u64),
+}
+
+impl Change {
+    fn done(self, reply: &MutateResponse) -> Vec<ByteRange> {
+        match self {
+            _ if reply.code() != Code::Ok => Vec::new(),
+            Self::Write { index, ranges, appends } => {
+                let Some(result) = reply.commits.get(index).filter(|it| it.code() == Code::Ok) else {
+                    return Vec::new();
+                };
+                let Some(end) = result.attr.map(|attr| attr.size_bytes).filter(|_| appends) else { return ranges };
+                let length_bytes = ranges.iter().fold(0, |sum: u64, it| sum.saturating_add(it.end - it.start));
+                vec![ByteRange { start: end.saturating_sub(length_bytes), end }]
+            }
+            Self::Zero(range) if reply.covered_bytes == 0 => vec![range],
+            Self::Zero(ByteRange { start, .. }) | Self::Copy(start) => vec![span(start, reply.covered_bytes)],
+            Self::Truncate(start) => vec![ByteRange { start, end: u64::MAX }],
+        }
+    }
+}
+
+fn span(start: u64, length_bytes: u64) -> ByteRange {
+    ByteRange { start, end: start.saturating_add(length_bytes) }
+}
+
+fn span_of(extent: &Extent) -> ByteRange {
+    span(extent.file_offset, extent.length_bytes)
+}
+
+/// The parts of a range outside the holes, which ascend by their starts.
+fn outside(range: ByteRange, holes: &[ByteRange]) -> Vec<ByteRange> {
+    let (mut parts, mut start) = (Vec::new(), range.start);
+    for hole in holes.iter().filter(|hole| hole.overlaps(range)) {
+        parts.push(ByteRange { start, end: hole.start });
+        start = start.max(hole.end);
+    }
+    parts.push(ByteRange { start, end: range.end });
+    parts.retain(|part| !part.is_empty());
+    parts
+}
+
+fn cut(file: &mut FileCommit, mut holes: Vec<ByteRange>) {
+    holes.order_by_key(|hole| hole.start);
+    let parts = |extent: &Extent| {
+        let extent = *extent;
+        outside(span_of(&extent), &holes).into_iter().map(move |part| {
+            // The table refuses an offset beyond the chunk.
+            let skipped_bytes = u32::try_from(part.start - extent.file_offset).unwrap_or(u32::MAX);
+            let chunk_offset = extent.chunk_offset.saturating_add(skipped_bytes);
+            Extent { file_offset: part.start, length_bytes: part.end - part.start, chunk_offset, ..extent }
+        })
+    };
+    file.extents = file.extents.iter().flat_map(parts).collect();
+    file.size_at_least = file.extents.last().map_or(0, |last| span_of(last).end);
+}
+
+impl Leases {
+    /// The bytes that are outdated in pages which the session may still write back.
+    pub(super) fn outdated(&self, session: SessionId, inode: InodeId) -> impl Iterator<Item = ByteRange> {
+        let own = self.pending(inode, RecallKind::Pages).filter(move |it| it.session == session);
+        own.flat_map(|it| it.changed.iter().copied())
+    }
+
+    /// Whether an entry of another session that is about to be applied changes any of these bytes.
+    pub(super) fn is_being_changed(&self, asker: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
+        self.claims_on(inode).any(|(by, need)| *by != asker && need.bytes().overlaps(bytes))
+    }
+}
+
+impl Lessor<'_> {
+    /// A mapped commit changes no known bytes: the kernel does not say which were stored.
+    pub(super) fn changes_of(&self, session: SessionId, op: &Op) -> Vec<(InodeId, Change)> {
+        let is_shared = |inode| self.all.holders_of(session, InodeId(inode), Rights::WRITE).next().is_some();
+        let only = |inode, change| Vec::from_iter(is_shared(inode).then_some((InodeId(inode), change)));
+        match op {
+            Op::Commit(commit) => (commit.files.iter().enumerate())
+                .filter(|(_, file)| !file.is_mapped && is_shared(file.inode))
+                .map(|(index, file)| {
+                    let ranges = file.extents.iter().map(span_of).collect();
+                    (InodeId(file.inode), Change::Write { index, ranges, appends: file.appends })
+                })
+                .collect(),
+            Op::Fallocate(op) if op.mode() != FallocateMode::Allocate => {
+                only(op.inode, Change::Zero(span(op.offset, op.length_bytes)))
+            }
+            Op::CopyRange(op) => only(op.inode, Change::Copy(op.offset)),
+            Op::SetAttr(op) => op.size_bytes.map(|size| only(op.inode, Change::Truncate(size))).unwrap_or_default(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Follows the recalls of pages for an executed operation.
+    pub(super) fn note_changes(&mut self, session: SessionId, changes: Vec<(InodeId, Change)>, reply: &MutateResponse) {
+        for (inode, change) in changes {
+            change.done(reply).into_iter().for_each(|bytes| self.outdate(session, inode, bytes));
+        }
+    }
+
+    fn outdate(&mut self, writer: SessionId, inode: InodeId, bytes: ByteRange) {
+        for holder in Vec::from_iter(self.all.holders_of(writer, inode, Rights::WRITE)) {
+            self.outdate_for(holder, inode, bytes);
+        }
+    }
+
+    fn outdate_for(&mut self, holder: SessionId, inode: InodeId, bytes: ByteRange) {
+        let (cached, mut is_full) = (self.all.ranges_of(holder, inode).cached, false);
+        for (_, it) in self.all.recalls.range_mut((inode, 0)..=(inode, u64::MAX)) {
+            let is_meant = it.session == holder && it.recall.kind() == RecallKind::Pages;
+            if !is_meant || !it.cached.hull(cached).overlaps(bytes) {
+                continue;
+            }
+            match it.changed.last_mut().filter(|last| last.end == bytes.start || last.overlaps(bytes)) {
+                Some(last) => *last = last.hull(bytes),
+                None => it.changed.push(bytes),
+            }
+            is_full |= it.changed.len() > RANGES_MAX;
+        }
+        if is_full {
+            self.need_suspended(vec![holder]);
+        }
+    }
+
+    /// Follows a page of an attach. The writes that attaches report may have been applied by a leader that died before their recalls.
+    pub(super) fn inherit_changes(&mut self, session: SessionId, page: &Attach) {
+        for (writer, it) in self.all.unsettled.clone() {
+            if writer != session && self.all.rights(session, InodeId(it.inode)).contains(Rights::WRITE) {
+                self.outdate_for(session, InodeId(it.inode), span(it.offset, it.length_bytes));
+            }
+        }
+        let access = self.table.access_of(session);
+        for it in page.unsettled.iter().filter(|it| page.is_last && access.check_write(it.inode).is_ok()) {
+            self.outdate(session, InodeId(it.inode), span(it.offset, it.length_bytes));
+            self.all.unsettled.push((session, *it));
+        }
+    }
+
+    /// Follows the claim of a commit, which has waited for the overlapping changes of others.
+    pub(crate) fn cut_outdated(&self, session: SessionId, op: &mut Op) {
+        let Op::Commit(commit) = op else { return };
+        for file in commit.files.iter_mut().filter(|file| file.is_mapped && file.inline.is_none()) {
+            let holes = Vec::from_iter(self.all.outdated(session, InodeId(file.inode)));
+            if !holes.is_empty() {
+                cut(file, holes);
+            }
+        }
+    }
+}
+
+impl<L: LeaseAccess> Lessor<'_, L> {
+    /// The kernel fills only pages that it lacks, and the mount has committed their former contents before it asks.
+    pub(super) fn note_fill(&mut self, session: SessionId, read: &ReadMap) {
+        let (inode, filled) = (InodeId(read.inode), span(read.offset, read.length_bytes));
+        if read.fills_pages && self.all.outdated(session, inode).any(|it| it.overlaps(filled)) {
+            self.exclusively(|lessor| {
+                let recalls = lessor.all.recalls.range_mut((inode, 0)..=(inode, u64::MAX));
+                for (_, it) in recalls.filter(|(_, it)| it.session == session) {
+                    it.changed = it.changed.iter().flat_map(|range| outside(*range, &[filled])).collect();
+                }
+            });
+        }
+    }
+}

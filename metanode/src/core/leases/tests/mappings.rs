@@ -1,0 +1,120 @@
+//! The write-back of mappings, and appends in two parts, beside another writer (decision 24).
+
+use super::sharing::shared_file;
+use super::*;
+use crate::core::leases::appends::SECOND_PART_MS;
+use holdfast_proto::meta::{Commit, CommitResult, Extent, FileCommit, MutateResponse, ReadMap};
+
+const PAGE: u64 = 4096;
+
+fn file(inode: u64, file_offset: u64, length_bytes: u64) -> FileCommit {
+    let extents = vec![Extent { file_offset, length_bytes, ..Extent::default() }];
+    FileCommit { inode, extents, size_at_least: file_offset + length_bytes, ..FileCommit::default() }
+}
+
+/// The claim of a commit, and what is left of its file. Nothing if it has to wait.
+fn propose(rig: &mut Rig, session: u64, file: FileCommit) -> Option<(Claim, FileCommit)> {
+    let mut op = mutation::Op::Commit(Commit { files: vec![file], ..Commit::default() });
+    let claim = rig.view().leases(|leases| leases.claim(SessionId(session), &op))?;
+    rig.view().leases(|leases| leases.cut_outdated(SessionId(session), &mut op));
+    let mutation::Op::Commit(mut commit) = op else { unreachable!() };
+    Some((claim, commit.files.remove(0)))
+}
+
+fn conclude(rig: &mut Rig, claim: Claim, code: Code) {
+    let commits = vec![CommitResult { code: code.into(), attr: None }];
+    rig.view().leases(|leases| leases.conclude(claim, Some(&MutateResponse { commits, ..MutateResponse::default() })));
+}
+
+fn commit(rig: &mut Rig, session: u64, file: FileCommit) -> Option<FileCommit> {
+    let (claim, file) = propose(rig, session, file)?;
+    conclude(rig, claim, Code::Ok);
+    Some(file)
+}
+
+/// The starts and ends of what is committed of the first two pages.
+fn write_back(rig: &mut Rig, session: u64, inode: u64) -> Option<Vec<(u64, u64)>> {
+    let left = commit(rig, session, FileCommit { is_mapped: true, ..file(inode, 0, 2 * PAGE) })?;
+    assert!(left.extents.iter().all(|it| u64::from(it.chunk_offset) == it.file_offset));
+    let parts = Vec::from_iter(left.extents.iter().map(|it| (it.file_offset, it.file_offset + it.length_bytes)));
+    assert_eq!(left.size_at_least, parts.last().map_or(0, |(_, end)| *end));
+    Some(parts)
+}
+
+#[test]
+fn a_write_back_leaves_out_what_others_have_written_until_its_pages_are_dropped() {
+    let (mut rig, [mapper, writer], inode) = shared_file();
+    let (claim, _) = propose(&mut rig, writer, file(inode, 100, 10)).unwrap();
+    assert_eq!(write_back(&mut rig, mapper, inode), None, "the write may yet be refused");
+    conclude(&mut rig, claim, Code::Ok);
+    let (claim, _) = propose(&mut rig, writer, file(inode, 200, 10)).unwrap();
+    conclude(&mut rig, claim, Code::Quota);
+    commit(&mut rig, writer, file(inode, 0, 1)).unwrap();
+    assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(1, 100), (110, 2 * PAGE)]);
+    assert_eq!(commit(&mut rig, mapper, file(inode, 100, 10)), Some(file(inode, 100, 10)), "write(2) is not cut");
+    assert!(watch(&mut rig, mapper, Watch::default()).iter().all(|recall| recall.is_merged));
+    obey(&mut rig, mapper);
+    assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, 2 * PAGE)]);
+    assert!(watch(&mut rig, writer, Watch::default()).iter().any(|recall| !recall.is_merged));
+}
+
+#[test]
+fn a_write_back_does_not_undo_a_truncation() {
+    for (size_bytes, left) in [(10, vec![(0, 10)]), (0, vec![])] {
+        let (mut rig, [mapper, writer], inode) = shared_file();
+        let truncation = SetAttr { inode, size_bytes: Some(size_bytes), ..SetAttr::default() };
+        rig.mutate(writer, mutation::Op::SetAttr(truncation));
+        assert_eq!(write_back(&mut rig, mapper, inode), Some(left));
+    }
+}
+
+#[test]
+fn a_page_that_was_filled_after_a_write_is_written_back_whole() {
+    let (mut rig, [mapper, writer], inode) = shared_file();
+    commit(&mut rig, writer, file(inode, PAGE - 1, 2)).unwrap();
+    for (fills_pages, resumes_at) in [(false, PAGE + 1), (true, PAGE)] {
+        let read = ReadMap { inode, offset: PAGE, length_bytes: PAGE, max_extents: 1, fills_pages };
+        ask(&mut rig, mapper, read_request::Op::ReadMap(read)).unwrap();
+        assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, PAGE - 1), (resumes_at, 2 * PAGE)]);
+    }
+}
+
+/// Attaches both sessions to a new leader with the file open, and waits until commits may be proposed.
+fn fail_over(rig: &mut Rig, inode: u64, attaches: [(u64, Attach); 2]) {
+    rig.term = Term(rig.term.0 + 1);
+    for (session, attach) in attaches {
+        let files = vec![Kept { inode, rights: Rights::of_open(true).bits(), ..Kept::default() }];
+        watch(rig, session, Watch { attach: Some(Attach { files, is_last: true, ..attach }), ..Watch::default() });
+    }
+    rig.now_ms += 2 * SECOND_PART_MS;
+}
+
+#[test]
+fn a_new_leader_learns_of_writes_that_have_not_returned_in_any_order_of_attaches() {
+    for first in 0..2 {
+        let (mut rig, [mapper, writer], inode) = shared_file();
+        let unsettled = vec![Unsettled { inode, offset: 5, length_bytes: 5 }];
+        let mut attaches = [(mapper, Attach::default()), (writer, Attach { unsettled, ..Attach::default() })];
+        attaches.swap(0, first);
+        fail_over(&mut rig, inode, attaches);
+        assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, 5), (10, 2 * PAGE)]);
+    }
+}
+
+fn appends(rig: &mut Rig, session: u64, inode: u64, is_unfinished: bool) -> bool {
+    commit(rig, session, FileCommit { appends: true, is_unfinished, ..file(inode, 0, 10) }).is_some()
+}
+
+#[test]
+fn appends_wait_for_the_second_part_of_another_for_a_limited_time() {
+    let (mut rig, [split, other], inode) = shared_file();
+    assert!(appends(&mut rig, split, inode, true) && !appends(&mut rig, other, inode, false));
+    assert!(appends(&mut rig, split, inode, false) && appends(&mut rig, other, inode, false));
+    assert!(appends(&mut rig, split, inode, true));
+    let attach = Attach { unfinished: vec![inode], ..Attach::default() };
+    fail_over(&mut rig, inode, [(split, attach), (other, Attach::default())]);
+    for (pause_ms, may_append) in [(0, false), (SECOND_PART_MS - 1, false), (1, true)] {
+        rig.now_ms += pause_ms;
+        assert_eq!(appends(&mut rig, other, inode, false), may_append);
+    }
+}

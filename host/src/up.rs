@@ -13,7 +13,7 @@ mod stall;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use holdfast_client_fuse::SessionEnd;
+use holdfast_client_fuse::{Placeholder, SessionEnd};
 use holdfast_client_fuse_daemon::mounting::{MountRequest, Mounted, Opened, Opening};
 use holdfast_process::identity::MountIdentity;
 use holdfast_process::signals::Signals;
@@ -68,6 +68,7 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
     let mut cluster = Cluster::new(args.separate_processes, &plan.layout)?;
     let deadline = STALL_DEADLINE + BUCKET_DEADLINE * u32::try_from(plan.s3.buckets.len())?;
     let starting = async {
+        let _placeholder = cover(&plan).await?;
         let (ready, gateways, opened) = tokio::select! {
             came_up = come_up(&mut cluster, &mut plan, &progress) => came_up?,
             () = signals.next() => return Err(anyhow!("interrupted while {}", progress.step())),
@@ -110,6 +111,13 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
     logging::hide_routine_events(true);
     let clients = Box::pin(flush_clients(&plan, &ready, teller));
     stop(cluster, clients, gateways, mounted, finishing, teller, &mut signals).await
+}
+
+/// Keeps programs from writing below the mount point until the mount replaces it.
+async fn cover(plan: &Plan) -> Result<Option<Placeholder>> {
+    let Some(point) = plan.mount.clone() else { return Ok(None) };
+    let source = format!("{}/{}", plan.args.listen, plan.volume);
+    Ok(tokio::task::spawn_blocking(move || Placeholder::cover(&point, &source)).await??)
 }
 
 async fn come_up(

@@ -26,6 +26,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => the_watchdog_survives_the_kill_of_its_mounts_cgroup,
     120 => sizes_durations_and_codes_are_accepted_as_people_type_them,
     120 => an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster,
+    120 => up_and_a_mount_without_retry_cover_their_directories_while_they_wait,
     120 => the_type_fuse_mounts_like_the_others,
     120 => a_background_mount_logs_to_syslog_or_else_to_a_file,
 ];
@@ -271,6 +272,25 @@ fn a_new_mount_leaves_the_session_of_one_that_is_still_in_use(room: &mut Room) {
         [ $(flock -nE 9 /mnt/a/lock true; echo $?) = 9 ]; echo kept >&8; sync /mnt/second/lock; exec 8>&-
         holdfast mount localhost/demo /mnt/keyed -o client_key=one");
     host.refuses("holdfast mount localhost/demo /mnt/first -o client_key=one", "would lose its session");
+}
+
+fn up_and_a_mount_without_retry_cover_their_directories_while_they_wait(room: &mut Room) {
+    let mut hosts = machine(room);
+    let host = hosts.host(1);
+    host.ok("holdfast up --mount /mnt/a > log 2>&1 & up=$!
+        until : < /dev/tcp/127.0.0.1/7400; do kill -0 $up; sleep 0.01; done
+        until touch /mnt/a/early; do kill -0 $up; sleep 0.01; done
+        until grep -q Ctrl-C log; do kill -0 $up; sleep 0.1; done
+        ls /mnt/a/early; umount /mnt/a; kill -STOP $up
+        # A busy machine may miss the wait of one mount.
+        export LC_ALL=C seen=
+        until [ $seen ]; do
+            holdfast mount localhost/demo /mnt/a --foreground & mounting=$!
+            while [ ! $seen ] && kill -0 $mounting; do [[ $(ls /mnt/a 2>&1) = *'not connected' ]] && seen=1; sleep 0.1; done
+            kill $mounting || true; wait $mounting || true
+        done
+        kill -CONT $up; kill $up; wait $up");
+    assert_eq!(host.ok("ls /mnt/a"), "");
 }
 
 /// The test does what systemd does: it runs the generator, and then mount(8) with the environment of the drop-in.

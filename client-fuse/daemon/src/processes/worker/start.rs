@@ -67,7 +67,28 @@ impl Starting<'_> {
             kept.add(Descriptors::METRICS, [&listener])?;
             self.serve_metrics(listener)?;
         }
-        Ok((request.open(&point, opening).await?, kept))
+        let may_be_bare = matches!(opening, Opening::Recorded(_)) && self.placeholder.is_none();
+        let mut opened = Box::pin(request.open(&point, opening));
+        if may_be_bare {
+            tokio::select! {
+                biased;
+                opened = &mut opened => return Ok((opened?, kept)),
+                () = Box::pin(retry::stalled(|| self.volmgrs(), &self.request.mount.volume)) => {}
+            }
+            self.cover(point.clone()).await?;
+        }
+        Ok((opened.await?, kept))
+    }
+
+    fn volmgrs(&self) -> Result<Volmgrs> {
+        let MountRequest { volmgr, identity, .. } = &self.request.mount;
+        Ok(holdfast_client_fuse::source::volmgrs_of(volmgr).parse::<Volmgrs>()?.with_keyring(&identity.keyring()?))
+    }
+
+    async fn cover(&mut self, point: MountPoint) -> Result<()> {
+        let source = self.request.mount.source();
+        self.placeholder = tokio::task::spawn_blocking(move || Placeholder::cover(&point, &source)).await??;
+        Ok(())
     }
 
     async fn succeed(mut self, connection: &Connection, generation: u32) -> Result<Mounted> {
@@ -96,7 +117,7 @@ impl Starting<'_> {
     }
 
     async fn wait_for_point(&mut self) -> Result<MountPoint> {
-        let Request { target, mount: MountRequest { volmgr, volume, identity, .. }, retry, .. } = self.request;
+        let Request { target, mount: MountRequest { volume, .. }, retry, .. } = self.request;
         let prepare = async || {
             let target = target.clone();
             anyhow::Ok(tokio::task::spawn_blocking(move || MountPoint::prepare(&target, false)).await??)
@@ -105,13 +126,11 @@ impl Starting<'_> {
         if retry.is_zero() {
             return Ok(point);
         }
-        let volmgrs =
-            holdfast_client_fuse::source::volmgrs_of(volmgr).parse::<Volmgrs>()?.with_keyring(&identity.keyring()?);
+        let volmgrs = self.volmgrs()?;
         if retry::is_ready(&volmgrs, volume).await {
             return Ok(point);
         }
-        let source = self.request.mount.source();
-        self.placeholder = tokio::task::spawn_blocking(move || Placeholder::cover(&point, &source)).await??;
+        self.cover(point).await?;
         retry::wait_for_volume(&volmgrs, volume, *retry).await?;
         // Something may have been mounted there meanwhile.
         prepare().await

@@ -9,7 +9,7 @@ use crate::mountinfo::Device;
 use holdfast_client::{FileHandle, FileSystem};
 use holdfast_common::InodeId;
 use holdfast_fuse::{Call, Errno, Result, Work};
-use jobs::{LockedFile, Opener};
+use jobs::{LockedFile, Opener, Origin, Processes as _};
 use parking_lot::Mutex;
 use processes::Proc;
 use std::collections::{BTreeMap, HashMap};
@@ -42,6 +42,8 @@ pub(super) type Openers = BTreeMap<u64, (u64, u32)>;
 #[derive(Default)]
 struct Findings {
     lost: Vec<(FileHandle, InodeId)>,
+    /// The processes that had their descriptors when these locks were first checked.
+    holders: Option<Vec<Origin>>,
     is_logged: bool,
     cleared: HashMap<u32, Instant>,
 }
@@ -104,7 +106,10 @@ impl LostLocks {
         }
         let Some(proc) = self.device.get().copied().map(Proc) else { return true };
         let files = self.files_of(&findings.lost);
-        if jobs::is_bystander(&proc, thread, &files) {
+        let holders = findings.holders.get_or_insert_with(|| {
+            files.iter().flat_map(|file| holders_of(&proc, file)).filter_map(|process| proc.origin(process)).collect()
+        });
+        if jobs::is_bystander(&proc, thread, &files, holders) {
             findings.cleared.insert(thread, now);
             return false;
         }
@@ -125,9 +130,12 @@ impl LostLocks {
     }
 }
 
+fn holders_of(proc: &Proc, file: &LockedFile) -> impl Iterator<Item = u32> {
+    processes::all().filter(move |pid| jobs::holds(proc, *pid, file) == Some(true))
+}
+
 fn log_holders(proc: &Proc, file: &LockedFile) {
-    let holders = processes::all().filter(|pid| jobs::holds(proc, *pid, file) == Some(true));
-    let holders = Vec::from_iter(holders.map(processes::describe)).join(", ");
+    let holders = Vec::from_iter(holders_of(proc, file).map(processes::describe)).join(", ");
     tracing::error!(
         inode = file.inode,
         holders = if holders.is_empty() { "not visible to this mount" } else { &holders },

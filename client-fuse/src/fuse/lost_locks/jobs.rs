@@ -2,6 +2,8 @@
 //!
 //! The kernel shows which files a process has open, but not through which handles. The threads that opened the handles tell a
 //! lost lock's descriptors from others of the same file, such as those of the next job. A descriptor that is in doubt counts as lost.
+//!
+//! A process that has outlived its parent shows no ancestry, but keeps its session and its cgroup. Doubt counts against it too.
 
 /// A longer line of ancestors is taken for a loop, which a reused process ID can cause.
 const ANCESTORS_MAX: usize = 1024;
@@ -13,6 +15,17 @@ pub(super) trait Processes {
 
     /// The number of its descriptors of an inode of this mount. `None` if they are not visible.
     fn descriptors_count(&self, process: u32, inode: u64) -> Option<usize>;
+
+    /// `None` if it is not visible.
+    fn origin(&self, process: u32) -> Option<Origin>;
+}
+
+/// What a process keeps when another adopts it.
+pub(super) struct Origin {
+    pub(super) session: u32,
+    pub(super) cgroup: Vec<u8>,
+    /// The clock tick of its start, and its ID.
+    pub(super) started: (u64, u32),
 }
 
 /// The thread that opened a handle.
@@ -64,14 +77,26 @@ pub(super) fn holds(processes: &impl Processes, process: u32, file: &LockedFile)
     Some(count > 0)
 }
 
+/// Whether a line of ancestors leaves a holder's session or cgroup at a process that is younger than the holder. That one did not
+/// found it, so it has lost its parent.
+fn has_orphan(processes: &impl Processes, line: &[u32], holders: &[Origin]) -> bool {
+    let line = Vec::from_iter(line.iter().filter_map(|process| processes.origin(*process)));
+    holders.iter().any(|holder| {
+        let tops =
+            [line.iter().rfind(|it| it.session == holder.session), line.iter().rfind(|it| it.cgroup == holder.cgroup)];
+        tops.into_iter().flatten().any(|top| top.started > holder.started)
+    })
+}
+
 /// Whether a thread is known to belong to no such job. A mount without privileges sees no descriptors of ancestors such as sshd.
-pub(super) fn is_bystander(processes: &impl Processes, thread: u32, files: &[LockedFile]) -> bool {
+pub(super) fn is_bystander(processes: &impl Processes, thread: u32, files: &[LockedFile], holders: &[Origin]) -> bool {
     let line = lineage(processes, thread).or_else(|| lineage(processes, thread));
     let Some((own, ancestors)) = line.as_deref().and_then(<[u32]>::split_first) else { return false };
-    files.iter().all(|file| {
+    let is_apart = |file| {
         holds(processes, *own, file) == Some(false)
             && ancestors.iter().all(|it| holds(processes, *it, file) != Some(true))
-    })
+    };
+    files.iter().all(is_apart) && !has_orphan(processes, line.as_deref().unwrap_or_default(), holders)
 }
 
 #[cfg(test)]
@@ -79,6 +104,7 @@ mod tests {
     use super::*;
 
     /// Each process with its parent and its descriptors of the locked file. Thread N + 100 belongs to process N.
+    /// They have started in the order of their IDs. Those above 1 share a session up to 5, and a cgroup up to 7.
     struct Host(&'static [(u32, u32, Option<usize>)]);
 
     impl Processes for Host {
@@ -89,12 +115,17 @@ mod tests {
         fn descriptors_count(&self, process: u32, _: u64) -> Option<usize> {
             self.0.iter().find(|it| it.0 == process)?.2
         }
+
+        fn origin(&self, process: u32) -> Option<Origin> {
+            let group = |last| if (2..=last).contains(&process) { 2 } else { process };
+            Some(Origin { session: group(5), cgroup: group(7).to_le_bytes().into(), started: (0, process) })
+        }
     }
 
     fn bystanders(host: &Host, openers: &[(u32, bool)]) -> Vec<u32> {
         let openers = openers.iter().map(|&(thread, has_lost)| Opener { thread, has_lost }).collect();
         let files = [LockedFile { inode: 7, openers }];
-        (0..10).filter(|thread| is_bystander(host, *thread, &files)).collect()
+        (0..10).filter(|thread| is_bystander(host, *thread, &files, &[])).collect()
     }
 
     #[test]
@@ -103,6 +134,25 @@ mod tests {
             Host(&[(1, 0, None), (2, 1, Some(0)), (3, 2, Some(1)), (4, 3, Some(0)), (5, 4, Some(0)), (6, 2, Some(0))]);
         assert_eq!(bystanders(&host, &[(103, true)]), [2, 6]);
         assert_eq!(bystanders(&host, &[]), [2, 6], "after a crash");
+    }
+
+    #[test]
+    fn a_younger_orphan_of_the_holders_session_or_cgroup_is_refused_with_its_descendants() {
+        const IDLE: Option<usize> = Some(0);
+        let host = Host(&[
+            (1, 0, IDLE),
+            (2, 1, IDLE),
+            (3, 1, IDLE),
+            (4, 2, Some(1)),
+            (5, 1, IDLE),
+            (6, 1, IDLE),
+            (7, 2, IDLE),
+            (8, 5, IDLE),
+            (9, 1, IDLE),
+        ]);
+        let (files, holders) = ([LockedFile { inode: 7, openers: Vec::new() }], [host.origin(4).unwrap()]);
+        let bystanders = (0..10).filter(|thread| is_bystander(&host, *thread, &files, &holders));
+        assert_eq!(Vec::from_iter(bystanders), [1, 2, 3, 7, 9]);
     }
 
     #[test]

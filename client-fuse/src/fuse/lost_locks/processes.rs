@@ -1,6 +1,6 @@
 //! Reads processes and their descriptors from `/proc`. Nothing here sends a request to a mount.
 
-use super::jobs::Processes;
+use super::jobs::{Origin, Processes};
 use crate::mountinfo::Device;
 use std::fs;
 use std::path::Path;
@@ -35,6 +35,14 @@ impl Processes for Proc {
             count += usize::from(is_same);
         }
         Some(count)
+    }
+
+    fn origin(&self, process: u32) -> Option<Origin> {
+        let stat = String::from_utf8_lossy(&fs::read(format!("/proc/{process}/stat")).ok()?).into_owned();
+        // By its number in proc_pid_stat(5). The second field is the command's name, which may contain anything.
+        let field = |number: usize| stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3);
+        let cgroup = fs::read(format!("/proc/{process}/cgroup")).unwrap_or_default();
+        Some(Origin { session: field(6)?.parse().ok()?, cgroup, started: (field(22)?.parse().ok()?, process) })
     }
 }
 

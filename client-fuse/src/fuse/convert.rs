@@ -125,9 +125,7 @@ pub(super) fn open_mode(flags: i32, sync: bool) -> OpenMode {
 /// Place of a write. `flags` are the handle's at the time of the write: fcntl(2) may have changed O_APPEND since
 /// open(2). `cached`: the kernel writes back pages, of a mapping perhaps, and means their offset.
 ///
-/// The kernel gives an append the offset at which it believes the end of the file. Of a handle opened with O_APPEND that is
-/// ignored, for the client knows better; pages at a wrong offset are dropped. A handle that got
-/// O_APPEND later caches its pages where the kernel believes them, and so they must go there.
+/// The kernel gives an append the offset at which it believes the end of the file. That is ignored, for the client knows better.
 pub(super) fn write_at(offset: u64, flags: i32, cached: bool) -> WriteAt {
     if cached {
         WriteAt::Mapped(offset)

@@ -155,6 +155,9 @@ impl Adapter {
             return Err(Errno::EPERM);
         }
         count_bytes(Layer::Fuse, "write", length_bytes);
+        if appends && !mode.append {
+            self.file_system.start_appending(file);
+        }
         if is_direct {
             let extends = appends || end > known.size_bytes;
             let _resize = extends.then(|| self.resize(known.inode).of_direct_write());
@@ -169,7 +172,7 @@ impl Adapter {
             if write.flags & libc::O_DSYNC != 0 && !mode.sync {
                 self.file_system.fsync(file).await.map_err(errno).inspect_err(|_| self.caches.changed(node))?;
             }
-        } else if appends && mode.append {
+        } else if appends {
             Box::pin(self.append_pages(file, known.inode, offset..end, write.data, kills)).await?;
         } else {
             self.caches.pages.note_cached_write(node, end);

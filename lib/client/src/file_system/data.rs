@@ -208,6 +208,12 @@ impl FileSystem {
         self.write_as(handle, at.into(), data, kill_suid_sgid, false).await
     }
 
+    /// fcntl(2) has set O_APPEND. It is not part of the stable API.
+    #[doc(hidden)]
+    pub fn start_appending(&self, handle: FileHandle) {
+        self.mounted.shell.with(|core, _| core.files.start_appending(handle));
+    }
+
     /// An append that the kernel has copied to its pages at `believed`. The caller drops them if it lands elsewhere. Other mounts'
     /// appends wait briefly for the one after an unfinished one. It is not part of the stable API.
     #[doc(hidden)]

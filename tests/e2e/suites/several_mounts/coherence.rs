@@ -198,9 +198,13 @@ fn files_that_tar_unpacks_share_chunks_and_keep_their_times(room: &mut Room) {
 fn appends_of_two_mounts_at_once_all_land_in_their_order(room: &mut Room) {
     let (one, two, _second) = room.directory_twice();
     on_all(&[&one, &two], 4, |thread, mount| {
-        // Two keep the file open, two open it for each line.
+        // Two keep the file open, two open it for each line. One on each mount sets the flag later, as fdopen(3) does.
         for lines in Vec::from_iter(0..150).chunks(if thread < 2 { 150 } else { 1 }) {
-            let mut log = File::options().append(true).create(true).open(mount.join("log")).unwrap();
+            let is_late = thread == 0 || thread == 3;
+            let open =
+                File::options().write(true).append(!is_late).create(true).truncate(false).open(mount.join("log"));
+            let mut log = open.unwrap();
+            nix::fcntl::fcntl(&log, nix::fcntl::FcntlArg::F_SETFL(nix::fcntl::OFlag::O_APPEND)).unwrap();
             lines.iter().for_each(|line| log.write_all(format!("{thread} {line}\n").as_bytes()).unwrap());
         }
     });

@@ -2,7 +2,7 @@
 
 use super::Files;
 use super::inode::{Freeze, Inode, Waiter};
-use crate::core::{Answer, Asker, Core, MutateResult, Name, OpId, OpeningId, ReadResult, State, Then, missing};
+use crate::core::{Answer, Asker, Core, Key, MutateResult, Name, OpId, OpeningId, ReadResult, State, Then, missing};
 use crate::{Error, FileHandle, OpenMode, WriteAt};
 use holdfast_common::limits::FILE_BYTES_MAX;
 use holdfast_common::{FileOffset, InodeId, Rights};
@@ -17,6 +17,12 @@ impl Files {
     pub(crate) fn open_for_writing(&mut self, handle: FileHandle) -> Result<InodeId, Error> {
         let (file, _) = self.opened(handle)?;
         if file.mode.write { Ok(file.inode) } else { Err(Error::BadHandle) }
+    }
+
+    /// The handle is from now on as if it had been opened with O_APPEND.
+    pub(crate) fn start_appending(&mut self, handle: FileHandle) {
+        self.file(handle).into_iter().for_each(|file| file.mode.append = true);
+        self.touched.push(Key::Handle(handle.0));
     }
 
     /// The name by which an inode was opened.

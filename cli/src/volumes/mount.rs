@@ -177,6 +177,9 @@ pub(crate) struct UmountArgs {
 
 /// The option that changes an existing mount.
 const REMOUNT: &str = "remount";
+/// The options that a remount cannot change, as far as mount(8) does not repeat them from the kernel's list.
+const FIXED: &str = "hard soft timeout strictlocks nostrictlocks inline noinline sharedmaps nosharedmaps idmap noidmap syncfs \
+                     nosyncfs credential memory cache_dir cache_size zone metrics open_metrics";
 
 /// Must be called before any other thread exists.
 pub(crate) fn run(args: MountArgs) -> Result<()> {
@@ -251,6 +254,11 @@ fn remount(args: &MountArgs) -> Result<()> {
     // Not an error: mount(8) also repeats the options in fstab, which the mount may already have.
     if options.async_directories().is_some() {
         eprintln!("holdfast: a remount does not change sync, dirsync or asyncdirs; to change them, unmount first");
+    }
+    let names = args.options.iter().filter_map(|option| option.split('=').next());
+    let fixed = Vec::from_iter(names.filter(|name| FIXED.split(' ').any(|it| it == *name))).join(", ");
+    if !fixed.is_empty() {
+        eprintln!("holdfast: a remount does not change {fixed}; to change that, unmount first");
     }
     if args.options.iter().any(|option| option.contains("_limit=")) {
         eprintln!("holdfast: a remount does not change rate limits; use 'holdfast client set'");

@@ -321,7 +321,8 @@ fn an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster(room: &
         host.ok("mount -a; findmnt -rno SOURCE,FSTYPE /mnt/a").replace("fuseblk", "fuse"),
         "localhost:/demo fuse.holdfast\n"
     );
-    host.ok("echo text > /mnt/a/file; holdfast info /mnt/a/file; mount -o remount,ro /mnt/a; umount /mnt/a");
+    host.ok("echo text > /mnt/a/file; holdfast info /mnt/a/file; mount -o remount,ro /mnt/a");
+    host.ok("mount -o remount,strictlocks /mnt/a 2>&1 | grep 'does not change .*strictlocks'; umount /mnt/a");
     host.refuses("mount -t holdfast localhost:/missing /mnt/a -o retry=1h", "no volume named missing");
 }
 

@@ -74,7 +74,8 @@ impl<S: StateMachine> Worker<S> {
 
     /// Backlogs have a thread of their own: their jobs keep their order, and do not wait behind snapshots.
     pub(crate) fn run_backlogs(&self, jobs: mpsc::Receiver<(RaftGroupId, BacklogJob)>) {
-        let results = jobs.into_iter().filter_map(|(group, job)| backlog_files::run(&*self.disk, group, job));
+        let results =
+            jobs.into_iter().filter_map(|(group, job)| backlog_files::run(&*self.disk, &self.reserve, group, job));
         results.for_each(|input| self.queue.tell(input));
     }
 

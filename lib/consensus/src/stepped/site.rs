@@ -125,7 +125,9 @@ impl<S: StateMachine> SteppedSite<S> {
                 self.inbox.push_back(Input::SnapshotWritten { group: header.group, mark, ok });
             }
             Job::Remove { group, file } => self.remove_file(group, file),
-            Job::Backlog(group, job) => self.inbox.extend(backlog_files::run::<u64, u64>(&*self.snapshots, group, job)),
+            Job::Backlog(group, job) => {
+                self.inbox.extend(backlog_files::run::<u64, u64>(&*self.snapshots, &self.reserve, group, job))
+            }
             Job::RemoveGroup { group, below } => {
                 self.reserve.health.forget(group);
                 let files = snapshot::files_of(&*self.snapshots, &self.reserve.pages, group, below);

@@ -59,6 +59,7 @@ use resizing::{Resize, Resizing};
 use squash::{READ, SEARCH, WRITE};
 use std::collections::HashSet;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::runtime;
@@ -106,7 +107,8 @@ pub(crate) struct Adapter {
 
 impl Adapter {
     /// Serves a directory of a file system by tasks on `runtime`.
-    pub(crate) fn new((file_system, root): (FileSystem, InodeId), runtime: runtime::Handle, policy: Policy) -> Self {
+    pub(crate) fn new(top: (FileSystem, InodeId), point: &Path, runtime: runtime::Handle, policy: Policy) -> Self {
+        let (file_system, root) = top;
         let access_times = AccessTimes::new(file_system.clone(), policy.access);
         let (directories, with_acl, resizing, removers, tickets, activity, copy_ups, write_back) = Default::default();
         let caches = Arc::new(Caches::new(root));
@@ -114,7 +116,7 @@ impl Adapter {
         Self {
             allows_id_mapping: policy.id_mapping.unwrap_or(!file_system.squashes_root()),
             longest_call: file_system.longest_call(),
-            lost_locks: lost_locks::LostLocks::new(file_system.clone(), root),
+            lost_locks: lost_locks::LostLocks::new(file_system.clone(), root, point),
             file_system,
             root,
             runtime,
@@ -349,6 +351,7 @@ impl Operations for Adapter {
         let (inode, file) = (self.inode(call.node()), handle(flush.handle));
         // First: a killed process does not wait for the rest, and another one may get its number.
         self.file_system.end_locks_of_owner(inode, flush.owner.0).await.map_err(errno)?;
+        self.lost_locks.note_close(inode);
         // A reader has nothing to flush, and must not be told of a write that another handle lost (R22).
         let writes = self.file_system.open_file(file).map_err(errno)?.0.write;
         let flushed = if writes { self.file_system.flush(file).await } else { Ok(()) };
@@ -368,7 +371,9 @@ impl Operations for Adapter {
     async fn release(&self, call: &Call, file: Handle) -> Result<()> {
         self.caches.pages.release(call.node(), file);
         self.lost_locks.openers.lock().remove(&file.0);
-        self.file_system.release_unflushed(handle(file)).await.map_err(errno)
+        let released = self.file_system.release_unflushed(handle(file)).await;
+        self.lost_locks.note_close(self.inode(call.node()));
+        released.map_err(errno)
     }
 
     async fn fallocate(&self, call: &Call, request: Allocate) -> Result<()> {
@@ -409,11 +414,12 @@ impl Operations for Adapter {
     async fn setlk(&self, call: &Call, request: Locking) -> Result<()> {
         let lock = convert::lock(self.inode(call.node()), &request);
         let outcome = match request.lock.kind {
-            None => self.file_system.unlock(lock).await,
-            Some(_) if request.waits => return self.wait_for_lock(call, lock).await,
-            Some(_) => self.file_system.try_lock(lock).await,
+            None => self.file_system.unlock(lock).await.map_err(errno),
+            Some(_) if request.waits => self.wait_for_lock(call, lock).await,
+            Some(_) => self.file_system.try_lock(lock).await.map_err(errno),
         };
-        outcome.map_err(errno)
+        self.lost_locks.note_locking(self.inode(call.node()));
+        outcome
     }
 
     async fn opendir(&self, call: &Call, _: Open) -> Result<Opened> {

@@ -14,7 +14,9 @@ mod losses;
 mod measured;
 mod mount;
 mod mountinfo;
+mod patience;
 pub mod questions;
+mod run;
 pub mod snapshot;
 pub mod source;
 pub mod warmup;
@@ -26,3 +28,4 @@ pub use mount::{
     Placeholder, SessionEnd, Takeover, UnmountError, Watchdog, bind_beneath, bind_mount, is_automounted, is_connected,
     mount_points, mounted_at, mounted_volumes, read_packet, unmount,
 };
+pub use run::run_directory;

@@ -13,7 +13,6 @@ mod handover;
 mod holders;
 mod kernel;
 mod options;
-mod patience;
 mod placeholder;
 mod point;
 mod watchdog;
@@ -22,6 +21,7 @@ mod write_back;
 use crate::mountinfo;
 pub(crate) use crate::mountinfo::FILE_SYSTEM_TYPE;
 pub use crate::mountinfo::{Device, MountEntry, is_automounted, mount_points, mounted_at, mounted_volumes};
+use crate::patience;
 pub use beneath::{bind_beneath, bind_mount};
 pub use control::is_connected;
 pub use error::MountError;
@@ -124,9 +124,9 @@ impl Mount {
         options: &MountOptions,
         runtime: Handle,
     ) -> Result<(Self, Handover), MountError> {
-        let adapter = Adapter::new(directory, runtime, options.policy());
+        let adapter = Adapter::new(directory, point.path(), runtime, options.policy());
         let (mount, handover) = Self::start_serving(adapter, Handover::of, source, point, options)?;
-        handover.set_device(mount.device());
+        handover.begin(mount.device());
         handover.start_write_back(&mount.place);
         Ok((mount, handover))
     }

@@ -334,6 +334,7 @@ impl Mounted {
     pub(crate) async fn finish_unless(self, stop: impl Future<Output = ()>) -> Result<()> {
         let report = |error: &str| self.lock.iter().for_each(|lock| lock.report(error));
         report(KILLED);
+        self.handover.end();
         // The shutdown names the files that were not flushed.
         let synced = tokio::select! {
             synced = self.file_system.sync_or_time_out() => synced,

@@ -132,8 +132,13 @@ impl Handover {
         Ok(Self { adapter, intake: session.intake(), settings: session.settings() })
     }
 
-    pub(super) fn set_device(&self, device: Device) {
-        self.adapter.lost_locks.device.get_or_init(|| device);
+    pub(super) fn begin(&self, device: Device) {
+        self.adapter.lost_locks.begin(device);
+    }
+
+    /// Leaves the record of its locks to the next mount at this place, before this process exits. The connection must have ended.
+    pub fn end(&self) {
+        self.adapter.lost_locks.end();
     }
 
     pub(super) fn start_write_back(&self, place: &Place) {
@@ -228,11 +233,10 @@ impl Takeover {
             tracing::warn!("this mount behaves as with the option sharedmaps until it is unmounted and mounted again");
             policy.shares_mappings = true;
         }
-        let adapter = Adapter::new(directory, Handle::current(), policy);
+        let adapter = Adapter::new(directory, connection.point(), Handle::current(), policy);
         let device = devices.first().ok_or(io::ErrorKind::InvalidInput)?.try_clone()?;
         let session = Session::resume(adapter, devices, connection.settings(), unanswered)?;
         let handover = Handover::of(&session)?;
-        handover.set_device(connection.device);
         handover.adapter.restore(saved.unwrap_or_default(), generation);
         Ok(Self { session, handover, place: connection.place(), device })
     }
@@ -242,6 +246,7 @@ impl Takeover {
     /// # Errors
     /// No thread can be started.
     pub fn serve(self) -> io::Result<(Mount, Handover)> {
+        self.handover.begin(self.place.device);
         self.handover.proceed();
         let ended = self.place.clone().serve(self.session)?;
         self.handover.start_write_back(&self.place);

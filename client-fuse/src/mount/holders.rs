@@ -16,7 +16,7 @@ const HOLDERS_MAX: usize = 16;
 pub(super) fn of(mount: &MountEntry) -> Vec<String> {
     let (sender, found) = mpsc::channel();
     let mount = mount.clone();
-    super::patience::spawn("holdfast-holders", move || look(&mount, &sender));
+    crate::patience::spawn("holdfast-holders", move || look(&mount, &sender));
     let end = Instant::now() + LOOK_LIMIT;
     // The sender is dropped when the look is over.
     let next = || found.recv_timeout(end.saturating_duration_since(Instant::now())).ok();

@@ -1,19 +1,16 @@
 //! Is this a place to mount at? Every answer is a plain sentence, and a look at a dead or hanging mount does not hang.
 
 use super::error::MountError;
-use super::patience::within;
 use super::{FILE_SYSTEM_TYPE, FUSE_DEVICE, MountOptions, beneath, kernel};
 use crate::mountinfo::{self, Device, MountEntry};
+use crate::patience::{PROBE_LIMIT, is_disconnected, within};
 use nix::mount::MntFlags;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-/// A file system that has not answered by then is taken to hang.
-const PROBE_LIMIT: Duration = Duration::from_secs(3);
 /// Attempts to mount beneath a dead mount. Other mounts that recover at the same time can disturb one.
 const REPLACEMENTS_MAX: usize = 16;
 
@@ -176,9 +173,7 @@ pub(super) fn is_dead(mount: &MountEntry) -> Result<bool, MountError> {
     if mount.kind != FILE_SYSTEM_TYPE {
         return Ok(false);
     }
-    // Not stat(2): the kernel answers that by itself for a second more.
-    let space = look(&mount.point, |path| Ok(nix::sys::statvfs::statvfs(path)?))?;
-    Ok(space.is_err_and(|error| error.raw_os_error() == Some(libc::ENOTCONN)))
+    is_disconnected(&mount.point).ok_or_else(|| MountError::Hangs(mount.point.clone()))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::{Uid, geteuid};
 
-use holdfast_client_fuse::Device;
+use holdfast_client_fuse::{Device, run_directory};
 
 const KEEPER_EXTENSION: &str = "keeper";
 /// A process that is frozen while it holds the guard must not block other mounts.
@@ -20,8 +20,7 @@ const GUARD_PAUSE: Duration = Duration::from_micros(200);
 
 /// The lock file of a mount that this user made.
 pub(super) fn lock_of(user: Uid, device: Device) -> PathBuf {
-    let run = if user.is_root() { "/run".to_owned() } else { format!("/run/user/{user}") };
-    format!("{run}/holdfast/mount-{device}").into()
+    run_directory(user).join(format!("mount-{device}"))
 }
 
 pub(super) fn socket_beside(lock: &Path) -> PathBuf {

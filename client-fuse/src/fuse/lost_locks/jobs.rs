@@ -5,6 +5,8 @@
 //!
 //! A process that has outlived its parent shows no ancestry, but keeps its session and its cgroup. Doubt counts against it too.
 
+use crate::mountinfo::Device;
+
 /// A longer line of ancestors is taken for a loop, which a reused process ID can cause.
 const ANCESTORS_MAX: usize = 1024;
 
@@ -13,8 +15,8 @@ pub(super) trait Processes {
     /// The process of a thread, and its parent, which is 0 at the top. `None` if it is not visible.
     fn ids(&self, thread: u32) -> Option<(u32, u32)>;
 
-    /// The number of its descriptors of an inode of this mount. `None` if they are not visible.
-    fn descriptors_count(&self, process: u32, inode: u64) -> Option<usize>;
+    /// The number of its descriptors of a file. `None` if they are not visible.
+    fn descriptors_count(&self, process: u32, file: &LockedFile) -> Option<usize>;
 
     /// `None` if it is not visible.
     fn origin(&self, process: u32) -> Option<Origin>;
@@ -38,6 +40,8 @@ pub(super) struct Opener {
 
 /// A file on which a lock was lost.
 pub(super) struct LockedFile {
+    /// Of this mount, or of a former one.
+    pub(super) device: Device,
     pub(super) inode: u64,
     /// Of its handles, as far as they are known.
     pub(super) openers: Vec<Opener>,
@@ -63,7 +67,7 @@ pub(super) fn holds(processes: &impl Processes, process: u32, file: &LockedFile)
         let is_its = |opener: &&Opener| processes.ids(opener.thread).is_some_and(|(id, _)| id == process);
         Vec::from_iter(file.openers.iter().filter(is_its).map(|opener| opener.has_lost))
     };
-    let Some(count) = processes.descriptors_count(process, file.inode) else {
+    let Some(count) = processes.descriptors_count(process, file) else {
         return opened_by(process).contains(&true).then_some(true);
     };
     let mut intact_count = 0;
@@ -103,6 +107,8 @@ pub(super) fn is_bystander(processes: &impl Processes, thread: u32, files: &[Loc
 mod tests {
     use super::*;
 
+    const DEVICE: Device = Device { major: 0, minor: 52 };
+
     /// Each process with its parent and its descriptors of the locked file. Thread N + 100 belongs to process N.
     /// They have started in the order of their IDs. Those above 1 share a session up to 5, and a cgroup up to 7.
     struct Host(&'static [(u32, u32, Option<usize>)]);
@@ -112,7 +118,7 @@ mod tests {
             self.0.iter().find(|it| it.0 == thread % 100).map(|it| (it.0, it.1))
         }
 
-        fn descriptors_count(&self, process: u32, _: u64) -> Option<usize> {
+        fn descriptors_count(&self, process: u32, _: &LockedFile) -> Option<usize> {
             self.0.iter().find(|it| it.0 == process)?.2
         }
 
@@ -124,7 +130,7 @@ mod tests {
 
     fn bystanders(host: &Host, openers: &[(u32, bool)]) -> Vec<u32> {
         let openers = openers.iter().map(|&(thread, has_lost)| Opener { thread, has_lost }).collect();
-        let files = [LockedFile { inode: 7, openers }];
+        let files = [LockedFile { device: DEVICE, inode: 7, openers }];
         (0..10).filter(|thread| is_bystander(host, *thread, &files, &[])).collect()
     }
 
@@ -150,7 +156,8 @@ mod tests {
             (8, 5, IDLE),
             (9, 1, IDLE),
         ]);
-        let (files, holders) = ([LockedFile { inode: 7, openers: Vec::new() }], [host.origin(4).unwrap()]);
+        let (files, holders) =
+            ([LockedFile { device: DEVICE, inode: 7, openers: Vec::new() }], [host.origin(4).unwrap()]);
         let bystanders = (0..10).filter(|thread| is_bystander(&host, *thread, &files, &holders));
         assert_eq!(Vec::from_iter(bystanders), [1, 2, 3, 7, 9]);
     }

@@ -1,12 +1,26 @@
 //! Reads processes and their descriptors from `/proc`. Nothing here sends a request to a mount.
 
-use super::jobs::{Origin, Processes};
+use super::jobs::{LockedFile, Origin, Processes};
 use crate::mountinfo::Device;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The view of the mount with this device number.
-pub(super) struct Proc(pub(super) Device);
+/// The processes in this mount's PID namespace.
+pub(super) struct Proc;
+
+/// A process's descriptor of a file.
+pub(super) struct Descriptor {
+    /// Its link in `/proc`.
+    pub(super) path: PathBuf,
+    device: Device,
+    pub(super) inode: u64,
+}
+
+impl Descriptor {
+    pub(super) fn is_open(&self) -> bool {
+        cached_identity(&self.path) == Some((self.device, self.inode))
+    }
+}
 
 fn number_in<T: std::str::FromStr>(text: &[u8], key: &str) -> Option<T> {
     String::from_utf8_lossy(text).lines().find_map(|line| line.strip_prefix(key))?.trim().parse().ok()
@@ -23,18 +37,8 @@ impl Processes for Proc {
         (!is_kernel).then_some((number_in(&status, "Tgid:")?, number_in(&status, "PPid:")?))
     }
 
-    fn descriptors_count(&self, process: u32, inode: u64) -> Option<usize> {
-        let (base, mut count) = (Path::new("/proc").join(process.to_string()), 0);
-        for number in fs::read_dir(base.join("fd")).ok()?.flatten().map(|entry| entry.file_name()) {
-            let info = match fs::read(base.join("fdinfo").join(&number)) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                info => info.ok()?,
-            };
-            let is_same = number_in(&info, "ino:").is_none_or(|shown: u64| shown == inode)
-                && cached_identity(&base.join("fd").join(number)) == Some((self.0, inode));
-            count += usize::from(is_same);
-        }
-        Some(count)
+    fn descriptors_count(&self, process: u32, file: &LockedFile) -> Option<usize> {
+        descriptors(process, file.device, |inode| inode == file.inode).map(|all| all.len())
     }
 
     fn origin(&self, process: u32) -> Option<Origin> {
@@ -44,6 +48,24 @@ impl Processes for Proc {
         let cgroup = fs::read(format!("/proc/{process}/cgroup")).unwrap_or_default();
         Some(Origin { session: field(6)?.parse().ok()?, cgroup, started: (field(22)?.parse().ok()?, process) })
     }
+}
+
+/// A process's descriptors of some inodes of a file system. `None` if they are not visible.
+pub(super) fn descriptors(process: u32, device: Device, is_meant: impl Fn(u64) -> bool) -> Option<Vec<Descriptor>> {
+    let (base, mut found) = (Path::new("/proc").join(process.to_string()), Vec::new());
+    for number in fs::read_dir(base.join("fd")).ok()?.flatten().map(|entry| entry.file_name()) {
+        let info = match fs::read(base.join("fdinfo").join(&number)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            info => info.ok()?,
+        };
+        let path = base.join("fd").join(number);
+        if number_in(&info, "ino:").is_none_or(&is_meant)
+            && let Some((_, inode)) = cached_identity(&path).filter(|it| it.0 == device && is_meant(it.1))
+        {
+            found.push(Descriptor { path, device, inode });
+        }
+    }
+    Some(found)
 }
 
 /// The device and inode number of a file, as the kernel has them.
@@ -81,9 +103,9 @@ mod tests {
     fn descriptors_are_counted_by_device_and_inode() {
         let file = tempfile::tempfile().unwrap();
         let (_copy, found, own) = (file.try_clone().unwrap(), file.metadata().unwrap(), std::process::id());
-        let count = |device: u64| Proc(device.into()).descriptors_count(own, found.ino());
+        let count = |device: u64| descriptors(own, device.into(), |inode| inode == found.ino()).map(|all| all.len());
         assert_eq!([found.dev(), found.dev() + 1].map(count), [Some(2), Some(0)]);
-        let ids = |thread| Proc(found.dev().into()).ids(thread);
+        let ids = |thread| Proc.ids(thread);
         let thread = nix::unistd::gettid().as_raw().cast_unsigned();
         assert_eq!([thread, 0].map(ids), [Some((own, std::os::unix::process::parent_id())), None]);
     }

@@ -66,6 +66,15 @@ impl FileSystem {
         self.mounted.shell.with(|core, _| core.files.lost_locks())
     }
 
+    /// Whether this mount has a lock on the inode, is asking for one, or has lost one. Asks nobody. It is not part of the stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_locked(&self, inode: InodeId) -> bool {
+        self.mounted.shell.with(|core, _| {
+            core.locks.has(inode.0, |_| true) || core.files.lost_locks().iter().any(|(_, it)| *it == inode)
+        })
+    }
+
     pub(super) async fn tell_of_handle(
         &self,
         action: LockAction,

@@ -2,7 +2,10 @@
 
 use holdfast_tests::{Claim, Room, Run, claims};
 
-pub(crate) const CLAIMS: &[Claim] = &claims![120 => a_job_that_lost_its_lock_is_stopped_and_other_programs_go_on];
+pub(crate) const CLAIMS: &[Claim] = &claims![
+    120 => a_job_that_lost_its_lock_is_stopped_and_other_programs_go_on,
+    120 => a_job_that_outlives_its_mount_changes_nothing_through_the_next_one,
+];
 
 /// The job's changes come from a child of another user, which has no descriptor of the lock, and from an orphan.
 const SCRIPT: &str = r#"
@@ -40,4 +43,46 @@ fn a_job_that_lost_its_lock_is_stopped_and_other_programs_go_on(room: &mut Room)
     assert_eq!(contents, "old\nold\nnext\nagain");
     let said = mount.said();
     assert!(said.lines().any(|line| line.contains("a lock was lost") && line.contains(job)), "{said}");
+}
+
+/// The job has the lock. The bystander has other files open, and has given up a lock on one of them.
+const REPLACEMENTS: &str = r#"
+    cd "$LOCAL"; mkdir m; mkfifo locked ready go; trap 'umount -l m' EXIT
+    start() { "$HOLDFAST" mount "$SOURCE" m --foreground -v >> log 2>&1 & keeper=$!; await stat -f m/$DIRECTORY; }
+    await() { until "$@" > /dev/null 2>&1; do sleep 0.05; done; }
+    fails() { ! "$@"; }
+    worker() { pgrep -P $keeper -f 'mount --worker'; }
+    crash() { kill -9 $keeper $(worker) || true; wait $keeper || true; await fails stat -f m; }
+    killed() { crash; start; }
+    killed_twice_and_detached() { killed; crash; umount -l m; start; }
+    aborted() { umount -if m || true; wait $keeper || true; start; }
+    replaced() { kill -9 $(worker); await grep 'mounted the volume again' log; }
+    start; d=m/$DIRECTORY
+    for end in killed killed_twice_and_detached aborted replaced; do
+        (
+            exec 9> $d/lock; flock 9; echo > locked; read -r < go
+            if bash -c "echo late > $d/counter" 9>&-; then echo "allowed: $end"; fi
+            exec 9>&-; echo job >> $d/counter
+        ) & job=$!
+        read -r < locked
+        mkfifo $end
+        (exec 8> $d/unlocked 7< $d; flock 8; flock -u 8; echo > ready; read -r < "$end"; echo bystander >> $d/counter) &
+        bystander=$!; read -r < ready
+        $end
+        flock $d/lock sh -c "echo $end > $d/counter"
+        echo > $end; wait $bystander; echo > go; wait $job
+        paste -s $d/counter; grep -q "a lock was lost.*($job)" log
+    done"#;
+
+fn a_job_that_outlives_its_mount_changes_nothing_through_the_next_one(room: &mut Room) {
+    let directory = room.directory();
+    let run = Run::new("setsid")
+        .args(["--wait", "bash", "-euo", "pipefail", "-c", REPLACEMENTS])
+        .env("LOCAL", room.local_directory())
+        .env("DIRECTORY", directory.strip_prefix(room.cluster().mount()).unwrap())
+        .env("SOURCE", format!("{}/demo", room.cluster().ready().volmgr))
+        .env("HOLDFAST", holdfast_tests::command::holdfast_binary());
+    let output = run.env("HOLDFAST_FUSE_DISABLE", "HAS_RESEND").ok();
+    let ends = ["killed", "killed_twice_and_detached", "aborted", "replaced"];
+    assert_eq!(output, ends.map(|end| format!("{end}\tbystander\tjob\n")).concat());
 }

@@ -1,13 +1,25 @@
 //! Waiting for the kernel with a limit: what touches a mounted file system may never come back.
 
 use std::any::Any;
+use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
+
+/// A file system that has not answered by then is taken to hang.
+pub(crate) const PROBE_LIMIT: Duration = Duration::from_secs(3);
+
+/// Whether the connection of a file's FUSE mount has ended, or ends during the call. `None` if it hangs.
+pub(crate) fn is_disconnected(path: &Path) -> Option<bool> {
+    let path = path.to_owned();
+    // Not stat(2): the kernel answers that by itself for a second more.
+    let space = within(PROBE_LIMIT, move || nix::sys::statvfs::statvfs(&path))?;
+    Some(matches!(space, Err(nix::Error::ENOTCONN | nix::Error::ECONNABORTED)))
+}
 
 /// Runs `work` on a thread of its own and waits so long for it. None: it has not come back; the thread is left to its fate.
 ///
 /// A new thread is in the mount namespace of the one that starts it.
-pub(super) fn within<T: Send + 'static>(limit: Duration, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+pub(crate) fn within<T: Send + 'static>(limit: Duration, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     // Boxed, so that the channel is compiled once.
     let (sender, receiver) = mpsc::sync_channel::<Box<dyn Any + Send>>(1);
     spawn("holdfast-probe", move || sender.send(Box::new(work())))?;
@@ -15,7 +27,7 @@ pub(super) fn within<T: Send + 'static>(limit: Duration, work: impl FnOnce() -> 
 }
 
 /// As [`within`], for an async task: blocks no thread of its runtime.
-pub(super) async fn within_async<T: Send + 'static>(
+pub(crate) async fn within_async<T: Send + 'static>(
     limit: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
@@ -25,7 +37,7 @@ pub(super) async fn within_async<T: Send + 'static>(
 }
 
 /// The result is dropped: nobody listens any more if the limit has passed.
-pub(super) fn spawn<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> Option<()> {
+pub(crate) fn spawn<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> Option<()> {
     let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(work()));
     std::thread::Builder::new().name(name.into()).spawn(work).ok().map(drop)
 }

@@ -31,6 +31,7 @@ mod serve;
 mod squash;
 mod subtrees;
 mod vanished;
+mod wal_index;
 mod xattr;
 
 pub(crate) use access::AccessPolicy;
@@ -407,8 +408,7 @@ impl Operations for Adapter {
     }
 
     async fn getlk(&self, call: &Call, request: Locking) -> Result<Option<Lock>> {
-        let held = self.file_system.test_lock(convert::lock(self.inode(call.node()), &request)).await;
-        Ok(held.map_err(errno)?.map(convert::held_lock))
+        Ok(self.test_lock(convert::lock(self.inode(call.node()), &request)).await?.map(convert::held_lock))
     }
 
     async fn setlk(&self, call: &Call, request: Locking) -> Result<()> {
@@ -418,6 +418,8 @@ impl Operations for Adapter {
             Some(_) if request.waits => self.wait_for_lock(call, lock).await,
             Some(_) => self.file_system.try_lock(lock).await.map_err(errno),
         };
+        let outcome =
+            if outcome.is_ok() && request.lock.kind.is_some() { self.confirm_lock(lock).await } else { outcome };
         self.lost_locks.note_locking(self.inode(call.node()));
         outcome
     }

@@ -10,7 +10,7 @@ use super::resent::Label;
 use super::resizing::Resize;
 use bytes::Bytes;
 use holdfast_client::kernel::Paging;
-use holdfast_client::{Attributes, FileHandle, OpenMode, WriteAt};
+use holdfast_client::{Attributes, Error, FileHandle, OpenMode, WriteAt};
 use holdfast_common::InodeFlags;
 use holdfast_fuse::answer::{OpenFlags, Opened};
 use holdfast_fuse::request::{Allocate, CopyRange, Read, Write};
@@ -123,7 +123,9 @@ impl Adapter {
         let (file, offset, is_mapped) = (handle(write.handle), write.offset, write.is_cached);
         let end = offset.saturating_add(write.data.len() as u64);
         let cached = self.caches.pages.begin_cached_write(&self.runtime, call.node(), offset..end);
+        let write_back = is_mapped.then(|| self.begin_write_back(file));
         let written = self.lost_locks.guard(thread, self.store(call, write)).await.flatten();
+        write_back.into_iter().for_each(|it| it.end(written.err()));
         if written.is_ok() {
             cached.keep();
         } else if !is_mapped && self.file_system.open_file(file).is_ok_and(|(_, known)| offset < known.size_bytes) {
@@ -177,7 +179,12 @@ impl Adapter {
         } else {
             self.caches.pages.note_cached_write(node, end);
             let _extending = self.extend(&known, end);
-            self.file_system.write(file, at, write.data, kills).await.map_err(errno)?;
+            match self.file_system.write(file, at, write.data.clone(), kills).await {
+                Err(Error::SessionLost) if write.is_cached => {
+                    Box::pin(self.resend_pages(file, known.inode, offset, write.data)).await?;
+                }
+                written => written.map_err(errno)?,
+            }
         }
         self.finish_change(call, file, kills).await?;
         Ok(length_bytes as u64)

@@ -1,10 +1,10 @@
-//! Takes the right to map a file for writing, which one mount has at a time, and serves the appends of handles that can be mapped
-//! (decision 24).
+//! Takes the right to map a file for writing, which one mount has at a time, handles failed write-backs, and serves the appends of
+//! handles that can be mapped (decision 24).
 
 use super::Adapter;
 use super::convert::errno;
 use bytes::Bytes;
-use holdfast_client::FileHandle;
+use holdfast_client::{Error, FileHandle, FileSystem, WriteAt};
 use holdfast_common::InodeId;
 use holdfast_fuse::{Errno, Result};
 use std::ops::Range;
@@ -15,7 +15,46 @@ const CLOSE_PAUSES_MS: [u64; 5] = [1, 2, 4, 16, 40];
 /// No open waits for this long after one has waited in vain, so that files with several writers still open quickly.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A write-back of mapped pages. The kernel tells only a waiting sync or close of its failure, and then discards the stores. So the
+/// mount records a lost write unless it succeeds, also if it is cancelled.
+pub(super) struct WriteBack<'a> {
+    file_system: &'a FileSystem,
+    file: FileHandle,
+    failure: Option<Errno>,
+}
+
+impl WriteBack<'_> {
+    pub(super) fn end(mut self, failure: Option<Errno>) {
+        self.failure = failure;
+    }
+}
+
+impl Drop for WriteBack<'_> {
+    fn drop(&mut self) {
+        let error = match self.failure {
+            None => return,
+            Some(Errno::EDQUOT) => Error::Quota,
+            Some(Errno::ENOSPC) => Error::NoSpace,
+            Some(errno) => Error::WriteLost(errno.desc().to_owned()),
+        };
+        self.file_system.lose_pages(self.file, error);
+    }
+}
+
 impl Adapter {
+    pub(super) fn begin_write_back(&self, file: FileHandle) -> WriteBack<'_> {
+        WriteBack { file_system: &self.file_system, file, failure: Some(Errno::ETIMEDOUT) }
+    }
+
+    /// Repeats a write-back that was waiting when the session ended, unless it would undo what another mount has written since.
+    pub(super) async fn resend_pages(&self, file: FileHandle, inode: InodeId, offset: u64, data: Bytes) -> Result<()> {
+        self.ask_for_mapping_right(file, inode).await?;
+        if !self.file_system.may_resend_pages(file) {
+            return Err(self.refuse_taken_over(file));
+        }
+        self.file_system.write(file, WriteAt::Mapped(offset), data, false).await.map_err(errno)
+    }
+
     /// Follows the open of a handle that could be mapped. A kernel reports the last close only after close(2) has returned, so the
     /// other writer that the leader knows may be gone.
     pub(super) async fn await_mapping_right(&self, file: FileHandle, inode: InodeId) {
@@ -42,8 +81,13 @@ impl Adapter {
         {
             return Ok(());
         }
-        tracing::warn!(inode = inode.0, "refusing stores through a mapping: another mount has taken the file over");
-        Err(Errno::EIO)
+        Err(self.refuse_taken_over(file))
+    }
+
+    /// Records the loss with its cause, which an errno cannot carry.
+    fn refuse_taken_over(&self, file: FileHandle) -> Errno {
+        self.file_system.lose_pages(file, Error::WriteLost("another mount has taken the file over".to_owned()));
+        Errno::EIO
     }
 
     /// An append that the kernel has copied to its pages, at the end of the file that it `believed`.

@@ -391,6 +391,7 @@ impl Core {
             Input::Outrun { disk } => self.cluster.members.outrun(disk, self.now),
             Input::DoubtGroups => self.ask_groups(),
             Input::Activate => self.activate(),
+            Input::PagesLost(handle, error) => self.lose_pages(handle, error),
             Input::Label(handle, label) => {
                 needs_tick = false;
                 self.files.label(handle, label);

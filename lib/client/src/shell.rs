@@ -351,8 +351,14 @@ async fn run_timer(shell: Weak<Shell>) {
 }
 
 fn say(note: &Note) {
+    let text = |name: &Option<bytes::Bytes>| name.as_deref().map(|it| String::from_utf8_lossy(it).into_owned());
     match note {
-        Note::Lost { inode, bytes, error } => tracing::warn!(%inode, bytes, %error, "written data is lost"),
+        Note::Lost { inode, name, bytes, error } => {
+            tracing::warn!(%inode, file = text(name).as_deref(), bytes, %error, "written data is lost");
+        }
+        Note::PagesLost { inode, name, error } => {
+            tracing::warn!(%inode, file = text(name).as_deref(), %error, "written data is lost from a mapping");
+        }
         Note::LostInCrash(inode) => tracing::warn!(%inode, "unsynced changes may have been lost in the crash"),
         Note::Denied(Error::Refused { code: Code::Stale, .. }) => tracing::error!("this mount's volume was deleted"),
         Note::Denied(error) => tracing::error!(%error, "the cluster refuses this mount's credential"),
@@ -362,10 +368,9 @@ fn say(note: &Note) {
         Note::MappingConflict { inode, name, warns } => {
             holdfast_metrics::count_mapping_conflict();
             if *warns {
-                let name = name.as_deref().map(String::from_utf8_lossy);
                 tracing::warn!(
                     %inode,
-                    file = name.as_deref(),
+                    file = text(name).as_deref(),
                     "a file was changed through a shared mapping while another client wrote to it; \
                      changes to the same page can be lost, so map it on one mount only, or take turns"
                 );

@@ -222,6 +222,8 @@ pub(crate) enum Input {
     Activate,
     /// A caller stores a number with a handle.
     Label(FileHandle, u64),
+    /// A write-back of mapped pages has failed.
+    PagesLost(FileHandle, Error),
 }
 
 /// A metadata request to be sent.
@@ -314,7 +316,14 @@ pub(crate) enum Note {
     /// Written data will never reach the disks.
     Lost {
         inode: InodeId,
+        name: Option<Bytes>,
         bytes: u64,
+        error: Error,
+    },
+    /// The same for stores through a mapping whose write-back has failed.
+    PagesLost {
+        inode: InodeId,
+        name: Option<Bytes>,
         error: Error,
     },
     /// The inode had unflushed data or deferred changes when the previous process crashed.

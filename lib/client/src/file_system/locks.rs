@@ -75,6 +75,13 @@ impl FileSystem {
         })
     }
 
+    /// Whether this mount holds a lock that [`Self::test_lock`] has found. It is not part of the stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_own_lock(&self, held: Lock) -> bool {
+        self.mounted.shell.with(|core, _| core.session_id().0 == held.session)
+    }
+
     pub(super) async fn tell_of_handle(
         &self,
         action: LockAction,

@@ -1,9 +1,9 @@
 //! A sync of the whole mount that says what was lost. It is not part of the stable API.
 
 use super::{FileSystem, paths};
-use crate::Error;
 use crate::core::effects::Input;
 use crate::runtime::within;
+use crate::{Error, FileHandle};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use holdfast_common::{InodeFlags, InodeId};
@@ -44,6 +44,23 @@ impl FileSystem {
     #[must_use]
     pub fn longest_call(&self) -> Duration {
         self.mounted.shell.with(|core, _| core.longest_call())
+    }
+
+    /// Records a lost write for a failed write-back of mapped pages, which has no caller to report to.
+    pub fn lose_pages(&self, handle: FileHandle, error: Error) {
+        self.mounted.shell.put_in(Input::PagesLost(handle, error));
+    }
+
+    /// Whether a write-back that the end of a session has interrupted may be repeated, as of the last request for attributes.
+    #[must_use]
+    pub fn may_resend_pages(&self, handle: FileHandle) -> bool {
+        self.mounted.shell.with(|core, _| core.may_resend_pages(handle))
+    }
+
+    /// The name by which an open file was opened, if that is known.
+    #[must_use]
+    pub fn opened_name(&self, inode: InodeId) -> Option<Bytes> {
+        self.mounted.shell.with(|core, _| core.files.file_name(inode))
     }
 
     /// Fails a sync of the whole mount that makes no progress, even if other calls wait forever. The data is kept.

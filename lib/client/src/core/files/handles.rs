@@ -30,6 +30,11 @@ impl Files {
         self.inode(inode).and_then(|inode| inode.name.clone())
     }
 
+    /// The same without its directory.
+    pub(crate) fn file_name(&self, inode: InodeId) -> Option<bytes::Bytes> {
+        Some(self.get(inode)?.name.as_ref()?.name.clone())
+    }
+
     /// The open handles of an inode.
     pub(crate) fn handles_of(&self, inode: InodeId) -> Vec<u64> {
         self.get(inode).map(|inode| inode.handles.iter().copied().collect()).unwrap_or_default()

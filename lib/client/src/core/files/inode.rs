@@ -54,6 +54,8 @@ pub(crate) struct Inode {
     pub(crate) is_next_unfinished: bool,
     /// The time of modification when the right to map it was lost with a session, until the kernel has dropped its pages.
     pub(super) unmapped_at_ns: Option<i64>,
+    /// The same for the write-backs that the end of the session has interrupted, until the file is found unchanged.
+    pub(super) interrupted_at_ns: Option<i64>,
     /// The dirty data has no lease or a sync waits for it. It is flushed as soon as the earlier generations have ended.
     pub(crate) is_dirty_due: bool,
     /// Dirty data keeps the target for which its space was reserved.

@@ -4,8 +4,8 @@
 //! long as it has a writable handle, also in later terms, so no grant shows that to another mount until then.
 
 use super::Files;
-use crate::FileHandle;
-use crate::core::Core;
+use crate::core::{Core, Note};
+use crate::{Error, FileHandle};
 use holdfast_common::InodeId;
 
 impl Files {
@@ -18,6 +18,8 @@ impl Files {
 
     /// The session has ended, and other mounts may have taken the rights.
     pub(crate) fn lose_mapping_rights(&mut self) {
+        // With `sharedmaps`, a file is mapped without the right too.
+        self.inodes.values_mut().for_each(|inode| inode.interrupted_at_ns = Some(inode.attributes().mtime_ns));
         for id in std::mem::take(&mut self.mappable) {
             self.inodes.entry(id).and_modify(|inode| inode.unmapped_at_ns = Some(inode.attributes().mtime_ns));
         }
@@ -49,17 +51,38 @@ impl Core {
             || (self.cache.has_no_other_writer(inode) && !self.files.has_outdated_pages(inode))
         {
             self.files.mappable.insert(inode);
+            // The first page that is written again moves the time, so this decides for all of them.
+            if let Some(file) = self.files.inode(inode) {
+                let mtime_ns = file.attributes().mtime_ns;
+                file.interrupted_at_ns.take_if(|ns| *ns == mtime_ns);
+            }
         }
         self.files.mappable.contains(&inode)
+    }
+
+    /// Whether no other mount has changed the file since the session was lost, or has it open for writing.
+    pub(crate) fn may_resend_pages(&mut self, handle: FileHandle) -> bool {
+        self.take_mapping_right(handle) && self.files.of_handle(handle).is_some_and(|it| it.interrupted_at_ns.is_none())
+    }
+
+    /// Records a failed write-back as a lost write (R22). One mapping may fail thousands of them, so only the first is logged.
+    pub(in crate::core) fn lose_pages(&mut self, handle: FileHandle, error: Error) {
+        let Some(file) = self.files.handles.get(&handle.0) else { return };
+        let (inode, is_first) = (file.inode, file.error.is_none() || file.is_inherited);
+        self.files.lost(inode, &error);
+        if is_first {
+            self.out.notes.push(Note::PagesLost { inode, name: self.files.file_name(inode), error });
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::Error;
     use crate::core::handover::tests::{recovered, upgraded};
     use crate::core::recalls::tests::{FILE, attached};
     use crate::core::tests::bench::{BOTH, Bench};
-    use crate::core::{Call, Input, Sabotage};
+    use crate::core::{Call, Input, Note, Sabotage};
     use holdfast_common::Rights;
     use holdfast_proto::meta::Grant;
 
@@ -112,6 +135,18 @@ mod tests {
             assert_eq!(bench.core.take_mapping_right(handle), change_ns == 0);
             bench.step(Input::Invalidated((FILE, 0)));
             assert!(bench.core.take_mapping_right(handle));
+            (attributes.data_version, attributes.mtime_ns) = (10, attributes.mtime_ns + 1);
+            bench.core.files.see(attributes);
+            assert_eq!(bench.core.may_resend_pages(handle), change_ns == 0, "the first check decides for all pages");
         }
+    }
+
+    #[test]
+    fn failed_write_backs_are_a_lost_write_that_is_logged_once_and_outlasts_a_crash() {
+        let (mut bench, handle) = attached(Sabotage::None);
+        (0..2).for_each(|_| bench.step(Input::PagesLost(handle, Error::Quota)));
+        assert_eq!(bench.notes.iter().filter(|note| matches!(note, Note::PagesLost { .. })).count(), 1);
+        assert_eq!(bench.core.files.told_by_close(handle), Some(Error::Quota));
+        assert_eq!(recovered(&bench.ledger).core.files.untold(), [FILE]);
     }
 }

@@ -44,7 +44,7 @@ impl Conflicts {
 
 impl Recalls {
     fn report_conflict(&mut self, inode: InodeId, files: &Files, now: Moment, out: &mut Effects) {
-        let name = files.get(inode).and_then(|state| state.name.as_ref()).map(|opened| opened.name.clone());
+        let name = files.file_name(inode);
         let warns = self.conflicts.admit_warning(inode, now);
         out.notes.push(Note::MappingConflict { inode, name, warns });
     }

@@ -1,6 +1,6 @@
 //! One mount at a time maps a file for writing, and its stores leave the writes of other mounts alone.
 
-use holdfast_tests::posix::{Mapping, errno};
+use holdfast_tests::posix::{Mapping, errno, lock_bytes};
 use holdfast_tests::sharing::{count, number_in, open};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, Run, claims, processes};
@@ -13,6 +13,8 @@ use std::thread;
 pub(crate) const CLAIMS: &[Claim] = &claims![
     120 => only_the_first_writing_mount_maps_a_file_also_under_a_new_leader_and_worker,
     120 => a_mapping_that_outlives_its_session_gives_way_to_another_mounts,
+    120 => a_refused_write_back_is_reported_as_a_lost_write,
+    120 => the_index_of_a_sqlite_log_is_used_on_one_mount_at_a_time,
     120 => an_open_waits_for_the_close_of_the_mount_that_maps_the_file,
     120 => stores_and_the_writes_of_another_mount_to_the_same_page_all_survive,
     120 => appends_of_a_mapped_descriptor_stay_whole_beside_those_of_another_mount,
@@ -72,6 +74,53 @@ fn a_mapping_that_outlives_its_session_gives_way_to_another_mounts(room: &mut Ro
     assert_eq!(errno(taken.sync()), libc::EIO);
     heir.sync().and_then(|()| kept.sync()).unwrap();
     assert_eq!(["taken", "kept"].map(|name| number_in(&File::open(there.join(name)).unwrap())), [1, 3]);
+}
+
+fn a_refused_write_back_is_reported_as_a_lost_write(room: &mut Room) {
+    const LENGTH_BYTES: usize = 4 << 20;
+    let (there, here, mount) = room.directory_twice();
+    room.cluster().admin_ok(&["quota", "set", there.to_str().unwrap(), "--size", "1M"]);
+    let file = open(&here.join("rows"));
+    file.set_len(LENGTH_BYTES as u64).unwrap();
+    Mapping::new(&file, LENGTH_BYTES, true).unwrap().bytes().fill(7);
+    drop(file);
+    // The kernel reports it once by itself.
+    for _ in 0..2 {
+        let report = Run::holdfast().arg("sync").arg(&here).end().describe();
+        assert!(report.contains("/rows' was lost"), "{report}");
+    }
+    let said = mount.said();
+    assert!(said.lines().any(|it| it.contains("written data is lost") && it.contains("file=\"rows\"")), "{said}");
+    // The kernel's own report, of any errno, precedes the mount's.
+    let failures = (0..4).map_while(|_| open(&here.join("rows")).sync_all().err());
+    assert_eq!(failures.last().and_then(|error| error.raw_os_error()), Some(libc::EDQUOT));
+    Run::holdfast().arg("sync").arg(&here).ok();
+}
+
+fn the_index_of_a_sqlite_log_is_used_on_one_mount_at_a_time(room: &mut Room) {
+    let (there, here, _mount) = room.directory_twice();
+    // It opens the index as a user does who may only read it.
+    let query = "sqlite3 'file:db?mode=ro&readonly_shm=1' 'SELECT n FROM t' 2>&1";
+    let script = format!(
+        "PRAGMA journal_mode = wal; CREATE TABLE t(n); INSERT INTO t VALUES (7);\n.system sh query {}\n.system sh query {}\n",
+        here.display(),
+        there.display()
+    );
+    fs::write(here.join("query"), format!("cd $1; {query} | tee -a answers")).unwrap();
+    fs::write(here.join("script"), script).unwrap();
+    Run::shell("sqlite3 db <script").within(&here).ok();
+    let answers = fs::read_to_string(here.join("answers")).unwrap();
+    assert!(answers.starts_with("7\n") && answers.contains("disk I/O error"), "{answers}");
+    assert_eq!(Run::shell("sqlite3 db 'SELECT n FROM t'").within(&there).ok(), "7\n");
+
+    // A reader may have tested the byte before the other mount locked it.
+    for (name, outcome) in [("late-shm", Err(Some(libc::EIO))), ("plain", Ok(()))] {
+        let (first, second) = (open(&here.join(name)), File::open(there.join(name)).unwrap());
+        let lock = |file, kind| lock_bytes(file, libc::F_OFD_SETLK, kind, (128, 1)).map(drop);
+        lock(&first, libc::F_RDLCK).unwrap();
+        assert_eq!(lock(&second, libc::F_RDLCK).map_err(|error| error.raw_os_error()), outcome);
+        assert_eq!(lock(&first, libc::F_WRLCK).is_ok(), outcome.is_err(), "a refused lock is not held");
+    }
 }
 
 fn an_open_waits_for_the_close_of_the_mount_that_maps_the_file(room: &mut Room) {

@@ -77,7 +77,8 @@ impl Core {
         self.files.doubt_after(work.inode, error);
         self.files.lost(work.inode, error);
         self.cache.drop_pages(work.inode, &mut self.out);
-        self.out.notes.push(Note::Lost { inode: work.inode, bytes: ended.bytes as u64, error: error.clone() });
+        let name = self.files.file_name(work.inode);
+        self.out.notes.push(Note::Lost { inode: work.inode, name, bytes: ended.bytes as u64, error: error.clone() });
     }
 
     /// Everything unflushed belongs to the session that has ended, and is lost with it (R22).
@@ -96,7 +97,8 @@ impl Core {
             {
                 self.writeback.queue(inode, 0..inode.frozen_through());
             }
-            self.out.notes.push(Note::Lost { inode: id, bytes: dropped.bytes as u64, error: Error::SessionLost });
+            let (name, bytes) = (self.files.file_name(id), dropped.bytes as u64);
+            self.out.notes.push(Note::Lost { inode: id, name, bytes, error: Error::SessionLost });
             self.progressed(id);
         }
     }

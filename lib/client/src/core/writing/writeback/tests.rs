@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 fn lost(bench: &Bench) -> Vec<(u64, u64, Error)> {
     let lost = bench.notes.iter().filter_map(|note| match note {
-        Note::Lost { inode, bytes, error } => Some((inode.0, *bytes, error.clone())),
+        Note::Lost { inode, bytes, error, .. } => Some((inode.0, *bytes, error.clone())),
         _ => None,
     });
     lost.collect()

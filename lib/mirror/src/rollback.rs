@@ -111,7 +111,7 @@ impl<'a> Rollback<'a> {
         let mut notes = notes::of(&self.plan).boxed().await?;
         notes.extend(self.bucket_notes.clone());
         if self.prefix.as_ref().map(Prefix::retires).transpose()? == Some(true) {
-            notes.push("the S3 objects that are replaced or removed stay as older versions".to_owned());
+            notes.push("the S3 objects that are replaced or removed stay as older versions; files that a mount has written stay only in the saved snapshot".to_owned());
         }
         Ok(notes)
     }

@@ -119,8 +119,8 @@ async fn mention_versions(place: &Place) {
         let (bucket, is_root) = (&place.volume, place.path.as_os_str().is_empty());
         let prefix = if is_root { String::new() } else { format!(" --prefix {}", shell_quoted(&place.path)) };
         eprintln!(
-            "holdfast: warning: objects that S3 has deleted from {place} without a version ID are older versions, and are not in the trash. \
-             To restore one, remove its delete marker:\n  \
+            "holdfast: note: {place} also has older S3 versions, which are not in the trash. \
+             If an object is still missing, remove its delete marker:\n  \
              aws s3api list-object-versions --bucket {bucket}{prefix} --query 'DeleteMarkers[?IsLatest]'\n  \
              aws s3api delete-object --bucket {bucket} --key KEY --version-id ID"
         );

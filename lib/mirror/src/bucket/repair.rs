@@ -8,7 +8,7 @@ use crate::names::{Inode, paths_of, require, split, stat};
 use futures::{FutureExt as _, TryStreamExt as _};
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_proto::bucket::history_of;
+use holdfast_proto::bucket::{fingerprint, history_of};
 use holdfast_proto::meta::step::Change;
 use holdfast_proto::meta::{Code, SetRecord, Unlink};
 use holdfast_proto::object::Record;
@@ -49,8 +49,9 @@ pub(crate) async fn repair(job: &Job, fs: &FileSystem, key: &str) -> Result<()> 
 
 async fn check_key(fs: &FileSystem, key: &str, job: Option<&Job>) -> Result<Vec<Duplicate>> {
     // In this order, so that a version which is replaced meanwhile is seen twice with one link, and not missed.
-    let latest = current(fs, key).await?.filter(Inode::was_put);
-    let mut newer = HashMap::<_, _>::from_iter(latest.map(|it| (it.object().version, it.id)));
+    let latest = current(fs, key).await?.filter(|it| !it.is_directory());
+    let id_of = |it: &Inode| if it.was_put() { it.object().version } else { fingerprint(&it.attr) };
+    let mut newer = HashMap::<_, _>::from_iter(latest.map(|it| (id_of(&it), it.id)));
     let (mut older, mut found) =
         (list(fs, InodeId::ROOT, history_of(key).trim_end_matches('/').to_owned().into(), String::new()), Vec::new());
     while let Some(it) = older.try_next().await? {

@@ -135,6 +135,7 @@ impl Table {
         }
         self.namespace.clear_orphan(id);
         self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;
+        self.note_arrival(op.parent, &op.name, now_ns)?;
         Ok(with_attr(attr))
     }
 

@@ -31,6 +31,7 @@ impl Table {
         let crossed = crossed_quotas(self.view(), &self.quotas, op);
         let response = self.move_name(op, now_ns)?;
         self.note_rename(op, now_ns);
+        self.note_arrival(op.new_parent, &op.new_name, now_ns)?;
         crossed.into_iter().for_each(|directory| self.recount_quota(directory));
         // Two names of one file both stay.
         if let Some(OwnerIds { uid, gid }) = op.whiteout

@@ -188,6 +188,13 @@ impl Table {
                 }
             }
             if visited_count >= visited_max || kept.len() > kept_max {
+                // After `EXDEV`, mv(1) would copy the files without these.
+                let is_plain = |id| {
+                    let Record { headers, tags, .. } = self.view().stored_record(id);
+                    headers.is_empty() && tags.is_empty()
+                };
+                let text = "the directory has too many objects to keep their versions; move them in parts";
+                Denial::unless(kept.iter().all(|(id, ..)| is_plain(*id)), Code::TooManyLinks, text)?;
                 return Err(Denial::crossing("the directory has too many objects to keep their versions").into());
             }
         }

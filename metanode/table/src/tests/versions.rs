@@ -33,6 +33,10 @@ fn truncate(inode: u64, size_bytes: u64) -> Op {
     Op::SetAttr(SetAttr { inode, size_bytes: Some(size_bytes), ..SetAttr::default() })
 }
 
+fn chmod(inode: u64, mode: u32) -> Op {
+    Op::SetAttr(SetAttr { inode, mode: Some(mode), ..SetAttr::default() })
+}
+
 impl Bucket {
     fn new(level: u32, versioning: Versioning) -> Self {
         let mut fixture = Fixture::at_level(level, 0);
@@ -41,6 +45,7 @@ impl Bucket {
         let mount = fixture.lead(Op::OpenSession(opening)).session;
         let [store, directory] = [b".s3".as_slice(), b"d"].map(|name| fixture.create(ROOT, name, Kind::Directory));
         let (file, other) = (fixture.create(directory, b"k", Kind::File), fixture.create(ROOT, b"other", Kind::File));
+        fixture.ok(chmod(directory, 0o755));
         let mut bucket = Self { fixture, mount, store, directory, file, other };
         for (inode, version) in [(file, "v"), (other, "")] {
             bucket.write(inode, 0);
@@ -292,6 +297,60 @@ fn an_object_that_returns_to_its_key_has_another_id() {
     let current = bucket.fixture.table.view().stored_record(InodeId(bucket.other));
     assert_eq!(current.etag, "e");
     assert!(bucket.history("other").iter().all(|(_, older)| older.version != current.version));
+}
+
+#[test]
+fn no_file_brings_an_id_back_to_its_key() {
+    fn link(it: &Bucket, parent: u64, name: &'static str) -> Op {
+        Op::Link(meta::Link { inode: it.file, parent, name: name.into() })
+    }
+    let away: Harm = |it| Op::Rename(moving(it.directory, "k", ROOT, "away"));
+    let back: Harm = |it| Op::Rename(moving(ROOT, "away", it.directory, "k"));
+    let second: Harm = |it| link(it, ROOT, "second");
+    let journeys: [&[Harm]; 4] = [
+        &[away, back],
+        &[|_| Op::Rename(moving(ROOT, "d", ROOT, "e")), |_| Op::Rename(moving(ROOT, "e", ROOT, "d"))],
+        &[second, away, back],
+        &[second, |it| unlink(it.directory, "k"), |it| link(it, it.directory, "k")],
+    ];
+    for (journey, is_written) in journeys.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut bucket = Bucket::versioned();
+        if is_written {
+            bucket.write(bucket.file, 0);
+        }
+        for step in journey {
+            let op = step(&mut bucket);
+            bucket.ok(op);
+        }
+        let entry = bucket.fixture.table.view().key_entry(InodeId(bucket.file)).unwrap();
+        let ids = [fingerprint(&bucket.fixture.attr(bucket.file)), Record::read(entry.record).version];
+        let shown = &ids[usize::from(!entry.is_modified)];
+        assert!(bucket.history("d/k").iter().all(|(_, older)| older.version != *shown));
+    }
+}
+
+#[test]
+fn a_version_is_as_private_as_its_directory_was() {
+    for (directory_mode, kept_mode) in [(0o711, 0o644), (0o750, 0o640), (0o700, 0o600)] {
+        let mut bucket = Bucket::versioned();
+        bucket.ok(chmod(bucket.directory, directory_mode));
+        bucket.ok(unlink(bucket.directory, "k"));
+        assert_eq!(bucket.fixture.attr(bucket.history("d/k")[1].0).mode, kept_mode);
+    }
+}
+
+#[test]
+fn a_large_directory_is_left_to_be_copied_only_if_no_object_has_headers() {
+    let mut bucket = Bucket::versioned();
+    for name in 0..1024 {
+        let link = Op::Link(meta::Link { inode: bucket.file, parent: bucket.directory, name: name.to_string().into() });
+        let command = bucket.fixture.next_command(link);
+        assert_eq!(bucket.fixture.table.apply(&command).unwrap().code(), Code::Ok);
+    }
+    let rename = || Op::Rename(moving(ROOT, "d", ROOT, "e"));
+    assert_eq!(bucket.run(rename()).code(), Code::NotSupported);
+    bucket.record(bucket.file, &Record { headers: vec![Default::default()], ..Record::default() });
+    assert_eq!(bucket.run(rename()).code(), Code::TooManyLinks);
 }
 
 #[test]

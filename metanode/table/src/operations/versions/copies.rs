@@ -1,7 +1,8 @@
 //! Copies of whole files that share their chunks. A file with more extents than an entry may handle is copied in steps.
 
+use super::KEPT_MAX;
 use crate::queries::bucket::Store;
-use crate::records::{Inode, NameProbe};
+use crate::records::{Inode, Link, NameProbe};
 use crate::{Outcome, Table};
 use holdfast_common::{AclKind, InodeFlags, InodeId};
 use holdfast_proto::bucket::fingerprint;
@@ -71,7 +72,28 @@ impl Table {
         let mut inode = self.known_mut(copy)?;
         (inode.mode, inode.uid, inode.gid, inode.atime_ns, inode.mtime_ns) = (mode, uid, gid, atime_ns, mtime_ns);
         (inode.flags, inode.ctime_ns) = (flags & (InodeFlags::ACCESS_ACL | InodeFlags::STORAGE), now_ns);
+        drop(inode);
+        let narrowed = mode & !self.unreachable_bits(store, id, gid);
+        if narrowed != mode {
+            self.set_mode(copy, narrowed)?;
+        }
         Ok(copy)
+    }
+
+    /// The permissions of a file that its directories withhold. A version loses them, because it may return without those directories.
+    fn unreachable_bits(&self, store: Store, id: InodeId, gid: u32) -> u32 {
+        let ancestry = self.namespace.ancestry();
+        let parents = ancestry.links(id, Link::default()).take(KEPT_MAX).map(|link| link.0);
+        let above = parents.filter(|it| !ancestry.is_within(*it, store.directory)).flat_map(|it| ancestry.upward(it));
+        let withheld = |directory: Inode| match directory.mode & 0o011 {
+            0o011 => 0,
+            0o010 if directory.gid == gid => 0o007,
+            _ => 0o077,
+        };
+        above
+            .filter(|it| *it != InodeId::ROOT)
+            .filter_map(|it| self.view().inode(it).ok())
+            .fold(0, |bits, it| bits | withheld(it))
     }
 
     /// An empty file without links. It has the storage settings from the start, so that no shared chunk is converted.

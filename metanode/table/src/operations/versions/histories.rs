@@ -8,7 +8,7 @@ use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::RECORD_XATTR;
 use holdfast_proto::bucket::{ESCAPED, KEY_BYTES_MAX, Role, directory_of, fingerprint, name_before};
-use holdfast_proto::meta::{Attr, Code, CreateNode, Kind};
+use holdfast_proto::meta::{Attr, Code, CreateNode, KeyEntry, Kind};
 use holdfast_proto::object::Record;
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -22,6 +22,21 @@ pub(super) type Slot = (InodeId, String);
 
 fn history_path(key: &str) -> String {
     format!("versions/{}", directory_of(key))
+}
+
+/// The ID under which gateways serve a current file.
+fn shown_version(entry: &KeyEntry) -> String {
+    if entry.is_modified {
+        fingerprint(&entry.attr.unwrap_or_default())
+    } else {
+        Record::read(entry.record.clone()).version
+    }
+}
+
+/// A valid record for a file that a mount has written.
+fn record_of_written(entry: &KeyEntry, version: String) -> Bytes {
+    let Record { headers, tags, moved_ns, .. } = Record::read(entry.record.clone());
+    Record { etag: format!("{version}-1"), version, headers, tags, moved_ns, ..Record::default() }.to_bytes()
 }
 
 impl Table {
@@ -138,15 +153,11 @@ impl Table {
     /// Gives a new version the ID and the ETag that gateways have shown for the file, unless one of these histories has that ID.
     pub(super) fn describe_version(&mut self, id: InodeId, kept: InodeId, slots: &[Slot], now_ns: i64) -> Outcome<()> {
         let entry = self.view().key_entry(id)?;
-        let Record { version, headers, tags, .. } = Record::read(entry.record.clone());
-        let shown = if entry.is_modified { fingerprint(&entry.attr.unwrap_or_default()) } else { version };
-        let mut newest = slots.iter().flat_map(|(history, _)| self.newest_of(*history, COMPARED_MAX));
-        let is_taken = newest.any(|(_, older)| self.view().stored_record(older).version == shown);
+        let shown = shown_version(&entry);
+        let is_taken = slots.iter().any(|(history, _)| self.has_version(*history, &shown));
         let version = if is_taken { self.new_version(kept, now_ns) } else { shown };
         let record = match entry.is_modified {
-            true => {
-                Some(Record { etag: format!("{version}-1"), version, headers, tags, ..Record::default() }.to_bytes())
-            }
+            true => Some(record_of_written(&entry, version)),
             false if is_taken => Record::with_version(&entry.record, version).map(Bytes::from),
             false => Some(entry.record),
         };
@@ -156,10 +167,32 @@ impl Table {
     /// An object whose ID has stayed with its former key gets another, as a copy would.
     pub(super) fn renew_version(&mut self, id: InodeId, now_ns: i64) -> Outcome<()> {
         let entry = self.view().key_entry(id)?;
-        if entry.is_modified {
+        let version = self.new_version(id, now_ns);
+        let record = match entry.is_modified {
+            true => Some(record_of_written(&entry, version)),
+            false => Record::with_version(&entry.record, version).map(Bytes::from),
+        };
+        self.known_mut(id)?.ctime_ns = self.namespace.known(id)?.ctime_ns.max(now_ns);
+        self.put_valid(id, record.as_deref())
+    }
+
+    /// After a file has got a name. One with several names keeps its ID when it loses one, and may bring it back to that key.
+    pub(crate) fn note_arrival(&mut self, parent: u64, name: &[u8], now_ns: i64) -> Outcome<()> {
+        let Some(store) = self.scratch.store else { return Ok(()) };
+        let Some(id) = self.view().dentry(InodeId(parent), name).map(|it| it.inode) else { return Ok(()) };
+        if self.kind_of(id) != Some(Kind::File) || self.namespace.known(id)?.nlink < 2 || self.is_retained(id) {
             return Ok(());
         }
-        self.known_mut(id)?.ctime_ns = self.namespace.known(id)?.ctime_ns.max(now_ns);
-        self.put_valid(id, Record::with_version(&entry.record, self.new_version(id, now_ns)).as_deref())
+        let shown = shown_version(&self.view().key_entry(id)?);
+        match self.key_at(InodeId(parent), name).and_then(|key| self.history(store, &key)) {
+            Some(history) if self.has_version(history, &shown) => self.renew_version(id, now_ns),
+            _ => Ok(()),
+        }
+    }
+
+    fn has_version(&self, history: InodeId, version: &str) -> bool {
+        self.newest_of(history, COMPARED_MAX)
+            .iter()
+            .any(|(_, older)| self.view().stored_record(*older).version == version)
     }
 }

@@ -74,6 +74,7 @@ def link(world: World) -> None:
     site, after = world.source, world.source.model.copy()
     old, new = world.path(lambda it: it.is_file), world.free_path()
     after.link(new, after.root[old])
+    require(not after.may_bring_id(new))
     call(site, after, os.link, site.mount / old, site.mount / new)
 
 
@@ -86,6 +87,7 @@ def rename(world: World) -> None:
     error = errno.EXDEV if node.is_directory and after.quotas_over(old) != after.quotas_over(new) else 0
     versions = after.versions_of(old) | after.versions_of(new, is_replaced=True)
     after.link(new, after.unlink(old))
+    require(not after.may_bring_id(new))
     call(site, after, os.rename, site.mount / old, site.mount / new, error=error)
     after.add_versions(versions)
 

@@ -121,11 +121,19 @@ class Volume:
     def versions_of(self, path: PurePath, is_replaced: bool = False) -> dict[PurePath, list[Node | None]]:
         """What the keys at and below a path get when a mount takes their names."""
         top = self.root.find(path) if self.bucket.is_versioned else None
-        return {
-            key: [node.as_version()] if is_replaced else [None, node.as_version()]
-            for key, node in (top.walk(path) if top else [])
-            if node.is_file and (node.etag or key in self.root.versions or node.data)
-        }
+        versions = {}
+        for key, node in top.walk(path) if top else []:
+            if node.is_file and (node.etag or key in self.root.versions or node.data):
+                versions[key] = [node.as_version()] if is_replaced else [None, node.as_version()]
+                # The file gets a record with a new ID.
+                if sum(it is node for it in self.root.links()) == 1:
+                    node.etag = node.etag or ANY_ETAG
+        return versions
+
+    def may_bring_id(self, key: PurePath) -> bool:
+        """Whether a written file with several names may have got a record on arriving here. The model has no IDs."""
+        node = self.root[key]
+        return key in self.root.versions and not node.etag and sum(it is node for it in self.root.links()) > 1
 
     def retire_object(self, key: PurePath) -> None:
         if self.root.find(key) and self.bucket.is_versioned:

@@ -146,6 +146,21 @@ def test_what_a_mount_has_written_keeps_its_id_and_etag(cluster, versioned):
     assert history(versioned, "twice") == [b"two", b"one", b"put"]
 
 
+def test_a_file_that_returns_from_the_trash_has_a_new_id(cluster, versioned):
+    cluster.ask("volume", "set", "demo", "--trash", "1d")
+    shell(cluster, "echo 1 >trashed; sync trashed; rm trashed")
+    cluster.ask("trash", "restore", "demo/trashed")
+    ids = [it["VersionId"] for it in versioned.listed("list_object_versions", "Versions", Prefix="trashed")]
+    assert len(set(ids)) == len(ids) == 2
+
+
+def test_a_restored_version_is_as_private_as_its_removed_directory(cluster, versioned):
+    shell(cluster, "mkdir -m 700 secrets; echo 1 >secrets/f; sync secrets/f; chmod 644 secrets/f; rm -r secrets")
+    [marker] = versioned.listed("list_object_versions", "DeleteMarkers", Prefix="secrets/")
+    versioned.delete_object(Key="secrets/f", VersionId=marker["VersionId"])
+    assert (cluster.mount / "secrets/f").stat().st_mode & 0o777 == 0o600
+
+
 def test_an_open_descriptor_does_not_change_an_older_version(cluster, versioned):
     versioned.put("open", b"old")
     with (cluster.mount / "open").open("r+b", buffering=0) as file:

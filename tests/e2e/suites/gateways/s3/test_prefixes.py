@@ -348,27 +348,28 @@ def test_commands_take_a_snapshot_in_the_same_forms(cluster, filled):
 
 
 def test_listings_end_in_spite_of_duplicate_ids_and_fsck_repairs_them(cluster, demo):
-    for key in ["damaged/a", "damaged/b", "damaged/c"]:
+    for key in ["damaged/a", "b", "damaged/c"]:
         demo.put(key, key.encode())
     enable_versioning(demo)
     os.link(cluster.mount / "damaged/c", cluster.mount / "link")
     for key in ["damaged/a", "damaged/c"]:
         demo.put(key, b"second")
         demo.delete_object(Key=key)
-    # Unlike a rename, a link brings its version ID along.
-    os.link(cluster.mount / "damaged/b", cluster.mount / "damaged/a")
-    os.link(cluster.mount / "link", cluster.mount / "damaged/c")
+    # Files with several names bring their version IDs along with their directory.
+    (linked := cluster.mount / "linked").mkdir()
+    os.link(cluster.mount / "b", linked / "a")
+    os.link(cluster.mount / "link", linked / "c")
+    linked.rename(cluster.mount / "damaged")
     pages = demo.listed("list_object_versions", "Versions", Prefix="damaged/a", PaginationConfig={"PageSize": 1})
     assert [it["VersionId"] == "null" for it in pages] == [True, False, True]
     ended = cluster.run("fsck", "demo")
     assert ended.returncode == 3 and b"2 duplicate version IDs; run 'holdfast fsck demo --repair'" in ended.stdout
     assert all(it["repaired"] for it in cluster.ask("fsck", "demo", "--repair")["histories"]["duplicates"])
     assert histories(demo, "damaged/") == {
-        "a": [b"damaged/b", None, b"second", b"damaged/a"],
-        "b": [b"damaged/b"],
+        "a": [b"b", None, b"second", b"damaged/a"],
         "c": [b"damaged/c", None, b"second"],
     }
-    assert "the histories of 2 S3 keys are intact" in text(cluster, "fsck", "demo")
+    assert "the histories of 4 S3 keys are intact" in text(cluster, "fsck", "demo")
 
 
 def test_the_remedy_for_a_stopped_restore_runs_as_printed(cluster, bucket, tmp_path):

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use anyhow::{Result, anyhow};
-use holdfast_client_fuse::SessionEnd;
+use holdfast_client_fuse::{MountError, SessionEnd};
 use holdfast_host::config::UpArgs;
 use holdfast_host::roles::is_open;
 use holdfast_host::up::{Absent, Event, Gateway, Gateways, Observer, Plan, Ready, RoleInfo};
@@ -19,7 +19,12 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
         return Err(reason.context(BadArgument(address.to_string().into())));
     }
     let teller = Teller { json: args.json };
-    Box::pin(holdfast_host::up::run(args, &teller)).await
+    Box::pin(holdfast_host::up::run(args, &teller)).await.map_err(|error| match error.downcast_ref() {
+        Some(MountError::NoFuse | MountError::FuseDevice(_) | MountError::NotPermitted | MountError::NoFusermount) => {
+            anyhow!("{error:#}; to run the cluster without a mount, use --no-mount instead of --mount")
+        }
+        _ => error,
+    })
 }
 
 /// Reports: what came up on standard output, as a block for people or a line of JSON; what happens then on standard

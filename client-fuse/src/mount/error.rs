@@ -4,7 +4,7 @@ use super::FUSE_DEVICE;
 use std::io;
 use std::path::PathBuf;
 
-/// Reason why nothing was mounted. Nothing was changed either.
+/// Reason why nothing was mounted. Nothing was changed either. Each message includes its cause.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the sentences name the fields")]
 pub enum MountError {
@@ -15,7 +15,7 @@ pub enum MountError {
     NoFuse,
     /// It is there and cannot be opened.
     #[error("{FUSE_DEVICE} cannot be opened: {0}")]
-    FuseDevice(#[source] io::Error),
+    FuseDevice(io::Error),
     /// mount(2) is not allowed, as in a container.
     #[error("mounting is not permitted: CAP_SYS_ADMIN is required")]
     NotPermitted,
@@ -29,17 +29,13 @@ pub enum MountError {
     OthersNotAllowed,
     /// The option `syncfs` cannot be used.
     #[error("the option syncfs requires a loop device: {0}")]
-    NoBlockDevice(#[source] io::Error),
+    NoBlockDevice(io::Error),
     /// There is no such directory.
     #[error("the mount point {} does not exist", .0.display())]
     Missing(PathBuf),
     /// It could not be made.
     #[error("the mount point {} cannot be created: {cause}", .path.display())]
-    Create {
-        path: PathBuf,
-        #[source]
-        cause: io::Error,
-    },
+    Create { path: PathBuf, cause: io::Error },
     /// It is no directory.
     #[error("the mount point {} is not a directory", .0.display())]
     NotADirectory(PathBuf),
@@ -55,16 +51,8 @@ pub enum MountError {
     Hangs(PathBuf),
     /// It cannot be looked at.
     #[error("the mount point {} cannot be used: {cause}", .path.display())]
-    Unusable {
-        path: PathBuf,
-        #[source]
-        cause: io::Error,
-    },
+    Unusable { path: PathBuf, cause: io::Error },
     /// mount(2) failed.
     #[error("mounting at {} failed: {cause}", .path.display())]
-    Failed {
-        path: PathBuf,
-        #[source]
-        cause: io::Error,
-    },
+    Failed { path: PathBuf, cause: io::Error },
 }

@@ -177,7 +177,7 @@ fn a_machine_without_dev_fuse_is_told(room: &mut Room) {
         local.join("mnt").display()
     );
     let ended = Run::new("unshare").args(["--mount", "sh", "-c", &line]).limit(seconds(50)).end();
-    assert_refused(&ended, &["/dev/fuse"]);
+    assert_refused(&ended, &["/dev/fuse", "--no-mount"]);
     assert_eq!(fs::read_dir(&local).unwrap().count(), 0, "the refused up left something");
 }
 

@@ -1,6 +1,9 @@
 //! Starts the roles of an `up` cluster, and waits until they work.
 
 use holdfast_common::{ClusterId, Order};
+use std::io::ErrorKind;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -39,6 +42,8 @@ pub(crate) struct Cluster {
     nodes: Group,
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     announcements: Vec<Announcement>,
+    /// See [`exclude_copies`].
+    exclusion: Option<UnixDatagram>,
 }
 
 /// A cluster that came up.
@@ -59,7 +64,7 @@ impl Cluster {
             false => Launcher::InProcess(Default::default()),
         };
         let (volmgrs, nodes, announcements) = Default::default();
-        Ok(Self { launcher, volmgrs, nodes, events: mpsc::channel(EVENTS_MAX), announcements })
+        Ok(Self { launcher, volmgrs, nodes, events: mpsc::channel(EVENTS_MAX), announcements, exclusion: None })
     }
 
     /// Starts every role, waits until all are known to be alive, and sees to the volume. Metanodes that lost their log are done without.
@@ -76,6 +81,7 @@ impl Cluster {
         self.announcements.extend(enrollment::announce(config.listen, &config.dir));
         let cluster = holdfast_volmgr::cluster_of(&config.dir)?;
         let cluster = cluster.with_context(|| format!("{} does not belong to a cluster", config.dir.display()))?;
+        self.exclusion = exclude_copies(cluster)?;
         plan.record.cluster.get_or_insert(cluster);
         plan.layout.write(&plan.record)?;
         let mut volmgrs = self.start(vec![(0, config)], progress).await?.0;
@@ -180,6 +186,18 @@ impl Cluster {
             // Notes of a crash stay and are overwritten by the next start.
             let _ = std::fs::remove_dir_all(spawner.run);
         }
+    }
+}
+
+/// A copy knows the addresses of its original, and would fence its servers. The name of an abstract socket keeps the two out of one
+/// network namespace, whichever starts first.
+fn exclude_copies(cluster: ClusterId) -> Result<Option<UnixDatagram>> {
+    match UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("holdfast-up-{cluster}"))?) {
+        Err(error) if error.kind() == ErrorKind::AddrInUse => bail!(
+            "cluster {cluster} already runs on this machine, from another copy of its directory; stop that first, or start this one in its own network namespace"
+        ),
+        // A sandbox may forbid such sockets.
+        bound => Ok(bound.ok()),
     }
 }
 

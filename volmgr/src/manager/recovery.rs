@@ -23,7 +23,7 @@ use super::{Denial, Manager, Now, VolmgrRequest};
 use crate::state::{ClusterState, HISTORY_LEVEL, Refusal, check_volume_name};
 
 /// Why a volume manager of a replaced group stops.
-pub(crate) const FENCED: &str = "this volume manager was fenced, because the cluster state was restored or recovered elsewhere. If its successor runs, delete this one's directory, and run 'holdfast format --join' and 'holdfast volmgr add'; if its successor is lost, run 'holdfast volmgr recover'";
+pub(crate) const FENCED: &str = "this volume manager was fenced, because the cluster state was restored or recovered elsewhere. If that was a test copy, or is lost, stop it and run 'holdfast volmgr recover' here. If it now serves the cluster, delete this one's directory, and run 'holdfast format --join' and 'holdfast volmgr add'";
 /// The least gap before a leader's first volume id, and the range of its random part.
 const VOLUME_GAP: (u64, u64) = (1 << 20, 1 << 34);
 /// The same for node and disk ids, which people type.

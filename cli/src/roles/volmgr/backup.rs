@@ -219,7 +219,7 @@ async fn refuse_quorum(backup: &CheckedBackup, listed: Option<&str>) -> Result<(
         answers.into_iter().flatten().flatten().find(|(_, id)| *id == backup.cluster().to_string())
     {
         bail!(
-            "the volume managers still have a quorum, at {address}; nothing was changed. Replace a lost one with 'holdfast volmgr replace', or stop them all first"
+            "the volume managers still have a quorum, at {address}; nothing was changed. Replace a lost one with 'holdfast volmgr replace', or stop them all for good. A test copy needs a network that does not reach them"
         );
     }
     Ok(())

@@ -15,8 +15,10 @@ holdfast credential create revoked --viewer
 holdfast s3 key create revoked --buckets demo
 stop $cluster
 cp -a data/volmgr copy
+cp -a data twin
 
 up
+refused 'already runs on this machine' holdfast up --dir twin --listen 127.0.0.1:7499 --no-mount
 holdfast credential revoke revoked
 holdfast credential create later --viewer
 holdfast s3 key revoke revoked

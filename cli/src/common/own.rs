@@ -33,7 +33,13 @@ pub(crate) struct OwnPlace {
 /// Tells a user who was asked for a credential how to do without one.
 pub(crate) fn suggest_mine(error: anyhow::Error) -> anyhow::Error {
     // The reason of a denial arrives as text.
-    if nix::unistd::geteuid().is_root() || !format!("{error:#}").contains("requires a credential") {
+    let text = format!("{error:#}");
+    if nix::unistd::geteuid().is_root() && text.contains("access denied") {
+        return anyhow!(
+            "{text}\nFor the files and quotas of all users, give an admin credential with --credential. --mine needs none, and covers those of the calling user."
+        );
+    }
+    if !text.contains("requires a credential") {
         return error;
     }
     anyhow!(

@@ -44,7 +44,7 @@ By default, this undoes the last deletion at or below PATH, such as one 'rm -rf'
 that were deleted earlier. It never overwrites. If it is interrupted, run it again.
 
 Journals, lock files and scratch files that programs deleted themselves stay in the trash, unless PATH
-names one, or --all or --id is given. An old journal can damage the database beside it.
+names one.
 
 Examples:
   holdfast trash restore demo/project

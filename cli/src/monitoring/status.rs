@@ -29,7 +29,7 @@ last table counts chunks by their number of missing shards.
 Exit status:
   0  healthy
   1  no volume manager responds
-  3  degraded or in need of attention; no data at risk
+  3  degraded or in need of attention; all data still has redundancy
   4  data is at risk or unavailable, or writes are impossible
 
 Examples:

@@ -117,6 +117,9 @@ impl Status {
         let volumes = counted(self.volumes.len() as u64, "volume");
         match self.grade() {
             Grade::Note => ("Healthy", format!("{}, {}, {volumes}", online(Role::Metanode), online(Role::Datanode))),
+            Grade::Degraded if self.volumes.iter().any(storage::needs_a_host) => {
+                ("Degraded", "all data is readable, but some would not survive the loss of a host".to_owned())
+            }
             Grade::Degraded => ("Degraded", "no data at risk".to_owned()),
             Grade::AtRisk => ("At risk", "all data is readable, but another failure may lose data".to_owned()),
             Grade::Unavailable => ("Unavailable", "some data cannot be read or written".to_owned()),

@@ -352,6 +352,14 @@ fn damage_weighs_by_the_shards_that_a_chunk_has_left() {
 }
 
 #[test]
+fn the_verdict_says_when_data_depends_on_one_host() {
+    let crowded =
+        holdfast_proto::control::LayoutStatus { crowded_slots: 1, available_bytes: GIB, ..Default::default() };
+    let (text, code) = said(&after(|_, volume| volume.layouts = vec![crowded]));
+    assert!(text.starts_with("DEGRADED: all data is readable, but some would not survive") && code == 3, "{text}");
+}
+
+#[test]
 fn block_groups_that_break_their_failure_domain_are_mentioned() {
     let (text, code) =
         said(&after(|_, volume| (volume.failure_domain, volume.crowded_groups) = (FailureDomain::Rack.into(), 3)));

@@ -42,6 +42,11 @@ pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
     problems
 }
 
+/// Whether its data does not survive a host, although it could.
+pub(super) fn needs_a_host(volume: &Volume) -> bool {
+    !of_hosts(volume).is_empty()
+}
+
 /// Layouts with data or a class that do not survive a host, although the cluster has enough hosts.
 fn of_hosts(volume: &Volume) -> Vec<Problem> {
     let (name, storage) = (&volume.name, storage_of(volume));
@@ -60,15 +65,17 @@ fn of_hosts(volume: &Volume) -> Vec<Problem> {
         };
         if *crowded_slots > 0 {
             let text = format!(
-                "some hosts have too many shards of its {code} data, so the failure of one would interrupt it; rebalancing has {} left to move, and needs space on the other hosts: see 'holdfast host list'",
+                "some hosts have too many shards of its {code} data, so the failure of one would make it unreadable; rebalancing has {} left to move, for which the other hosts need working disks with free space: see 'holdfast host list'",
                 counted(*crowded_slots, "slot")
             );
             return Some(Degraded.of("misplaced_slots", text));
         }
-        let command =
-            if index == 0 { format!("volume set {name}") } else { format!("class set {name} {}", class.name) };
+        let command = match index {
+            0 => format!("'holdfast volume set {name} --code {fitting_code}'"),
+            _ => format!("'holdfast class set {name} {} --code {fitting_code}'", class.name),
+        };
         let text = format!(
-            "the hosts have too few disks for {code} to survive the failure of one; add disks to the smaller hosts, or run 'holdfast {command} --code {fitting_code}'"
+            "the hosts have too few disks for {code} to survive the failure of one; add disks to the smaller hosts, or run {command}"
         );
         Some(Degraded.of("weak_code", text))
     };

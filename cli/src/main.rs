@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     match Cli::from_process().and_then(run).and_then(|code| stdio::finish().map(|()| code)) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("holdfast: {error:#}");
+            eprintln!("holdfast: {}", message_of(&error));
             if error.is::<Refused>() {
                 ExitCode::from(EXIT_REFUSED)
             } else if error.is::<BadArgument>() {
@@ -63,12 +63,20 @@ fn main() -> ExitCode {
     }
 }
 
+/// An error with its causes, except those that it has quoted already.
+fn message_of(error: &anyhow::Error) -> String {
+    let join = |text: String, cause: String| {
+        if text.ends_with(&format!(": {cause}")) { text } else { format!("{text}: {cause}") }
+    };
+    error.chain().map(ToString::to_string).reduce(join).unwrap_or_default()
+}
+
 /// As mount(8) has them.
 fn exit_code_of_mount(outcome: Result<()>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("holdfast: {error:#}");
+            eprintln!("holdfast: {}", message_of(&error));
             ExitCode::from(EXIT_MOUNT_FAILED)
         }
     }

@@ -176,8 +176,13 @@ impl Outlook {
                 "a volume needs at least two disks; add a disk or a server".to_owned()
             }
             None if self.lacks_volume => format!(
-                "the cluster is ready. Create a volume and a credential here:\n  holdfast volume create NAME --code {}+1\n  holdfast credential create CLIENT --volume NAME\ncopy CLIENT.pem to the client, and run there:\n  holdfast setup client {}/NAME /mnt/NAME --credential CLIENT.pem",
-                self.disks_count.min(3) - 1,
+                "the cluster is ready. Create a volume and a credential here:\n  holdfast volume create NAME{}\n  holdfast credential create CLIENT --volume NAME\ncopy CLIENT.pem to the client, and run there:\n  holdfast setup client {}/NAME /mnt/NAME --credential CLIENT.pem",
+                // On fewer than three hosts, the default code needs six disks.
+                match self.disks_count {
+                    2 => " --code 1+1",
+                    3..6 if layout.quorum.len() < 3 => " --code 2+1",
+                    _ => "",
+                },
                 layout.volmgrs
             ),
             None => String::new(),

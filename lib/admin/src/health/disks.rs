@@ -57,7 +57,7 @@ fn replacement(id: u64, detail: Option<&DiskDetail>) -> String {
     let paths = detail.and_then(|it| Some([&it.node_directory, &it.location.as_ref()?.path]));
     match paths.filter(|paths| paths.iter().all(is_plain)) {
         Some([dir, disk]) => format!(
-            "mount a new drive in its place and run 'holdfast disk replace {id} --dir {dir} --disk {disk}' as the datanode's user"
+            "mount a new drive in its place and run 'holdfast disk replace {id} --dir {dir} --disk {disk}' as root"
         ),
         None => format!("replace it with 'holdfast disk replace {id} --dir DATANODE_DIR --disk NEW_DISK'"),
     }

@@ -27,6 +27,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => sizes_durations_and_codes_are_accepted_as_people_type_them,
     120 => an_fstab_mount_is_ordered_after_the_service_and_waits_for_the_cluster,
     120 => up_and_a_mount_without_retry_cover_their_directories_while_they_wait,
+    120 => a_direct_read_that_waits_for_the_cluster_can_be_killed,
     120 => the_type_fuse_mounts_like_the_others,
     120 => a_background_mount_logs_to_syslog_or_else_to_a_file,
 ];
@@ -291,6 +292,19 @@ fn up_and_a_mount_without_retry_cover_their_directories_while_they_wait(room: &m
         done
         kill -CONT $up; kill $up; wait $up");
     assert_eq!(host.ok("ls /mnt/a"), "");
+}
+
+/// The kernel waits for it uninterruptibly, and sends no interrupt.
+fn a_direct_read_that_waits_for_the_cluster_can_be_killed(room: &mut Room) {
+    machine(room).host(1).ok(&format!(
+        "{UP}; up=$!
+        holdfast mount localhost/demo /mnt/a; head -c 1M /dev/urandom > /mnt/a/file; umount /mnt/a
+        holdfast mount localhost/demo /mnt/a; exec 7< /mnt/a/file; kill -STOP $up
+        dd iflag=direct bs=4k count=1 of=/dev/null <&7 & reader=$!
+        until grep -q '(dd) D' /proc/$reader/stat; do sleep 0.1; done
+        kill -KILL $reader; wait $reader || [ $? = 137 ]
+        kill -CONT $up"
+    ));
 }
 
 /// The test does what systemd does: it runs the generator, and then mount(8) with the environment of the drop-in.

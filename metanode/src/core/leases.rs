@@ -335,6 +335,7 @@ impl Lessor<'_> {
         self.all.local_locks.tidy(now_ms);
         self.tidy_scarcity();
         self.tidy_writers();
+        self.tidy_mappings();
         self.tidy_suspensions();
         self.all.stalled = self.all.find_stalled(now_ms);
         self.all.directories.tidy(now_ms);

@@ -9,9 +9,6 @@ use holdfast_proto::lease::{Attach, ByteRange, RecallKind};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Extent, FallocateMode, FileCommit, MutateResponse, ReadMap};
 
-/// Writers do not wait for a suspended session. It is ended when one of its recalls has more changed ranges than this.
-const RANGES_MAX: usize = 1024;
-
 /// What an operation does to the content of a file that another session has open for writing.
 #[derive(Debug)]
 pub(super) enum Change {
@@ -131,7 +128,7 @@ impl Lessor<'_> {
     }
 
     fn outdate_for(&mut self, holder: SessionId, inode: InodeId, bytes: ByteRange) {
-        let (cached, mut is_full) = (self.all.ranges_of(holder, inode).cached, false);
+        let cached = self.all.ranges_of(holder, inode).cached;
         for (_, it) in self.all.recalls.range_mut((inode, 0)..=(inode, u64::MAX)) {
             let is_meant = it.session == holder && it.recall.kind() == RecallKind::Pages;
             if !is_meant || !it.cached.hull(cached).overlaps(bytes) {
@@ -141,11 +138,13 @@ impl Lessor<'_> {
                 Some(last) => *last = last.hull(bytes),
                 None => it.changed.push(bytes),
             }
-            is_full |= it.changed.len() > RANGES_MAX;
         }
-        if is_full {
-            self.need_suspended(vec![holder]);
-        }
+    }
+
+    /// Ends the suspended sessions whose pages others have outdated. A later leader could not cut their write-backs.
+    pub(super) fn tidy_mappings(&mut self) {
+        let outdated = self.all.recalls.values().filter(|it| !it.changed.is_empty());
+        self.need_suspended(outdated.map(|it| it.session).collect());
     }
 
     /// Follows a page of an attach. The writes that attaches report may have been applied by a leader that died before their recalls.

@@ -1,6 +1,7 @@
 //! The write-back of mappings, and appends in two parts, beside another writer (decision 24).
 
 use super::sharing::shared_file;
+use super::suspension::Pair;
 use super::*;
 use crate::core::leases::appends::SECOND_PART_MS;
 use holdfast_proto::meta::{Commit, CommitResult, Extent, FileCommit, MutateResponse, ReadMap};
@@ -76,6 +77,25 @@ fn a_page_that_was_filled_after_a_write_is_written_back_whole() {
         let read = ReadMap { inode, offset: PAGE, length_bytes: PAGE, max_extents: 1, fills_pages };
         ask(&mut rig, mapper, read_request::Op::ReadMap(read)).unwrap();
         assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, PAGE - 1), (resumes_at, 2 * PAGE)]);
+    }
+}
+
+#[test]
+fn a_suspended_session_ends_only_if_its_pages_are_outdated() {
+    for writes in [false, true] {
+        let mut pair = Pair::new();
+        let (mapper, writer) = (pair.silent, pair.other);
+        let inode = pair.rig.mutate(mapper, create(b"f", true)).attr.unwrap().inode;
+        let open = read_request::Op::Open(Open { inode, writes: true, executes: false });
+        while ask(&mut pair.rig, writer, open.clone()).is_none() {
+            obey(&mut pair.rig, mapper);
+        }
+        pair.pass(20);
+        if writes {
+            commit(&mut pair.rig, writer, file(inode, 100, 10)).unwrap();
+        }
+        pair.pass(5);
+        assert_eq!(pair.is_kept(), !writes);
     }
 }
 

@@ -40,7 +40,10 @@ impl Adapter {
             Paging::Bypass | Paging::Keep | Paging::Drop => {}
         }
         // The kernel honours O_DIRECT by itself, but would truncate the file to the size that it knows after a failed write.
-        if !self.maps_direct_handles() && mode.read && !lacks_right && (!mode.write || flags & libc::O_DIRECT == 0) {
+        // It splits cached appends, whose parts a leader below feature level 25 does not keep together.
+        let stays_direct =
+            mode.write && (flags & libc::O_DIRECT != 0 || (mode.append && !self.file_system.joins_appends()));
+        if !self.maps_direct_handles() && mode.read && !lacks_right && !stays_direct {
             opened.flags -= OpenFlags::DIRECT_IO | OpenFlags::PARALLEL_DIRECT_WRITES;
         }
         let access = match mode {

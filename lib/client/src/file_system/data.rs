@@ -100,6 +100,13 @@ impl FileSystem {
         self.mounted.shell.with(|core, _| core.take_mapping_right(handle))
     }
 
+    /// Whether the leader keeps the parts of an append together.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn joins_appends(&self) -> bool {
+        self.mounted.shell.with(|core, _| core.joins_appends())
+    }
+
     /// At most `length_bytes`, less only at the end of the file. Pieces in order.
     pub async fn read(&self, handle: FileHandle, offset: u64, length_bytes: u32) -> Result<Vec<Bytes>, Error> {
         self.read_as(Reading::Wanted, handle, offset, length_bytes).await

@@ -107,7 +107,7 @@ impl Files {
             attr: inode.attributes(),
             is_doubtful: inode.is_doubtful(),
             was_truncated: inode.was_truncated,
-            is_mappable: self.mappable.contains(&inode.id),
+            is_mappable: Some(self.mappable.contains(&inode.id)),
         };
         self.inodes.values().filter(|inode| !inode.handles.is_empty()).map(save).collect()
     }
@@ -120,7 +120,7 @@ impl Files {
             if file.is_doubtful {
                 inode.doubt();
             }
-            self.mappable.extend(file.is_mappable.then_some(inode.id));
+            self.mappable.extend(file.is_mappable.unwrap_or(true).then_some(inode.id));
             self.inodes.insert(inode.id, inode);
         }
     }

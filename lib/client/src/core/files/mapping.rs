@@ -42,6 +42,11 @@ impl Files {
 }
 
 impl Core {
+    /// Both begin with feature level 25.
+    pub(crate) fn joins_appends(&self) -> bool {
+        self.writeback.inlining.takes_attributes
+    }
+
     /// Whether this mount has the right for the file of a writable handle. It takes the right if the last grant allows that.
     pub(crate) fn take_mapping_right(&mut self, handle: FileHandle) -> bool {
         let Some(inode) = self.files.handles.get(&handle.0).filter(|it| it.mode.write).map(|it| it.inode) else {
@@ -106,6 +111,18 @@ mod tests {
         assert!(bench.core.take_mapping_right(second));
         bench.begin(Call::Release { handle: second });
         assert!(bench.core.files.mappable.is_empty());
+    }
+
+    #[test]
+    fn a_mount_of_the_previous_release_keeps_its_mappings_in_an_upgrade() {
+        let (mut bench, handle) = attached(Sabotage::None);
+        grant(&mut bench, 1, true);
+        let mut saved = bench.core.files.save();
+        assert_eq!(saved[0].is_mappable.take(), Some(false));
+        assert!(!bench.core.take_mapping_right(handle));
+        let (mut successor, _) = attached(Sabotage::None);
+        successor.core.files.restore(&saved);
+        assert!(successor.core.files.mappable.contains(&FILE));
     }
 
     #[test]

@@ -49,8 +49,9 @@ pub(crate) struct SavedFile {
     pub(crate) is_doubtful: bool,
     #[prost(bool, tag = "3")]
     pub(crate) was_truncated: bool,
-    #[prost(bool, tag = "10")]
-    pub(crate) is_mappable: bool,
+    /// Absent from release 0.3.0, whose mounts may map every file.
+    #[prost(bool, optional, tag = "10")]
+    pub(crate) is_mappable: Option<bool>,
 }
 
 /// Rights and loans. Cached names, attributes and maps are fetched again.

@@ -53,7 +53,7 @@ impl Adapter {
         };
         let (node, keeps_pages) = (self.caches.node(known.inode), opened.flags.contains(OpenFlags::KEEP_CACHE));
         self.caches.pages.open(node, opened.handle, access, known.size_bytes, keeps_pages);
-        self.lost_locks.openers.lock().insert(file.0, (known.inode.0, call.thread()));
+        self.lost_locks.note_open(file, known.inode, call.thread(), access == Access::Mappable);
         self.file_system.label_handle(file, Label::new(call.number(), access).opened_with(flags).0);
         Ok(opened)
     }

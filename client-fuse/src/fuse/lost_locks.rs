@@ -107,6 +107,12 @@ impl LostLocks {
         }
     }
 
+    /// A mapping is written back for its opener. It may outlive that thread, so the process stands in for it.
+    pub(super) fn note_open(&self, handle: FileHandle, inode: InodeId, thread: u32, may_be_mapped: bool) {
+        let process = may_be_mapped.then(|| Proc.ids(thread)).flatten().map(|(process, _)| process);
+        self.openers.lock().insert(handle.0, (inode.0, process.unwrap_or(thread)));
+    }
+
     /// The thread that opened a handle, or 0.
     pub(super) fn opener(&self, handle: FileHandle) -> u32 {
         self.openers.lock().get(&handle.0).map_or(0, |(_, thread)| *thread)

@@ -24,6 +24,10 @@ const SCRIPT: &str = r#"
     "$HOLDFAST" client evict demo "$("$HOLDFAST" client list demo --json | jq ".[] | select(.mount | contains(\"$POINT\")).id")" > /dev/null
     flock "$OTHER/lock" true
     until touch bystander; do sleep 0.1; done
+    truncate -s 4K bystander; python3 -c 'if True:
+        import concurrent.futures, mmap, os
+        with concurrent.futures.ThreadPoolExecutor() as pool: file = pool.submit(os.open, "bystander", os.O_RDWR).result()
+        pages = mmap.mmap(file, 0); pages[0] = 1; pages.flush()'
     echo > "$LOCAL/lost"; read -r < "$LOCAL/tried"
     echo > "$LOCAL/orphaned"; read -r < "$LOCAL/told"
     flock lock sh -c 'echo next >> ledger'

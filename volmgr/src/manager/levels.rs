@@ -8,6 +8,7 @@ use holdfast_proto::cluster::MinimumLevels;
 use holdfast_proto::control::{
     Build, ClientLevels, HeartbeatRequest, Levels, OlderClient, RequireLevelRequest, Role, VolumeState,
 };
+use holdfast_proto::stores::OWNERS_PROTOCOL_LEVEL;
 
 use super::{Denial, Manager, Now};
 use crate::state::{ClusterState, NodeState, VolumeInfo};
@@ -60,7 +61,9 @@ impl Manager {
     /// Whether all other volume managers that keep the state are known to have this level.
     pub(super) fn volmgrs_have(&self, state: &ClusterState, level: u32) -> bool {
         let mut others = state.nodes_of(Role::Volmgr).filter(|(id, _)| *id != self.me && state.volmgrs().has(*id));
-        others.all(|(id, node)| self.protocol_level_of(id, node) >= Some(level))
+        // The first directory is recorded only when all have that level, so a member that is offline need not report it.
+        (level <= OWNERS_PROTOCOL_LEVEL && !state.history().record.homes.is_empty())
+            || others.all(|(id, node)| self.protocol_level_of(id, node) >= Some(level))
     }
 
     pub(super) fn levels(&self, now: Now, state: &ClusterState) -> Levels {

@@ -83,7 +83,7 @@ async fn leave(me: &Sender, peers: &Peers, others: &VolumeManager, refusal: &Sta
     let Some(claims) = me.keyring.claims().filter(|_| is_removed) else { return refusal.message().to_owned() };
     match block_in_place(|| peers.keys.erase().map(|()| peers.keys.admin_name())) {
         Err(error) => tracing::error!(%error, "cannot erase the CA keys"),
-        // Other hosts may use copies of it, so unlike `admin-NODE` it is not revoked with this one. It can obtain the CA keys.
+        // Other hosts may use copies of it, so unlike `admin-NODE` it cannot simply be revoked. It can obtain the CA keys.
         Ok(Some(admin)) if admin != format!("admin-{}", me.node) => {
             tracing::warn!("the CA keys are erased, but the directory still has the credential '{admin}'");
         }

@@ -80,7 +80,9 @@ fn former_volmgrs(state: &ClusterState) -> Vec<FormerVolmgr> {
     let hosts = Vec::from_iter(all().filter(|(id, _)| state.volmgrs().has(*id)).map(|(_, node)| place_of(node).host));
     let may_have_key = |id| {
         let record = security.last_named(&credential_name(id)).filter(|record| !record.is_erased);
-        record.and_then(|record| record.claims.as_ref()).is_some_and(|claims| claims.authority >= first)
+        // Its own admin credential can obtain the keys.
+        let admin = security.named(&format!("admin-{id}"));
+        record.and_then(|it| it.claims.as_ref()).into_iter().chain(admin).any(|claims| claims.authority >= first)
     };
     all()
         .filter(|(id, node)| node.removed && !hosts.contains(&place_of(node).host) && may_have_key(*id))

@@ -41,16 +41,14 @@ impl Manager {
         }
     }
 
-    /// An older member would keep the tokens, and accept them if it became the leader. One that is offline must not delay this.
+    /// An older member would keep the tokens, and accept them if it became the leader.
     fn plan_token_revocation(&self, state: &ClusterState) -> Result<Change, Denial> {
-        let mut members = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));
-        let is_older = |level| level < TOKEN_REVOCATION_LEVEL;
-        match members.find(|(id, node)| self.protocol_level_of(*id, node).is_some_and(is_older)) {
-            Some((id, _)) => {
-                Err(Denial::forbidden(format!("volume manager {id} runs an earlier release; upgrade it first")))
-            }
-            None => Ok(Change::Record(AuditList::default())),
+        if !self.volmgrs_have(state, TOKEN_REVOCATION_LEVEL) {
+            return Err(Denial::forbidden(
+                "a volume manager may run an earlier release; start and upgrade all of them",
+            ));
         }
+        Ok(Change::Record(AuditList::default()))
     }
 
     /// After a restore, a revoked credential works until a node brings its revocation back. What it issues meanwhile is then revoked

@@ -15,12 +15,15 @@ holdfast volmgr add
 await test -e v2/ca-keys -a -e v3/ca-keys
 refused 'volume manager' holdfast credential revoke volmgr-3 --erased
 
+holdfast credential create admin-2 --admin --out v2/admin.pem
 stop "${pid[3]}"
 holdfast volmgr remove 2 3
 wait "${pid[2]}" || [ $? = 78 ]
 [ -z "$(find v2 -name 'ca-keys*')" ]
 for n in 2 3; do refused 'was revoked' holdfast volmgr list --credential v$n/node.pem; done
-[ "$(problem ca_key_exposed 'revoke \K\S+')" = volmgr-3 ]
+[ "$(problem ca_key_exposed 'revoke \Kvolmgr\S+' | xargs)" = 'volmgr-2 volmgr-3' ]
+holdfast credential revoke admin-2
+[ "$(problem ca_key_exposed 'revoke \Kvolmgr\S+')" = volmgr-3 ]
 holdfast credential revoke volmgr-3 --erased
 [ -z "$(problem ca_key_exposed .)" ]
 stop_all

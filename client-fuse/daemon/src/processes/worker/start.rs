@@ -26,7 +26,7 @@ pub(super) async fn start(
     endpoint: &mut JoinSet<()>,
 ) -> Result<Mounted> {
     let ledger = Ledger::map(ledger).context("cannot map the ledger")?;
-    let mut starting = Starting { request, ledger, link, endpoint, placeholder: None };
+    let mut starting = Starting { request, ledger, link, endpoint, placeholder: None, has_holder: start.has_holder };
     let former = match start.task {
         Task::Mount => None,
         Task::Replace(former) => Some(former),
@@ -50,6 +50,7 @@ struct Starting<'a> {
     link: &'a Link,
     endpoint: &'a mut JoinSet<()>,
     placeholder: Option<Placeholder>,
+    has_holder: bool,
 }
 
 impl Starting<'_> {
@@ -86,6 +87,10 @@ impl Starting<'_> {
     }
 
     async fn cover(&mut self, point: MountPoint) -> Result<()> {
+        // No pod sees the CSI driver's directory before the mount, and the kubelet would take a cover for a dead mount.
+        if self.has_holder {
+            return Ok(());
+        }
         let source = self.request.mount.source();
         self.placeholder = tokio::task::spawn_blocking(move || Placeholder::cover(&point, &source)).await??;
         Ok(())

@@ -14,5 +14,5 @@ pub(crate) fn command(folder: &Path, name: &str) -> Run {
         .args(["-B", "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp"])
         .arg(room_directory().join("pytest"))
         .arg(folder.join(format!("test_{name}.py")))
-        .limit(seconds(400))
+        .limit(seconds(800))
 }

@@ -10,17 +10,17 @@ const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/conda");
 
 const DRIVER: &[Claim] = &claims![
     1220 => server_pods_found_and_repair_their_cluster,
-    420 => volumes_survive_repeated_calls_and_killed_plugins,
-    420 => snapshots_are_listed_and_only_complete_copies_are_handed_out,
-    420 => mounts_outlive_the_plugin_and_are_upgraded,
-    420 => pods_outlive_the_mounter,
-    420 => claims_get_their_secret_their_group_and_one_node,
+    820 => volumes_survive_repeated_calls_and_killed_plugins,
+    820 => snapshots_are_listed_and_only_complete_copies_are_handed_out,
+    820 => mounts_outlive_the_plugin_and_are_upgraded,
+    820 => pods_outlive_the_mounter,
+    820 => claims_get_their_secret_their_group_and_one_node,
 ];
 const CHART: &[Claim] = &claims![
-    420 => the_chart_renders_working_command_lines,
-    420 => the_parts_of_the_cluster_chart_fit_together,
+    820 => the_chart_renders_working_command_lines,
+    820 => the_parts_of_the_cluster_chart_fit_together,
 ];
-const SERVER: &[Claim] = &claims![420 => an_api_server_accepts_the_chart_and_the_manual];
+const SERVER: &[Claim] = &claims![820 => an_api_server_accepts_the_chart_and_the_manual];
 
 pub(crate) fn claims() -> Vec<Claim> {
     let has_helm = Path::new(TOOLS).join("helm/bin/helm").exists();

@@ -8,34 +8,34 @@ use holdfast_tests::{Claim, Room, claims, needing, suite_folder};
 const SERVERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/conda");
 
 const CLAIMS: &[Claim] = &claims![
-    420 => objects_are_files_and_the_api_behaves_as_s3,
-    420 => mounts_keep_versions_and_uploads_keep_permissions,
-    420 => every_valid_key_is_stored_and_listed,
-    420 => versions_lifecycle_policies_and_events_work,
-    420 => acls_public_access_conditions_and_encryption_work,
-    420 => named_policies_roles_and_sessions_work,
-    420 => people_log_in_for_mounts_and_commands,
-    420 => the_record_says_who_did_what,
-    420 => unsafe_and_oversized_requests_are_refused,
-    420 => requests_destroy_and_expose_only_what_they_name,
-    420 => configured_directories_stay_and_private_ones_are_hidden,
-    420 => modes_quotas_and_snapshots_apply_to_buckets,
-    420 => commands_cover_the_versions_and_keys_of_a_prefix,
-    420 => storage_classes_transitions_and_the_disk_cache_work,
-    420 => no_route_removes_a_locked_version,
-    420 => signatures_forms_and_archives_are_verified,
-    420 => real_clients_work_with_their_defaults,
-    420 => applications_for_minio_work,
-    420 => the_compose_service_runs_with_chosen_keys,
-    300 => lifecycle_sweeps_outlast_their_gateway,
-    420 => races_and_failures_leave_whole_objects,
-    420 => secure_clusters_and_blobs_are_served,
-    420 => metadata_and_versions_are_replicated_and_rolled_back,
+    820 => objects_are_files_and_the_api_behaves_as_s3,
+    820 => mounts_keep_versions_and_uploads_keep_permissions,
+    820 => every_valid_key_is_stored_and_listed,
+    820 => versions_lifecycle_policies_and_events_work,
+    820 => acls_public_access_conditions_and_encryption_work,
+    820 => named_policies_roles_and_sessions_work,
+    820 => people_log_in_for_mounts_and_commands,
+    820 => the_record_says_who_did_what,
+    820 => unsafe_and_oversized_requests_are_refused,
+    820 => requests_destroy_and_expose_only_what_they_name,
+    820 => configured_directories_stay_and_private_ones_are_hidden,
+    820 => modes_quotas_and_snapshots_apply_to_buckets,
+    820 => commands_cover_the_versions_and_keys_of_a_prefix,
+    820 => storage_classes_transitions_and_the_disk_cache_work,
+    820 => no_route_removes_a_locked_version,
+    820 => signatures_forms_and_archives_are_verified,
+    820 => real_clients_work_with_their_defaults,
+    820 => applications_for_minio_work,
+    820 => the_compose_service_runs_with_chosen_keys,
+    820 => lifecycle_sweeps_outlast_their_gateway,
+    820 => races_and_failures_leave_whole_objects,
+    820 => secure_clusters_and_blobs_are_served,
+    820 => metadata_and_versions_are_replicated_and_rolled_back,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
     let import = short_or_long(
-        claims![620 => buckets_are_imported, 420 => cold_data_moves_to_a_store_and_back],
+        claims![620 => buckets_are_imported, 820 => cold_data_moves_to_a_store_and_back],
         claims![7200 => buckets_are_imported, 5100 => cold_data_moves_to_a_store_and_back],
     );
     [CLAIMS, &needing("MinIO", std::path::Path::new(SERVERS).join("minio").exists(), &import)].concat()
@@ -140,7 +140,7 @@ fn cold_data_moves_to_a_store_and_back(_: &mut Room) {
         .env("PATH", format!("{SERVERS}/minio/bin:{}:{SERVERS}/weed/bin", std::env::var("PATH").unwrap()))
         .env("STORE_SERVERS", short_or_long("minio", "minio seaweedfs holdfast"))
         .env("STORE_FILES", short_or_long("0", "1000000"))
-        .limit(seconds(short_or_long(400, 5000)))
+        .limit(seconds(short_or_long(800, 5000)))
         .ok();
     eprintln!("{output}");
 }

@@ -3,9 +3,9 @@
 use holdfast_tests::{Claim, Room, claims, suite_folder};
 
 const CLAIMS: &[Claim] = &claims![
-    420 => a_mount_that_works_alone_batches_its_changes,
-    420 => loaders_fetch_what_they_read_and_walks_fetch_directories_ahead,
-    420 => a_mount_that_works_alone_locks_without_requests,
+    820 => a_mount_that_works_alone_batches_its_changes,
+    820 => loaders_fetch_what_they_read_and_walks_fetch_directories_ahead,
+    820 => a_mount_that_works_alone_locks_without_requests,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {

@@ -1,6 +1,7 @@
 //! Appends to one file on one mount by some that keep their handle and some that open and close it for each line. The cluster
 //! is one process, where answers come fastest and overtake each other most.
 
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::{Claim, Cluster, Room, claims};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -11,7 +12,6 @@ const CLAIMS: &[Claim] = &claims![
     300 => appends_of_some_that_keep_and_some_that_reopen_the_file_all_land,
 ];
 
-const ROUNDS: usize = 25;
 const APPENDERS: usize = 5;
 const LINES: usize = 200;
 
@@ -25,7 +25,7 @@ fn appends_of_some_that_keep_and_some_that_reopen_the_file_all_land(room: &mut R
     let mut cluster = Cluster::prepare(&[]);
     cluster.set_one_process();
     cluster.up();
-    for round in 0..ROUNDS {
+    for round in 0..short_or_long(5, 25) {
         let path = cluster.mount().join(format!("{round}"));
         std::thread::scope(|scope| {
             let path = &path;

@@ -311,7 +311,7 @@ def test_a_store_is_tested_and_claimed_and_gets_no_plaintext(server, tmp_path):
         tier.assert_has(files)
 
 
-@pytest.mark.parametrize("origin", ["backup", "directory"])
+@pytest.mark.parametrize("origin", ["backup", pytest.param("directory", marks=long)])
 def test_a_copy_of_a_cluster_reads_its_store_and_changes_it_only_while_it_owns_it(server, tmp_path, origin):
     files = {"old": os.urandom(MIB)}
     with relay(server.url) as proxy:

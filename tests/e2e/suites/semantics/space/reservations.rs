@@ -23,7 +23,9 @@ struct SmallWriters {
 impl SmallWriters {
     /// Returns when each has written a line.
     fn start(cluster: &Cluster, volume: &str, mount: &Path, count: usize) -> Self {
-        let (runtime, is_done) = (Runtime::new().unwrap(), Arc::new(AtomicBool::new(false)));
+        // On a busy machine, a thread for each core gets too little time for the keep-alives of a hundred sessions.
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(16).enable_all().build().unwrap();
+        let is_done = Arc::new(AtomicBool::new(false));
         (0..count).for_each(|number| fs::write(mount.join(format!("log{number}")), "").unwrap());
         let open = |number: usize| {
             let config = MountConfig::new(&cluster.ready().volmgr, volume).unwrap();

@@ -288,15 +288,21 @@ async fn sync(desk: &Desk, places: &[Place], owners: &Owners) -> Result<(), Erro
 
 /// A lookup on any mount sees every change that has returned, unless that was lost with its session.
 async fn look(desk: &mut Desk, number: u32) -> Option<()> {
-    let (places, returned) = desk.truth().trees.live.get(&number).map(|tree| (tree.places.clone(), tree.returned))?;
+    let (places, returned, session) =
+        desk.truth().trees.live.get(&number).map(|tree| (tree.places.clone(), tree.returned, tree.session))?;
+    let stalled_at = desk.truth().sharing.stalled_at(session);
     let place = &places[desk.random.index(places.len())];
     let seen = find(desk, place).await.ok()?.map(|found| found.uid);
     let mut truth = desk.truth();
     let tree = truth.trees.live.get(&number).filter(|_| truth.is_coherent())?;
-    let (session, states) = (tree.session, tree.states[returned..].to_vec());
-    // As in stat(2), the attributes may be from after the name was resolved.
-    let mut owners = std::iter::successors(Some(seen), |owner| truth.trees.replaced.get(&(*owner)?).copied().map(Some));
-    let is_seen = owners.any(|owner| states.iter().any(|state| state.get(place) == owner.as_ref()));
+    let states = tree.states[returned..].to_vec();
+    let was_stalled = truth.sharing.stalled_at(session) != stalled_at;
+    // As in stat(2), the attributes may be from after the name was resolved. The name must be current even if the session is
+    // suspended or stalled, but its inode then has the committed owner.
+    let is_seen = states
+        .iter()
+        .map(|state| state.get(place).copied())
+        .any(|owner| truth.trees.descends(seen, owner) || (was_stalled && truth.trees.descends(owner, seen)));
     assert!(
         is_seen || truth.passes_over(session),
         "client {}: a change that has returned is not seen: {place:?} has {seen:?} in {states:?}",

@@ -75,7 +75,12 @@ impl Sharing {
 
     pub(crate) fn register(&self, cell: Cell) -> Register {
         let register = self.registers.get(&cell).copied().unwrap_or_default();
-        Register { stalled_at: self.stalled_at.get(&register.session).copied(), ..register }
+        Register { stalled_at: self.stalled_at(register.session), ..register }
+    }
+
+    /// The last time at which a leader had the session suspended or stalled.
+    pub(crate) fn stalled_at(&self, session: u64) -> Option<u64> {
+        self.stalled_at.get(&session).copied()
     }
 
     /// A write of a number has returned.
@@ -122,8 +127,7 @@ impl Truth {
         let is_data = !matches!(cell, Cell::Owner(_));
         let may_be_lost = is_data && (!self.names.has_session(before.session) || self.room.may_run_out);
         // A stat shows only what a session that is suspended or stalled during the call has committed.
-        let is_passed = !matches!(cell, Cell::Page(..))
-            && self.sharing.stalled_at.get(&before.session).copied() != before.stalled_at;
+        let is_passed = !matches!(cell, Cell::Page(..)) && self.sharing.stalled_at(before.session) != before.stalled_at;
         let least = if may_be_lost || is_passed { before.shown } else { before.returned };
         let what = if matches!(cell, Cell::Page(..)) { "page" } else { "attributes" };
         assert!(

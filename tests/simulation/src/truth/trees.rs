@@ -58,6 +58,12 @@ pub(crate) struct Trees {
 }
 
 impl Trees {
+    /// Whether `later` is `earlier`, or has replaced it by a series of chowns. `None` stands for a missing name.
+    pub(crate) fn descends(&self, later: Option<u32>, earlier: Option<u32>) -> bool {
+        std::iter::successors(Some(later), |owner| self.replaced.get(&(*owner)?).copied().map(Some))
+            .any(|owner| owner == earlier)
+    }
+
     /// Follows each entry of the log.
     pub(super) fn follow(&mut self, table: &Table, has_session: impl Fn(u64) -> bool) {
         self.live.retain(|_, tree| {

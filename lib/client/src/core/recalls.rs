@@ -257,7 +257,7 @@ impl Core {
     fn begin_recall(&mut self, recall: Recall) {
         let (inode, number) = (InodeId(recall.inode), self.recalls.number());
         self.recalls.heard = recall.stamp;
-        if matches!(recall.kind(), RecallKind::Name | RecallKind::Deferred) {
+        if matches!(recall.kind(), RecallKind::Name | RecallKind::Deferred) && !recall.repeats_release {
             self.recalls.is_urgent |= self.yield_prefetched(inode);
         }
         let loan = match recall.kind() {

@@ -6,7 +6,7 @@ use super::{LAPSE_MS, Lease, Lessor, Waited, lane_of, recall_of};
 use holdfast_common::limits::CACHE_VALIDITY_MS;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{
-    Attach, Kept, Lock, LockAction, LockAnswer, LockRequest, LockVerdict, RecallKind, Watch, Watched,
+    Attach, Kept, Lock, LockAction, LockAnswer, LockRequest, LockVerdict, Recall, RecallKind, Watch, Watched,
 };
 use holdfast_proto::meta::Kind;
 use holdfast_table::Sabotage;
@@ -213,9 +213,11 @@ impl Lessor<'_> {
             if !rights.contains(lease.rights) {
                 self.all.stir_inode(inode);
             }
-        } else if (lease.rights - rights).contains(Rights::DEFER) {
+        } else if (lease.rights - rights).contains(Rights::DEFER)
+            && !self.all.is_recalled(session, inode, RecallKind::Deferred)
+        {
             // The session may never have received the later grant, and would then never release the right.
-            self.send_once(session, inode, RecallKind::Deferred);
+            self.send(session, Recall { repeats_release: true, ..recall_of(RecallKind::Deferred, inode) });
         }
     }
 }

@@ -286,6 +286,20 @@ mod tests {
     }
 
     #[test]
+    fn a_recall_that_repeats_an_own_release_does_not_end_a_walk() {
+        for (repeats_release, goes_on) in [(true, true), (false, false)] {
+            let (mut bench, _) = attached(Sabotage::None);
+            lease(&mut bench.core.cache, 2, 4, false);
+            assert_eq!([2, 21].map(|directory| list(&mut bench.core, directory).is_some()), [false, true]);
+            lease(&mut bench.core.cache, 22, 3, true);
+            let kind = RecallKind::Deferred.into();
+            renew(&mut bench, vec![Recall { kind, inode: 22, stamp: 10, repeats_release, ..Recall::default() }]);
+            assert_eq!(!bench.core.cache.rights(InodeId(220)).is_empty(), goes_on);
+            assert_eq!(list(&mut bench.core, 20).is_some(), goes_on);
+        }
+    }
+
+    #[test]
     fn listing_a_prefetched_directory_resumes_a_walk_after_a_pause_and_a_lookup_does_not() {
         let (mut bench, _) = attached(Sabotage::None);
         let core = &mut bench.core;

@@ -89,3 +89,19 @@ fn a_removal_acquires_only_what_no_other_session_caches_and_a_walk_recalls_none_
     assert_eq!(prefetched(&walk(&mut rig, other, listing(shared), &[top, own], u32::MAX)), [0; 0]);
     assert_eq!([remover, other].map(|session| obey(&mut rig, session)), [[], []]);
 }
+
+#[test]
+fn a_recall_says_whether_it_only_repeats_a_release_that_has_crossed_a_grant() {
+    for is_crossed in [true, false] {
+        let (mut rig, [remover, other]) = with_sessions();
+        let inode = mkdir(&mut rig, remover, 1, "top", 0o755);
+        rig.mutate(remover, mutation::Op::ReserveInodes(ReserveInodes { count: 1 }));
+        let acquire = read_request::Op::Acquire(Acquire { places: vec![Place { inode, ..Place::default() }] });
+        let [stamp, _] = [(); 2].map(|()| ask(&mut rig, remover, acquire.clone()).unwrap().stamp);
+        let release = Kept { inode, rights: Rights::CACHE.bits(), stamp, range: None };
+        assert!(is_crossed || look(&mut rig, other, inode).is_none());
+        let recalls = watch(&mut rig, remover, Watch { kept: vec![release], ..Watch::default() });
+        let told = Vec::from_iter(recalls.iter().map(|recall| (recall.kind(), recall.repeats_release)));
+        assert_eq!(told, [(RecallKind::Deferred, is_crossed)]);
+    }
+}

@@ -1,30 +1,37 @@
 //! Refuses the changes of a job that has lost a lock, until the lock's descriptors are closed (decision 37).
 //!
 //! A job is a process with such a descriptor, and its descendants. A caller that cannot be identified may belong to one.
-//! The lock may be one of a dead mount that this one has replaced.
+//! The lock may be one of a mount that this one has replaced, whether that is dead or only detached.
 
 mod former;
 mod jobs;
 mod processes;
 mod record;
 
+use super::Adapter;
 use crate::mountinfo::Device;
 use former::FormerMounts;
 use holdfast_client::{FileHandle, FileSystem};
-use holdfast_common::InodeId;
+use holdfast_common::limits::{SESSION_KEEPALIVE_MS, SESSION_LEASE_MS};
+use holdfast_common::{InodeId, clock};
 use holdfast_fuse::{Call, Errno, Result, Work};
 use jobs::{LockedFile, Opener, Origin, Processes as _};
 use parking_lot::Mutex;
 use processes::Proc;
-use record::{Record, Records};
+use record::{Record, Records, Standing};
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 /// A thread that belongs to no job is not examined again for this long.
 const CLEARANCE: Duration = Duration::from_secs(1);
+/// The record follows the session's lease at this interval.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(SESSION_KEEPALIVE_MS as u64);
+/// A former mount that has not renewed its lease, while this one has had its own for so long, is taken to have lost its locks.
+const DOUBT_MAX: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
+const DOUBT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The operations that change the volume, except for writes and ioctls, which are checked where they are served.
 const CHANGES: [&str; 11] = [
@@ -44,7 +51,7 @@ const CHANGES: [&str; 11] = [
 /// The inode of each handle, and the thread that opened it. A crash loses them.
 pub(super) type Openers = BTreeMap<u64, (u64, u32)>;
 
-/// The findings about one set of lost locks.
+/// The findings about one set of locks.
 #[derive(Default)]
 struct Findings {
     lost: Vec<(FileHandle, InodeId)>,
@@ -64,27 +71,66 @@ pub(crate) struct LostLocks {
     device: OnceLock<Device>,
     pub(super) openers: Mutex<Openers>,
     findings: Mutex<Findings>,
+    /// The same for the locks of former mounts whose leases have run out.
+    doubts: Mutex<Findings>,
     former: Mutex<FormerMounts>,
     /// Exists while this process serves the mount.
     record: Mutex<Option<Record>>,
 }
 
+impl Adapter {
+    /// This process serves the mount from now on.
+    pub(crate) fn begin_lock_record(&self, device: Device) {
+        self.lost_locks.begin(device);
+        let locks = Arc::downgrade(&self.lost_locks);
+        self.runtime.spawn(keep_renewing(locks.clone()));
+        self.file_system.on_session_loss(move || locks.upgrade().iter().for_each(|it| it.renew()));
+    }
+}
+
+async fn keep_renewing(locks: Weak<LostLocks>) {
+    while locks.upgrade().map(|it| it.renew()).is_some() {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+    }
+}
+
 impl LostLocks {
     pub(super) fn new(file_system: FileSystem, root: InodeId, point: &Path) -> Arc<Self> {
-        let (device, openers, findings, record) = Default::default();
+        let (device, openers, findings, doubts, record) = Default::default();
         let records = Records::new(crate::run_directory(nix::unistd::geteuid()), file_system.identity(), point);
         let (former, shown_bits) = (Mutex::new(FormerMounts::new(records)), crate::snapshot::shown_bits(root));
-        Arc::new(Self { file_system, shown_bits, device, openers, findings, former, record })
+        Arc::new(Self { file_system, shown_bits, device, openers, findings, doubts, former, record })
     }
 
-    /// This process serves the mount from now on.
-    pub(crate) fn begin(&self, device: Device) {
+    fn begin(&self, device: Device) {
         self.device.get_or_init(|| device);
         let (records, fs) = (self.former.lock().records.clone(), &self.file_system);
-        let mut record = self.record.lock();
+        let (mut record, lease_end_ns) = (self.record.lock(), self.lease_end_ns());
         let open = fs.handles().into_iter().filter_map(|(handle, _)| Some(fs.open_file(handle).ok()?.1.inode));
-        let locked = open.filter(|inode| fs.is_locked(*inode)).map(|inode| inode.0 & self.shown_bits);
-        *record = Some(records.begin(device, locked));
+        let inodes = open.chain(fs.lost_locks().into_iter().map(|(_, inode)| inode));
+        let locked = inodes.filter_map(|inode| Some((inode.0 & self.shown_bits, self.standing(inode)?)));
+        *record = Some(records.begin(device, lease_end_ns, locked));
+    }
+
+    fn lease_end_ns(&self) -> u64 {
+        let now_ns = clock::now_ns();
+        let left = self.file_system.session_lease().map(|(_, left)| left.as_nanos());
+        left.and_then(|left| now_ns.checked_add(left.try_into().ok()?)).unwrap_or(0)
+    }
+
+    fn standing(&self, inode: InodeId) -> Option<Standing> {
+        let is_lost = || self.file_system.lost_locks().iter().any(|(_, it)| *it == inode);
+        self.file_system.is_locked(inode).then(|| if is_lost() { Standing::Lost } else { Standing::Held })
+    }
+
+    /// The lease is read first and written last, so that a new session's never covers the locks of the previous one.
+    fn renew(&self) {
+        let Some(record) = &mut *self.record.lock() else { return };
+        let lease_end_ns = self.lease_end_ns();
+        for (_, inode) in self.file_system.lost_locks() {
+            record.set(inode.0 & self.shown_bits, Some(Standing::Lost));
+        }
+        record.renew(lease_end_ns);
     }
 
     /// The connection has ended. The locks that are left are lost.
@@ -95,7 +141,7 @@ impl LostLocks {
     /// Must follow a request for a lock or an unlock, before its answer.
     pub(super) fn note_locking(&self, inode: InodeId) {
         if let Some(record) = &mut *self.record.lock() {
-            record.set(inode.0 & self.shown_bits, self.file_system.is_locked(inode));
+            record.set(inode.0 & self.shown_bits, self.standing(inode));
         }
     }
 
@@ -132,24 +178,62 @@ impl LostLocks {
     }
 
     /// Runs a thread's change, or fails with EIO. It checks again after every wait, in which the lock may have been lost.
+    ///
+    /// This mount's session does not end with a former mount's, so the change waits while the lock is in doubt.
     pub(super) async fn guard<T>(&self, thread: u32, change: impl Future<Output = T>) -> Result<T> {
-        let mut change = std::pin::pin!(change);
-        std::future::poll_fn(|context| {
-            if self.refuses(thread) { Poll::Ready(Err(Errno::EIO)) } else { change.as_mut().poll(context).map(Ok) }
-        })
-        .await
+        let (mut change, mut doubted) = (std::pin::pin!(change), Duration::ZERO);
+        while doubted < DOUBT_MAX {
+            let attempt = std::future::poll_fn(|context| match self.standing_of_job(thread) {
+                Standing::Held => change.as_mut().poll(context).map(|done| Some(Ok(done))),
+                Standing::Doubted => Poll::Ready(None),
+                Standing::Lost => Poll::Ready(Some(Err(Errno::EIO))),
+            });
+            if let Some(outcome) = attempt.await {
+                return outcome;
+            }
+            Box::pin(tokio::time::sleep(DOUBT_PAUSE)).await;
+            doubted = self.file_system.session_lease().map_or(Duration::ZERO, |_| doubted + DOUBT_PAUSE);
+        }
+        tracing::error!(
+            caller = processes::describe(thread),
+            "a former mount at this place is silent, and may have lost a lock; a change by its holder failed"
+        );
+        Err(Errno::EIO)
     }
 
-    pub(super) fn refuses(&self, thread: u32) -> bool {
-        let inherited = self.former.lock().lost_locks();
-        let lost = self.file_system.lost_locks();
-        if lost.is_empty() && inherited.is_empty() {
-            return false;
+    /// Whether a thread may make a change now.
+    pub(super) fn allows(&self, thread: u32) -> bool {
+        self.standing_of_job(thread) == Standing::Held
+    }
+
+    /// The worst standing of the locks that a thread may depend on.
+    fn standing_of_job(&self, thread: u32) -> Standing {
+        let former = self.former.lock().locks(self.device.get().copied());
+        if self.concerns(thread, Standing::Lost, self.file_system.lost_locks(), former.lost) {
+            Standing::Lost
+        } else if self.concerns(thread, Standing::Doubted, Vec::new(), former.doubted) {
+            Standing::Doubted
+        } else {
+            Standing::Held
         }
-        let (mut findings, now) = (self.findings.lock(), Instant::now());
+    }
+
+    /// Whether a thread may belong to a job that has one of these locks, which all have this standing.
+    fn concerns(
+        &self,
+        thread: u32,
+        standing: Standing,
+        lost: Vec<(FileHandle, InodeId)>,
+        inherited: Vec<(Device, u64)>,
+    ) -> bool {
+        let mut findings = if standing == Standing::Lost { self.findings.lock() } else { self.doubts.lock() };
         if findings.lost != lost || findings.inherited != inherited {
             *findings = Findings { lost, inherited, ..Findings::default() };
         }
+        if findings.lost.is_empty() && findings.inherited.is_empty() {
+            return false;
+        }
+        let now = Instant::now();
         findings.cleared.retain(|_, at| now < *at + CLEARANCE);
         if findings.cleared.contains_key(&thread) {
             return false;
@@ -167,7 +251,7 @@ impl LostLocks {
             findings.cleared.insert(thread, now);
             return false;
         }
-        if !std::mem::replace(&mut findings.is_logged, true) {
+        if standing == Standing::Lost && !std::mem::replace(&mut findings.is_logged, true) {
             files.iter().for_each(log_holders);
         }
         true

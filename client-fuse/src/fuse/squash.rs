@@ -50,7 +50,7 @@ impl Adapter {
     pub(super) fn may_protect(&self, call: &Call) -> bool {
         !self.file_system.squashes_root()
             && call.ids().is_none_or(|(uid, _)| uid == 0)
-            && !self.lost_locks.refuses(call.thread())
+            && self.lost_locks.allows(call.thread())
     }
 
     /// The owner of what a call creates. Such calls always have ids.

@@ -133,7 +133,7 @@ impl Handover {
     }
 
     pub(super) fn begin(&self, device: Device) {
-        self.adapter.lost_locks.begin(device);
+        self.adapter.begin_lock_record(device);
     }
 
     /// Leaves the record of its locks to the next mount at this place, before this process exits. The connection must have ended.

@@ -96,6 +96,7 @@ pub(crate) struct Shell {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) kernel: OnceLock<Weak<dyn Kernel>>,
     pub(crate) lock_waits: LockWaits,
+    pub(crate) on_session_loss: OnceLock<Box<dyn Fn() + std::marker::Send + Sync>>,
 }
 
 impl Shell {
@@ -127,6 +128,7 @@ impl Shell {
             runtime,
             kernel: OnceLock::new(),
             lock_waits: LockWaits::default(),
+            on_session_loss: OnceLock::new(),
         });
         shell.spawn(Box::pin(run_timer(Arc::downgrade(&shell))));
         shell
@@ -203,6 +205,9 @@ impl Shell {
     /// Tells outcomes, wakes the timer, and answers what is to be carried on.
     fn perform(self: &Arc<Self>, stepped: Stepped) -> Few<Work> {
         let Stepped { effects, told, wakes_timer } = stepped;
+        if effects.notes.iter().any(|note| matches!(note, Note::SessionLost(_))) {
+            self.on_session_loss.get().into_iter().for_each(|tell| tell());
+        }
         effects.notes.iter().for_each(say);
         if wakes_timer {
             self.timer.notify_one();

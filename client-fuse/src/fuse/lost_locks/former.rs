@@ -1,9 +1,10 @@
-//! Finds the locks that died with former mounts at this place, and whose files are still open.
+//! Finds the locks that former mounts at this place have lost, or may have lost, and whose files are still open.
 
 use super::processes::{self, Descriptor};
-use super::record::Records;
+use super::record::{Follower, Records, Standing};
 use crate::mountinfo::Device;
 use crate::patience::is_disconnected;
+use holdfast_common::clock;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
@@ -20,26 +21,48 @@ struct DeadMount {
     witness: Descriptor,
 }
 
+/// Locked files, by device and inode number.
+#[derive(Default)]
+pub(super) struct FormerLocks {
+    pub(super) lost: Vec<(Device, u64)>,
+    pub(super) doubted: Vec<(Device, u64)>,
+}
+
 pub(super) struct FormerMounts {
     pub(super) records: Records,
     dead: Vec<DeadMount>,
+    /// Those that are detached, or in another mount namespace. Their records are read before every change.
+    living: Vec<Follower>,
     searched_at: Option<Instant>,
 }
 
 impl FormerMounts {
     pub(super) fn new(records: Records) -> Self {
-        Self { records, dead: Vec::new(), searched_at: None }
+        Self { records, dead: Vec::new(), living: Vec::new(), searched_at: None }
     }
 
-    /// The device and inode number of each file.
-    pub(super) fn lost_locks(&mut self) -> Vec<(Device, u64)> {
+    /// `own` is the device of this mount.
+    pub(super) fn locks(&mut self, own: Option<Device>) -> FormerLocks {
         let count = self.dead.len();
         self.dead.retain(|mount| mount.witness.is_open());
-        if self.dead.len() < count || self.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
+        if self.dead.len() < count
+            || !self.living.iter().all(Follower::has_writer)
+            || self.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL)
+        {
             self.search();
+            // Afterwards, because the search waits for a new worker, which begins another record.
+            self.living = self.records.written().filter(|it| Some(it.device) != own).collect();
             self.searched_at = Some(Instant::now());
         }
-        self.dead.iter().flat_map(|mount| mount.inodes.iter().map(|inode| (mount.device, *inode))).collect()
+        let mut locks = FormerLocks::default();
+        locks.lost.extend(self.dead.iter().flat_map(|mount| mount.inodes.iter().map(|inode| (mount.device, *inode))));
+        for record in &self.living {
+            for (inode, standing) in record.not_held(clock::now_ns()) {
+                if standing == Standing::Lost { &mut locks.lost } else { &mut locks.doubted }
+                    .push((record.device, inode));
+            }
+        }
+        locks
     }
 
     fn search(&mut self) {

@@ -1,19 +1,33 @@
 //! A file that lists the inodes that a mount has locked. It outlives the mount, so that the next one can find the holders.
 //!
-//! Its name is `locks-DEVICE-PLACE-RANDOM`. It consists of little-endian 64-bit inode numbers, of which 0 is a free slot.
-//! Its writer has an exclusive flock(2) on it, from before the first write. Other releases read it.
+//! Its name is `locks-DEVICE-PLACE-RANDOM`. Its writer has an exclusive flock(2) on it, from before the first write. Other releases
+//! read it. It consists of slots of two little-endian 64-bit numbers:
+//!
+//! | Slot | First number | Second number |
+//! |---|---|---|
+//! | 0 | the end of the session's lease in nanoseconds of `CLOCK_BOOTTIME`, or 0 | the count of slots with a lost lock |
+//! | others | an inode, or 0 if the slot is free | 1 if a lock on it was lost, else 0 |
 
 use crate::mountinfo::Device;
 use holdfast_common::{ClusterId, VolumeId};
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher as _};
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-const SLOT_BYTES: usize = size_of::<u64>();
+const SLOT_BYTES: usize = 2 * size_of::<u64>();
+
+/// The state of a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Held,
+    /// Its mount's lease has run out, so another client may have it. A reader concludes this, because the writer may be stopped.
+    Doubted,
+    Lost,
+}
 
 /// The records of the successive mounts of one volume at one mount point.
 #[derive(Clone)]
@@ -40,28 +54,80 @@ impl Records {
         })
     }
 
-    /// Those that no process writes any more, each with its device and its inodes.
-    pub(super) fn abandoned(&self) -> impl Iterator<Item = (PathBuf, Device, BTreeSet<u64>)> {
+    /// The records of this place, each with its path.
+    fn here(&self) -> impl Iterator<Item = (PathBuf, Follower)> {
         self.all().filter(|(.., is_here)| *is_here).filter_map(|(path, device, _)| {
-            let (mut file, mut bytes) = (File::open(&path).ok()?, Vec::new());
+            let file = File::open(&path).ok()?;
             // An empty one may not be locked yet.
             file.metadata().ok().filter(|it| it.len() > 0)?;
-            file.try_lock_shared().ok()?;
-            file.read_to_end(&mut bytes).ok()?;
-            let slots = bytes.as_chunks::<SLOT_BYTES>().0.iter().copied().map(u64::from_le_bytes);
-            Some((path, device, slots.filter(|inode| *inode != 0).collect()))
+            Some((path, Follower { device, file }))
         })
     }
 
+    /// Those that no process writes any more, each with its device and its inodes.
+    pub(super) fn abandoned(&self) -> impl Iterator<Item = (PathBuf, Device, BTreeSet<u64>)> {
+        self.here().filter(|(_, record)| !record.has_writer()).filter_map(|(path, record)| {
+            Some((path, record.device, record.slots().ok()?.into_iter().map(|(inode, _)| inode).collect()))
+        })
+    }
+
+    /// Those of the mounts that are alive.
+    pub(super) fn written(&self) -> impl Iterator<Item = Follower> {
+        self.here().map(|(_, record)| record).filter(Follower::has_writer)
+    }
+
     /// Begins a mount's record. Others of its device are obsolete: they are of its previous process, or of a file system that is gone.
-    pub(super) fn begin(&self, device: Device, locked: impl Iterator<Item = u64>) -> Record {
+    pub(super) fn begin(
+        &self,
+        device: Device,
+        lease_end_ns: u64,
+        locked: impl Iterator<Item = (u64, Standing)>,
+    ) -> Record {
         let obsolete = Vec::from_iter(self.all().filter(|(_, of, _)| *of == device));
         let (directory, prefix) = (self.directory.clone(), format!("locks-{device}-{}-", self.place));
-        let (file, slots, free_slots, has_warned) = Default::default();
-        let mut record = Record { directory, prefix, file, slots, free_slots, has_warned };
-        locked.for_each(|inode| record.set(inode, true));
+        let (file, slots, free_slots, lost, has_warned) = Default::default();
+        let mut record = Record { directory, prefix, file, lease_end_ns, slots, free_slots, lost, has_warned };
+        locked.for_each(|(inode, standing)| record.set(inode, Some(standing)));
         obsolete.into_iter().for_each(|(path, ..)| _ = fs::remove_file(path));
         record
+    }
+}
+
+fn decode(slot: &[u8; SLOT_BYTES]) -> (u64, u64) {
+    let numbers = slot.as_chunks().0;
+    (u64::from_le_bytes(numbers[0]), u64::from_le_bytes(numbers[1]))
+}
+
+/// The reader's side.
+pub(super) struct Follower {
+    pub(super) device: Device,
+    file: File,
+}
+
+impl Follower {
+    pub(super) fn has_writer(&self) -> bool {
+        self.file.try_lock_shared().is_err()
+    }
+
+    fn slots(&self) -> io::Result<Vec<(u64, u64)>> {
+        let mut bytes = vec![0; self.file.metadata()?.len().try_into().map_err(io::Error::other)?];
+        self.file.read_exact_at(&mut bytes, 0)?;
+        Ok(bytes.as_chunks().0.iter().skip(1).map(decode).filter(|(inode, _)| *inode != 0).collect())
+    }
+
+    /// The inodes whose locks are lost or in doubt. While there are none, it reads only the first slot.
+    pub(super) fn not_held(&self, now_ns: u64) -> Vec<(u64, Standing)> {
+        let mut first = [0; SLOT_BYTES];
+        let (lease_end_ns, lost_count) = self.file.read_exact_at(&mut first, 0).map_or((0, 0), |()| decode(&first));
+        let has_lease = now_ns < lease_end_ns;
+        if has_lease && lost_count == 0 {
+            return Vec::new();
+        }
+        let judge = |(inode, is_lost)| match is_lost {
+            0 => (!has_lease).then_some((inode, Standing::Doubted)),
+            _ => Some((inode, Standing::Lost)),
+        };
+        self.slots().unwrap_or_default().into_iter().filter_map(judge).collect()
     }
 }
 
@@ -71,8 +137,10 @@ pub(super) struct Record {
     prefix: String,
     /// Created for the first lock.
     file: Option<(File, PathBuf)>,
+    lease_end_ns: u64,
     slots: HashMap<u64, usize>,
     free_slots: Vec<usize>,
+    lost: BTreeSet<u64>,
     has_warned: bool,
 }
 
@@ -81,40 +149,59 @@ impl Record {
         self.slots.contains_key(&inode)
     }
 
-    /// A failure is logged: locks work without the record.
-    pub(super) fn set(&mut self, inode: u64, is_locked: bool) {
-        let written = match (self.slots.get(&inode).copied(), is_locked) {
-            (None, true) => {
-                let slot = self.free_slots.pop().unwrap_or(self.slots.len());
+    /// `None`: the inode is not locked.
+    pub(super) fn set(&mut self, inode: u64, standing: Option<Standing>) {
+        let (is_lost, is_new) = (standing == Some(Standing::Lost), self.file.is_none());
+        let alters_losses = if is_lost { self.lost.insert(inode) } else { self.lost.remove(&inode) };
+        match (self.slots.get(&inode).copied(), standing) {
+            (None, Some(_)) => {
+                let slot = self.free_slots.pop().unwrap_or(self.slots.len() + 1);
                 self.slots.insert(inode, slot);
-                self.write(slot, inode)
+                self.write(slot, [inode, is_lost.into()]);
             }
-            (Some(slot), false) => {
+            (Some(slot), Some(_)) if alters_losses => self.write(slot, [inode, is_lost.into()]),
+            (Some(slot), None) => {
                 self.slots.remove(&inode);
                 self.free_slots.push(slot);
-                self.write(slot, 0)
+                self.write(slot, [0, 0]);
             }
             _ => return,
-        };
-        if let Err(error) = written
-            && !std::mem::replace(&mut self.has_warned, true)
-        {
-            let directory = self.directory.display();
-            tracing::warn!(%error, "cannot record locks in {directory}; if this mount dies, the next one will not stop their holders");
+        }
+        if alters_losses || is_new {
+            self.renew(self.lease_end_ns);
         }
     }
 
-    fn write(&mut self, slot: usize, inode: u64) -> io::Result<()> {
-        let (file, _) = match &self.file {
+    pub(super) fn renew(&mut self, lease_end_ns: u64) {
+        self.lease_end_ns = lease_end_ns;
+        if self.file.is_some() {
+            self.write(0, [lease_end_ns, self.lost.len() as u64]);
+        }
+    }
+
+    /// A failure is logged: locks work without the record.
+    fn write(&mut self, slot: usize, numbers: [u64; 2]) {
+        let bytes = numbers.map(u64::to_le_bytes);
+        if let Err(error) =
+            self.file().and_then(|file| file.write_all_at(bytes.as_flattened(), (slot * SLOT_BYTES) as u64))
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            let directory = self.directory.display();
+            tracing::warn!(%error, "cannot record locks in {directory}; if they are lost, the next mount will not stop their holders");
+        }
+    }
+
+    fn file(&mut self) -> io::Result<&File> {
+        let created = match self.file.take() {
             Some(created) => created,
             None => {
                 fs::create_dir_all(&self.directory)?;
                 let file = tempfile::Builder::new().prefix(&self.prefix).tempfile_in(&self.directory)?;
                 file.as_file().try_lock()?;
-                self.file.insert(file.keep()?)
+                file.keep()?
             }
         };
-        file.write_all_at(&inode.to_le_bytes(), (slot * SLOT_BYTES) as u64)
+        Ok(&self.file.insert(created).0)
     }
 }
 
@@ -136,6 +223,11 @@ mod tests {
         Records::new(directory.path().to_owned(), (ClusterId([1; 16]), VolumeId(volume)), point.as_ref())
     }
 
+    /// Its lease ends at 100 ns.
+    fn begin(records: &Records, held: &[u64]) -> Record {
+        records.begin(DEVICE, 100, held.iter().map(|inode| (*inode, Standing::Held)))
+    }
+
     /// Unlocks it first, because a process that another test forks would keep the lock for a moment.
     fn abandon(record: Record) {
         record.file.as_ref().unwrap().0.unlock().unwrap();
@@ -149,9 +241,9 @@ mod tests {
     fn the_next_mount_of_the_same_volume_and_place_reads_what_was_locked_at_the_end() {
         let directory = tempfile::tempdir().unwrap();
         let here = records(&directory, 1, "/a");
-        let mut record = here.begin(DEVICE, [5, 6, 7].into_iter());
+        let mut record = begin(&here, &[5, 6, 7]);
         for (inode, is_locked) in [(5, false), (6, false), (8, true), (7, true), (9, false)] {
-            record.set(inode, is_locked);
+            record.set(inode, is_locked.then_some(Standing::Held));
         }
         assert_eq!(abandoned(&here), []);
         abandon(record);
@@ -161,14 +253,37 @@ mod tests {
     }
 
     #[test]
+    fn the_locks_of_a_living_mount_hold_during_its_lease_unless_it_has_lost_them() {
+        use Standing::{Doubted, Held, Lost};
+        let directory = tempfile::tempdir().unwrap();
+        let here = records(&directory, 1, "/a");
+        let mut record = begin(&here, &[5, 6]);
+        let follower = here.written().next().unwrap();
+        assert_eq!([99, 100].map(|now| follower.not_held(now)), [vec![], vec![(5, Doubted), (6, Doubted)]]);
+        record.set(5, Some(Lost));
+        assert_eq!([99, 100].map(|now| follower.not_held(now)), [vec![(5, Lost)], vec![(5, Lost), (6, Doubted)]]);
+        record.renew(200);
+        assert_eq!(follower.not_held(100), [(5, Lost)]);
+        // The next job has locked it, and the former one has closed it.
+        record.set(5, Some(Held));
+        assert_eq!(follower.not_held(100), []);
+        record.set(6, Some(Lost));
+        record.set(6, None);
+        assert_eq!([100, 200].map(|now| follower.not_held(now)), [vec![], vec![(5, Doubted)]]);
+        assert!(follower.has_writer() && records(&directory, 1, "/b").written().next().is_none());
+        abandon(record);
+        assert!(!follower.has_writer() && here.written().next().is_none());
+    }
+
+    #[test]
     fn a_record_ends_with_its_last_lock_or_with_the_reuse_of_its_device() {
         let directory = tempfile::tempdir().unwrap();
         let count = || fs::read_dir(directory.path()).unwrap().count();
-        abandon(records(&directory, 1, "/a").begin(DEVICE, [5].into_iter()));
+        abandon(begin(&records(&directory, 1, "/a"), &[5]));
         assert_eq!(count(), 1);
-        let mut next = records(&directory, 2, "/b").begin(DEVICE, [6].into_iter());
+        let mut next = begin(&records(&directory, 2, "/b"), &[6]);
         assert_eq!(count(), 1);
-        next.set(6, false);
+        next.set(6, None);
         drop(next);
         assert_eq!(count(), 0);
     }

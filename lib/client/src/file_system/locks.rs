@@ -66,6 +66,12 @@ impl FileSystem {
         self.mounted.shell.with(|core, _| core.files.lost_locks())
     }
 
+    /// Sets the function that is called when the session, and with it every lock, was lost. It is not part of the stable API.
+    #[doc(hidden)]
+    pub fn on_session_loss(&self, tell: impl Fn() + Send + Sync + 'static) {
+        self.mounted.shell.on_session_loss.get_or_init(|| Box::new(tell));
+    }
+
     /// Whether this mount has a lock on the inode, is asking for one, or has lost one. Asks nobody. It is not part of the stable API.
     #[doc(hidden)]
     #[must_use]

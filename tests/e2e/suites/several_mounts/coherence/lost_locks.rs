@@ -61,8 +61,13 @@ const REPLACEMENTS: &str = r#"
     killed_twice_and_detached() { killed; crash; umount -l m; start; }
     aborted() { umount -if m || true; wait $keeper || true; start; }
     replaced() { kill -9 $(worker); await grep 'mounted the volume again' log; }
+    detached_and_evicted() {
+        id=$("$HOLDFAST" client list demo --json | jq "map(select(.mount | contains(\"$LOCAL/m\")).id) | max")
+        exec 6> $d/intact; flock 6; umount -l m; start 6>&-; touch $d/intact; exec 6>&-
+        : > log; "$HOLDFAST" client evict demo $id > /dev/null; await grep 'session was closed by the cluster' log
+    }
     start; d=m/$DIRECTORY
-    for end in killed killed_twice_and_detached aborted replaced; do
+    for end in killed killed_twice_and_detached aborted replaced detached_and_evicted; do
         (
             exec 9> $d/lock; flock 9; echo > locked; read -r < go
             if bash -c "echo late > $d/counter" 9>&-; then echo "allowed: $end"; fi
@@ -84,9 +89,10 @@ fn a_job_that_outlives_its_mount_changes_nothing_through_the_next_one(room: &mut
         .args(["--wait", "bash", "-euo", "pipefail", "-c", REPLACEMENTS])
         .env("LOCAL", room.local_directory())
         .env("DIRECTORY", directory.strip_prefix(room.cluster().mount()).unwrap())
+        .env("HOLDFAST_VOLMGR", &room.cluster().ready().volmgr)
         .env("SOURCE", format!("{}/demo", room.cluster().ready().volmgr))
         .env("HOLDFAST", holdfast_tests::command::holdfast_binary());
     let output = run.env("HOLDFAST_FUSE_DISABLE", "HAS_RESEND").ok();
-    let ends = ["killed", "killed_twice_and_detached", "aborted", "replaced"];
+    let ends = ["killed", "killed_twice_and_detached", "aborted", "replaced", "detached_and_evicted"];
     assert_eq!(output, ends.map(|end| format!("{end}\tbystander\tjob\n")).concat());
 }

@@ -28,9 +28,7 @@ impl Manager {
 
     /// `None` while a member would ignore it.
     pub(super) fn reading(&self, now: Now, state: &ClusterState) -> Option<Reading> {
-        let mut others = state.nodes().iter().filter(|(id, _)| **id != self.me && state.volmgrs().has(**id));
-        let is_known = state.security().timeline.is_some()
-            || others.all(|(id, node)| self.protocol_level_of(*id, node) >= Some(TIMELINE_LEVEL));
+        let is_known = state.security().timeline.is_some() || self.volmgrs_have(state, TIMELINE_LEVEL);
         is_known.then(|| Reading { term: self.term.0, monotonic_ms: now.ms(), is_agreed: self.clocks.is_agreed() })
     }
 

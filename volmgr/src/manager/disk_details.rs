@@ -95,8 +95,10 @@ impl Manager {
             node.disk_locations.get(&DiskId(it.disk)) != Some(it) && it.encoded_len() <= LOCATION_BYTES_MAX
         };
         let disk_locations: Vec<_> = reported.map(stored).filter(is_new).take(LOCATIONS_PER_ENTRY_MAX).collect();
-        let mut volmgrs = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));
-        (!disk_locations.is_empty() && volmgrs.all(|(id, it)| self.protocol_level_of(id, it) >= Some(LOCATIONS_LEVEL)))
-            .then(|| LabelNode { node: id.0, disk_locations, ..LabelNode::default() })
+        (!disk_locations.is_empty() && self.volmgrs_below(state, LOCATIONS_LEVEL).next().is_none()).then(|| LabelNode {
+            node: id.0,
+            disk_locations,
+            ..LabelNode::default()
+        })
     }
 }

@@ -58,12 +58,17 @@ impl Manager {
         self.build_of(id, node).map(|it| it.protocol_level)
     }
 
+    /// The volume managers that keep the state, and have not reported this level. The leader reports by heartbeat too.
+    pub(super) fn volmgrs_below(&self, state: &ClusterState, level: u32) -> impl Iterator<Item = NodeId> {
+        let members = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));
+        members.filter(move |(id, node)| self.protocol_level_of(*id, node) < Some(level)).map(|(id, _)| id)
+    }
+
     /// Whether all other volume managers that keep the state are known to have this level.
     pub(super) fn volmgrs_have(&self, state: &ClusterState, level: u32) -> bool {
-        let mut others = state.nodes_of(Role::Volmgr).filter(|(id, _)| *id != self.me && state.volmgrs().has(*id));
         // The first directory is recorded only when all have that level, so a member that is offline need not report it.
         (level <= OWNERS_PROTOCOL_LEVEL && !state.history().record.homes.is_empty())
-            || others.all(|(id, node)| self.protocol_level_of(id, node) >= Some(level))
+            || self.volmgrs_below(state, level).all(|id| id == self.me)
     }
 
     pub(super) fn levels(&self, now: Now, state: &ClusterState) -> Levels {

@@ -101,11 +101,8 @@ impl Manager {
             return Ok(Some(Step::Epoch(self.recovery.epoch)));
         }
         let lost = self.check_witness(state, request, peer)?;
-        let is_upgraded = |(id, node)| self.protocol_level_of(id, node) >= Some(HISTORY_LEVEL);
-        let may_begin = || {
-            let mut members = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));
-            state.nodes().contains_key(&self.me) && members.all(is_upgraded)
-        };
+        let may_begin =
+            || state.nodes().contains_key(&self.me) && self.volmgrs_below(state, HISTORY_LEVEL).next().is_none();
         if !state.history().is_kept() && lost.is_none() && !may_begin() {
             return Ok(None);
         }

@@ -8,6 +8,7 @@ mod hosts;
 mod levels;
 mod moving;
 mod object_lock;
+mod offline_member;
 mod paging;
 mod racks;
 mod recovery;

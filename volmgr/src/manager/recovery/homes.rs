@@ -20,13 +20,11 @@ impl Manager {
     /// The entry that records the leader's own directory. It precedes every answer, so no datanode of a copy learns the original's owner.
     pub(super) fn own_home(&self, state: &ClusterState, branch: u64) -> Option<SetHome> {
         let (home, homes) = (self.recovery.home.as_ref()?, &state.history().record.homes);
-        let is_upgraded = |(id, node)| self.protocol_level_of(id, node) >= Some(OWNERS_PROTOCOL_LEVEL);
-        let mut members = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));
         let may_be_copy = match homes.get(&self.me.0) {
             Some(known) if known == home => return None,
             Some(known) => !is_same(known, home),
             None if !homes.is_empty() => false,
-            None if !members.all(is_upgraded) => return None,
+            None if self.volmgrs_below(state, OWNERS_PROTOCOL_LEVEL).next().is_some() => return None,
             // An earlier release marked a restored cluster only by disabling its stores.
             None => state.security().definitions.of_stores().any(|it| it.is_lost),
         };

@@ -18,7 +18,7 @@ use crate::state::ClusterState;
 
 const SECRET: &[u8] = b"sixteen bytes...";
 
-fn admin() -> Claims {
+pub(super) fn admin() -> Claims {
     Claims { name: "root".into(), grant: Some(Grant::Admin(AdminGrant {})), ..Claims::default() }
 }
 
@@ -31,7 +31,7 @@ fn key(number: u8) -> bytes::Bytes {
     [&[4][..], &[number; 64]].concat().into()
 }
 
-fn enabling(is_new: bool) -> Request {
+pub(super) fn enabling(is_new: bool) -> Request {
     let authority = Some(Authority { number: 1, ..Authority::default() });
     Request::Enable(EnableRequest { authority, founder: Some(founder()), is_new })
 }

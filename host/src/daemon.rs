@@ -2,6 +2,7 @@
 
 mod departure;
 mod role;
+mod succession;
 
 use std::net::SocketAddr;
 use std::path::Path;

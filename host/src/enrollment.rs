@@ -19,7 +19,7 @@ use holdfast_proto::control::volmgrs_client::VolmgrsClient;
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::{AdminGrant, EnableRequest, FetchKeysRequest, Mode, NodeGrant, Policy};
 use holdfast_security::authority::{CERTIFICATE_LIFETIME_S, Signer};
-use holdfast_security::{Announcement, Credential, Keyring, Token};
+use holdfast_security::{Announcement, Credential, Keyring, Token, admin_name_of};
 use holdfast_volmgr::KeyStore;
 
 /// A token is never an argument, because every user can read those.
@@ -100,6 +100,13 @@ pub(crate) async fn revoke_if_issued(admin: &Admin, name: &str) -> Result<()> {
     }
 }
 
+/// Creates an admin credential in a volume manager's directory, and revokes an earlier one of that name.
+pub(crate) async fn replace_admin(admin: &Admin, name: &str, dir: &Path) -> Result<()> {
+    revoke_if_issued(admin, name).await?;
+    let credential = admin.create_credential(name, Grant::Admin(AdminGrant {}), CERTIFICATE_LIFETIME).await?;
+    Ok(security::store_credential(dir, ADMIN_FILE, &credential)?)
+}
+
 async fn enroll_all(dirs: &[&PathBuf], volmgrs: &str, token: &Token) -> Result<Vec<String>> {
     let nodes = dirs.iter().map(|dir| node_in(dir)).collect::<Result<Vec<_>>>()?;
     let ((credentials, policy), mut names) = (enroll(volmgrs, token, &nodes).await?, Vec::new());
@@ -164,7 +171,7 @@ impl LocalAuthority {
     /// Gives this volume manager's host an admin credential of its own, `admin-NODE`, unless it has one.
     pub async fn ensure_admin(&self, admin: &Admin) -> Result<()> {
         if !self.admin_file().exists() {
-            self.replace_admin(admin, &format!("{ADMIN}-{}", node_in(&self.dir)?.node)).await?;
+            replace_admin(admin, &admin_name_of(node_in(&self.dir)?.node), &self.dir).await?;
         }
         Ok(())
     }
@@ -248,13 +255,7 @@ impl LocalAuthority {
 
     /// Creates the credential `admin`, and revokes an earlier one.
     pub async fn reset_admin(&self, admin: &Admin) -> Result<PathBuf> {
-        self.replace_admin(admin, ADMIN).await
-    }
-
-    async fn replace_admin(&self, admin: &Admin, name: &str) -> Result<PathBuf> {
-        revoke_if_issued(admin, name).await?;
-        let credential = admin.create_credential(name, Grant::Admin(AdminGrant {}), CERTIFICATE_LIFETIME).await?;
-        security::store_credential(&self.dir, ADMIN_FILE, &credential)?;
+        replace_admin(admin, ADMIN, &self.dir).await?;
         Ok(self.admin_file())
     }
 }

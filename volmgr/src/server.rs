@@ -179,6 +179,7 @@ pub struct Volmgr {
     local_addr: SocketAddr,
     cluster: ClusterId,
     running: Arc<Running>,
+    duties: holdfast_node::Duties,
     _security: Upkeep,
     _lock: DirectoryLock,
 }
@@ -265,7 +266,7 @@ pub fn start_with_backups(
         core.load_master_keys(&config.master_key).await;
         let backups = backups.map(|schedule| schedule.run(me.node, Arc::clone(&issuer), others.duties().clone()));
         let running = run(issuer, node, incoming, &others, config.master_key, directory.clone());
-        let _security = security.maintain(&others);
+        let (_security, duties) = (security.maintain(&others), others.duties().clone());
         if let Err(denial) = core.initialise().await {
             running.stop_log().await;
             running.stop_server().await;
@@ -280,7 +281,7 @@ pub fn start_with_backups(
             }
         };
         let lifeline = watch_over(start.clone(), config.directory, Arc::clone(&running), membership);
-        Ok(Volmgr { local_addr, cluster: start.cluster, running, lifeline, _security, _lock: lock })
+        Ok(Volmgr { local_addr, cluster: start.cluster, running, duties, lifeline, _security, _lock: lock })
     })
 }
 
@@ -436,6 +437,12 @@ impl Volmgr {
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
+    }
+
+    /// The background duties that its heartbeats report.
+    #[must_use]
+    pub fn duties(&self) -> &holdfast_node::Duties {
+        &self.duties
     }
 
     /// Waits until this volume manager stopped serving by itself, and says why: its directory is gone or another.

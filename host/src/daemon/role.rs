@@ -18,6 +18,7 @@ use holdfast_serving::Address;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
+use super::succession;
 use crate::dedupe::Scheduler;
 use crate::directories::{State, is_storage_fault, stalls};
 use crate::format::SURVEY_LIMIT;
@@ -124,7 +125,10 @@ impl RoleService {
         if let RoleConfig { kind: RoleKind::Volmgr, volmgrs: Some(others), .. } = config {
             tokio::spawn(report_second_cluster(address, others.clone(), self.keyring()?));
         }
-        let refused = context.stop.cancels(role.refused()).await;
+        let refused = tokio::select! {
+            refused = context.stop.cancels(role.refused()) => refused,
+            never = Box::pin(succession::keep_admin(&role, dir)) => match never {},
+        };
         drop(scheduler.stop().await);
         role.shutdown().await;
         Ok(refused.map(|why| Refused(format!("{name} has stopped: {why}"))))

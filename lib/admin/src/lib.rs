@@ -10,6 +10,7 @@ mod disk;
 mod disk_recovery;
 mod error;
 mod event;
+pub mod former_admins;
 pub mod fsck;
 pub mod health;
 pub mod hosts;

@@ -21,6 +21,12 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 const CERTIFICATE: &str = "CERTIFICATE";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
 
+/// The name of the admin credential that belongs to a volume manager's host, and ends with that volume manager.
+#[must_use]
+pub fn admin_name_of(volmgr: u64) -> String {
+    format!("admin-{volmgr}")
+}
+
 /// A credential cannot be read or made. No message contains any of its contents.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {

@@ -23,7 +23,7 @@ mod token;
 
 pub use access::{Action, authorize};
 pub use connection::{Accepted, Dialed};
-pub use credential::{ADMIN_FILE, Credential, CredentialError, PrivateKey, credential_id};
+pub use credential::{ADMIN_FILE, Credential, CredentialError, PrivateKey, admin_name_of, credential_id};
 pub use gateway_tls::{TlsFileError, load_gateway_tls};
 pub use keyring::Keyring;
 pub use local::Announcement;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_node::{Complaint, Volmgrs, VolumeManager, is_final};
 use holdfast_proto::control::{HeartbeatRequest, RegisterRequest, Role};
-use holdfast_security::Denied;
+use holdfast_security::{Denied, admin_name_of};
 use tokio::task::block_in_place;
 use tonic::Status;
 
@@ -84,7 +84,7 @@ async fn leave(me: &Sender, peers: &Peers, others: &VolumeManager, refusal: &Sta
     match block_in_place(|| peers.keys.erase().map(|()| peers.keys.admin_name())) {
         Err(error) => tracing::error!(%error, "cannot erase the CA keys"),
         // Other hosts may use copies of it, so unlike `admin-NODE` it cannot simply be revoked. It can obtain the CA keys.
-        Ok(Some(admin)) if admin != format!("admin-{}", me.node) => {
+        Ok(Some(admin)) if admin != admin_name_of(me.node.0) => {
             tracing::warn!("the CA keys are erased, but the directory still has the credential '{admin}'");
         }
         Ok(_) => {

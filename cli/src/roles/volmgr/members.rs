@@ -1,6 +1,6 @@
 //! `holdfast volmgr list|add|remove|replace`: the volume managers that replicate the cluster state.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use holdfast_admin::Event;
 use holdfast_admin::cluster::{nodes_of, spare_volmgrs};
@@ -76,10 +76,19 @@ pub(crate) async fn change(change: VolmgrChange) -> Result<()> {
             "no spare volume manager to add; on another host, run 'holdfast volmgr format --join' and 'holdfast volmgr serve'"
         );
     }
-    let cluster = admin.change_volmgrs(ChangeVolmgrsRequest { add, remove }).await?;
+    let cluster = admin.change_volmgrs(ChangeVolmgrsRequest { add, remove: remove.clone() }).await?;
     show(&cluster, args.json)?;
     if removes {
         observer(args.json)(Event::VolmgrRemoved(&cluster));
+        let revoked = admin.revoke_former_admins(&cluster, &remove).await;
+        for name in revoked.context("the admin credentials of their hosts may still be valid; repeat this command")? {
+            eprintln!("revoked the credential '{name}'");
+            if admin.keyring().claims().is_some_and(|own| own.name == name) {
+                eprintln!(
+                    "this command has used it; run further ones as root on the host of a remaining volume manager"
+                );
+            }
+        }
     }
     Ok(())
 }

@@ -50,7 +50,8 @@ fn of_former_volmgr(FormerVolmgr { node, address }: &FormerVolmgr) -> Problem {
     Grade::Note.of(
         "ca_key_exposed",
         format!(
-            "the directory of the former volume manager {node} at {address} may still give full access; run 'holdfast security rotate-ca', or erase it and run 'holdfast credential revoke volmgr-{node} --erased', and revoke admin-{node} if it exists"
+            "the directory of the former volume manager {node} at {address} may still give full access; run 'holdfast security rotate-ca', or erase it and run 'holdfast credential revoke volmgr-{node} --erased', and revoke {} if it exists",
+            holdfast_security::admin_name_of(*node)
         ),
     )
 }

@@ -8,6 +8,7 @@ use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::control::Role;
 use holdfast_proto::security::command::Change;
 use holdfast_proto::security::{Command, NodeGrant};
+use holdfast_security::admin_name_of;
 
 use super::{Conversation, Stage, Step, World};
 use crate::manager::VolmgrResponse;
@@ -24,7 +25,7 @@ impl Conversation {
             it.removed && Some(place_of(it).host) == host && !manager.liveness.is_alive(now.ms(), **id)
         });
         let names = gone.flat_map(|(id, it)| {
-            let admin = (it.role == Role::Volmgr).then(|| format!("admin-{id}"));
+            let admin = (it.role == Role::Volmgr).then(|| admin_name_of(id.0));
             [Some(NodeGrant { role: it.role.into(), node: id.0 }.name()), admin].into_iter().flatten()
         });
         // The caller needs its own credential for the host's other nodes.

@@ -3,6 +3,7 @@
 use holdfast_common::{NodeId, Order};
 use holdfast_proto::control::{ClientLevels, Role};
 use holdfast_proto::security::{Claims, FormerVolmgr, Mode, Overview};
+use holdfast_security::admin_name_of;
 
 use crate::manager::levels::abridged;
 use crate::manager::view::place_of;
@@ -78,10 +79,10 @@ fn former_volmgrs(state: &ClusterState) -> Vec<FormerVolmgr> {
     let (security, all) = (state.security(), || state.nodes_of(Role::Volmgr));
     let first = security.policy.authorities.first().map_or(0, |authority| authority.number);
     let hosts = Vec::from_iter(all().filter(|(id, _)| state.volmgrs().has(*id)).map(|(_, node)| place_of(node).host));
-    let may_have_key = |id| {
+    let may_have_key = |id: NodeId| {
         let record = security.last_named(&credential_name(id)).filter(|record| !record.is_erased);
         // Its own admin credential can obtain the keys.
-        let admin = security.named(&format!("admin-{id}"));
+        let admin = security.named(&admin_name_of(id.0));
         record.and_then(|it| it.claims.as_ref()).into_iter().chain(admin).any(|claims| claims.authority >= first)
     };
     all()

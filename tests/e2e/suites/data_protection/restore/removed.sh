@@ -15,14 +15,16 @@ holdfast volmgr add
 await test -e v2/ca-keys -a -e v3/ca-keys
 refused 'volume manager' holdfast credential revoke volmgr-3 --erased
 
-holdfast credential create admin-2 --admin --out v2/admin.pem
+# The command runs with the credential of a host that it removes, and the remaining host has none.
+for n in 2 3; do holdfast credential create admin-$n --admin --out v$n/admin.pem; done
+rm v1/admin.pem
 stop "${pid[3]}"
-holdfast volmgr remove 2 3
+holdfast volmgr remove 2 3 --credential v2/admin.pem
 wait "${pid[2]}" || [ $? = 78 ]
 [ -z "$(find v2 -name 'ca-keys*')" ]
-for n in 2 3; do refused 'was revoked' holdfast volmgr list --credential v$n/node.pem; done
-[ "$(problem ca_key_exposed 'revoke \Kvolmgr\S+' | xargs)" = 'volmgr-2 volmgr-3' ]
-holdfast credential revoke admin-2
+for file in v{2,3}/{node,admin}.pem; do refused 'was revoked' holdfast volmgr list --credential "$file"; done
+await test -e v1/admin.pem
+query 'any(.name == "admin-1")' credential list
 [ "$(problem ca_key_exposed 'revoke \Kvolmgr\S+')" = volmgr-3 ]
 holdfast credential revoke volmgr-3 --erased
 [ -z "$(problem ca_key_exposed .)" ]

@@ -1,0 +1,87 @@
+//! Gives a volume manager's host an admin credential when that of a removed one is revoked, which may have been the last in use.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Result;
+use holdfast_admin::former_admins;
+use holdfast_control::{Outcome, Periodic};
+use holdfast_node::security;
+use holdfast_proto::duties::Duty;
+use holdfast_security::{ADMIN_FILE, Credential, admin_name_of};
+use tokio::task::spawn_blocking;
+
+use crate::enrollment::{self, LocalAuthority};
+use crate::roles::Role;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const DUTY: Duty = Duty::new("admin_credential", "creating an admin credential").tolerating_ms(60_000);
+const REMEDY: &str = "check the node's directory";
+
+/// Does nothing for other roles.
+pub(super) async fn keep_admin(role: &Role, dir: &Path) -> Infallible {
+    if let Role::Volmgr(volmgr) = role {
+        let address = volmgr.local_addr().to_string();
+        let mut successor = Successor { dir: dir.to_owned(), address, handled: None, has_begun: false };
+        let mut periodic = Periodic::new(volmgr.duties(), INTERVAL);
+        while periodic.next_round().await {
+            periodic.run(DUTY, REMEDY, successor.round()).await;
+        }
+    }
+    std::future::pending().await
+}
+
+struct Successor {
+    dir: PathBuf,
+    address: String,
+    /// The revocations that need nothing more. They begin with those of the stored policy, because `setup` provides for a new host.
+    handled: Option<Vec<u64>>,
+    /// An attempt may have created the credential without storing it.
+    has_begun: bool,
+}
+
+impl Successor {
+    async fn round(&mut self) -> Result<Outcome> {
+        let dir = self.dir.clone();
+        let Some(policy) = spawn_blocking(move || security::policy_in(&dir)).await? else {
+            return Ok(Outcome::Unchanged);
+        };
+        let handled = self.handled.get_or_insert_with(|| policy.revoked.clone());
+        if *handled == policy.revoked {
+            return Ok(Outcome::Unchanged);
+        }
+        let fresh = Vec::from_iter(policy.revoked.iter().copied().filter(|id| !handled.contains(id)));
+        let dir = self.dir.clone();
+        let read = move || {
+            let own = Credential::read(&dir.join(ADMIN_FILE)).ok().map(|it| it.claims().id);
+            (own, enrollment::node_in(&dir), LocalAuthority::among(&[dir]))
+        };
+        // A spare one has no CA key until it becomes a member.
+        let (own, node, Some(authority)) = spawn_blocking(read).await? else { return Ok(Outcome::Unchanged) };
+        if own.is_none_or(|id| fresh.contains(&id)) {
+            self.succeed(&authority, &admin_name_of(node?.node), &fresh, own).await?;
+        }
+        (self.handled, self.has_begun) = (Some(policy.revoked), false);
+        Ok(Outcome::Idle)
+    }
+
+    /// `own` is the credential in the directory. It is replaced only if it is a copy of a removed volume manager's.
+    async fn succeed(&mut self, authority: &LocalAuthority, name: &str, fresh: &[u64], own: Option<u64>) -> Result<()> {
+        let admin = authority.admin(&self.address).await?;
+        let records = admin.credentials().await?;
+        let is_due = former_admins::find(&records, true)
+            .any(|(_, former)| fresh.contains(&former.id) && own.is_none_or(|id| id == former.id));
+        // Its file may have been moved.
+        let exists = records.iter().any(|it| !it.revoked && it.claims.as_ref().is_some_and(|it| it.name == name));
+        if is_due && (self.has_begun || !exists) {
+            self.has_begun = true;
+            enrollment::replace_admin(&admin, name, &self.dir).await?;
+            tracing::warn!(
+                "created the credential '{name}' in {}, because that of a removed volume manager was revoked",
+                self.dir.display()
+            );
+        }
+        Ok(())
+    }
+}

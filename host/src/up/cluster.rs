@@ -4,17 +4,17 @@ use holdfast_common::{ClusterId, Order};
 use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use holdfast_admin::cluster::{nodes_of, spare_volmgrs};
+use holdfast_admin::cluster::{member_volmgrs, nodes_of, spare_volmgrs};
 use holdfast_admin::{Admin, Error};
 use holdfast_node::security;
 use holdfast_proto::control::{
     ChangeVolmgrsRequest, CreateVolumeRequest, Role, SetVolumeRequest, Volume, VolumeOptions, VolumeState,
 };
-use holdfast_security::{Announcement, Credential, Keyring};
+use holdfast_security::{ADMIN_FILE, Announcement, Credential, Keyring, admin_name_of};
 use tokio::sync::mpsc;
 use tonic::Code;
 
@@ -34,6 +34,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 const DISKS_WAIT: Duration = Duration::from_secs(30);
 /// Events that wait to be told.
 const EVENTS_MAX: usize = 256;
+/// The credential that replaces a lost `admin.pem`. It serves all volume managers, so it is named after none.
+const SPARE_ADMIN: &str = "admin-up";
 
 /// The roles of a cluster that is starting or running.
 pub(crate) struct Cluster {
@@ -84,22 +86,16 @@ impl Cluster {
         self.exclusion = exclude_copies(cluster)?;
         plan.record.cluster.get_or_insert(cluster);
         plan.layout.write(&plan.record)?;
-        let mut volmgrs = self.start(vec![(0, config)], progress).await?.0;
+        let volmgrs = self.start(vec![(0, config)], progress).await?.0;
         if let Some(new) = authority.as_ref().filter(|it| it.is_new()) {
             new.establish(&Admin::connect(&volmgrs[0].address, &keyring).await?).await?;
             new.finish()?;
         }
-        for index in 1..plan.record.volmgrs {
-            plan.layout.set_aside_if_fenced(index)?;
-            let further = enrolled(plan, &volmgrs[0].address, [(RoleKind::Volmgr, index)]).await?;
-            volmgrs.extend(self.start(further, progress).await?.0);
-        }
-        let addresses: Vec<&str> = volmgrs.iter().map(|role| role.address.as_str()).collect();
-        let volmgr = addresses.join(",");
-        for address in addresses.iter().filter_map(|it| it.parse().ok()).filter(|it| *it != plan.args.listen) {
+        let (volmgrs, mut admin) = Box::pin(self.start_further_volmgrs(plan, volmgrs, &keyring, progress)).await?;
+        let volmgr = addresses_of(&volmgrs);
+        for address in volmgrs.iter().filter_map(|it| it.address.parse().ok()).filter(|it| *it != plan.args.listen) {
             self.announcements.extend(enrollment::announce(address, &plan.layout.volmgr(0)));
         }
-        let mut admin = Box::pin(connect_readmitting(&volmgrs, &keyring)).await?;
         if volmgrs.len() > 1 {
             progress.say(format!("forming a quorum of {} volume managers", volmgrs.len()));
             see_to_volmgrs(&admin, volmgrs.len()).await?;
@@ -114,9 +110,8 @@ impl Cluster {
         }
         let (nodes, absent) = self.start(nodes, progress).await?;
         wait_for_nodes(&admin, &nodes, progress).await?;
-        if let Some(authority) = &authority {
-            // The mount and the gateways need it, and 'security reset-admin' needs a running cluster.
-            authority.ensure_admin(&admin).await?;
+        if authority.is_some() {
+            Box::pin(ensure_admin(&admin, &plan.layout.volmgr(0))).await?;
         }
         let roles: Vec<_> = volmgrs.into_iter().chain(nodes).collect();
         if plan.is_to_be_secured {
@@ -142,6 +137,57 @@ impl Cluster {
             volume = turn_on_async_dirs(&admin, &plan.volume, progress).await?;
         }
         Ok(Ready { cluster, volmgr, roles, absent, volume, created })
+    }
+
+    /// Starts the volume managers after the first, and connects to one that works.
+    ///
+    /// Each knows only the addresses of those before it. A member must therefore come first, or one that was removed would find nobody.
+    async fn start_further_volmgrs(
+        &mut self,
+        plan: &Plan,
+        mut running: Vec<RoleInfo>,
+        keyring: &Keyring,
+        progress: &Progress,
+    ) -> Result<(Vec<RoleInfo>, Admin)> {
+        let mut new = Vec::new();
+        for index in 1..plan.record.volmgrs {
+            plan.layout.set_aside_if_fenced(index)?;
+            if holdfast_volmgr::node_in(&plan.layout.volmgr(index)).is_ok_and(|node| node.0 != 0) {
+                let further = enrolled(plan, &addresses_of(&running), [(RoleKind::Volmgr, index)]).await?;
+                running.extend(self.start(further, progress).await?.0);
+            } else {
+                new.push(index);
+            }
+        }
+        let (mut admin, mut working) = connect_to_any(&running, keyring).await?;
+        if running.len() > 1 {
+            if plan.is_secure {
+                let dirs = Vec::from_iter(running.iter().map(|role| role.directory.clone()));
+                enrollment::readmit(&dirs, &working, &admin).await?;
+            }
+            if let Some(order) = members_first(&admin, &running).await? {
+                running = self.restart_volmgrs(plan, order, progress).await?;
+                (admin, working) = connect_to_any(&running, keyring).await?;
+            }
+        }
+        for index in new {
+            let further = enrolled(plan, &working, [(RoleKind::Volmgr, index)]).await?;
+            running.extend(self.start(further, progress).await?.0);
+        }
+        running.order_by_key(|role| role.index);
+        Ok((running, admin))
+    }
+
+    async fn restart_volmgrs(&mut self, plan: &Plan, order: Vec<u32>, progress: &Progress) -> Result<Vec<RoleInfo>> {
+        std::mem::take(&mut self.volmgrs).stop().await?;
+        let mut running = Vec::new();
+        for index in order {
+            let earlier = Some(addresses_of(&running)).filter(|it| !it.is_empty());
+            let config = plan.role(RoleKind::Volmgr, index, earlier.as_deref());
+            let listen = if index == 0 { plan.args.listen } else { config.listen };
+            running.extend(self.start(vec![(index, RoleConfig { listen, ..config })], progress).await?.0);
+        }
+        Ok(running)
     }
 
     /// Starts a volume manager, or all nodes at once. The results are ordered by index, metanodes first.
@@ -207,21 +253,45 @@ fn enrolled_volmgrs(plan: &Plan) -> Vec<PathBuf> {
     all.filter(|dir| security::is_enrolled(dir)).collect()
 }
 
-/// Connects to the volume managers that were not removed, and replaces the revoked credentials of the others.
-async fn connect_readmitting(volmgrs: &[RoleInfo], keyring: &Keyring) -> Result<Admin> {
-    let policies = volmgrs.iter().filter_map(|role| security::policy_in(&role.directory));
-    let revoked = Vec::from_iter(policies.flat_map(|policy| policy.revoked));
-    let (removed, members): (Vec<_>, Vec<_>) = volmgrs.iter().partition(|role| {
-        Credential::read(&role.directory.join(security::CREDENTIAL_FILE))
-            .is_ok_and(|it| revoked.contains(&it.claims().id))
+fn addresses_of(roles: &[RoleInfo]) -> String {
+    Vec::from_iter(roles.iter().map(|role| role.address.as_str())).join(",")
+}
+
+/// Connects to the first volume manager that reaches a leader, and returns its address. One that was removed may reach none.
+async fn connect_to_any(volmgrs: &[RoleInfo], keyring: &Keyring) -> Result<(Admin, String)> {
+    let attempts = volmgrs.iter().map(|role| {
+        Box::pin(async move {
+            let admin = Admin::connect(&role.address, keyring).await?;
+            admin.cluster().await?;
+            anyhow::Ok((admin, role.address.clone()))
+        })
     });
-    let addresses = Vec::from_iter(members.iter().map(|role| role.address.as_str())).join(",");
-    let admin = Admin::connect(&addresses, keyring).await?;
-    if !removed.is_empty() {
-        let dirs = Vec::from_iter(removed.iter().map(|role| role.directory.clone()));
-        enrollment::readmit(&dirs, &addresses, &admin).await?;
+    Ok(futures::future::select_ok(attempts).await?.0)
+}
+
+/// The indices of the volume managers, beginning with the members; `None` if the first is a member.
+async fn members_first(admin: &Admin, volmgrs: &[RoleInfo]) -> Result<Option<Vec<u32>>> {
+    let (cluster, mut order) = (admin.cluster().await?, Vec::new());
+    for role in volmgrs {
+        let node = holdfast_volmgr::node_in(&role.directory)?.0;
+        order.push((member_volmgrs(&cluster).all(|it| it.node != node), role.index));
     }
-    Ok(admin)
+    order.order();
+    Ok((order[0].1 != 0).then(|| order.into_iter().map(|(_, index)| index).collect()))
+}
+
+/// The mount and the gateways need the credential in `dir`, and `security reset-admin` needs a running cluster.
+async fn ensure_admin(admin: &Admin, dir: &Path) -> Result<()> {
+    let file = dir.join(ADMIN_FILE);
+    // Earlier releases named it after the volume manager, whose removal revokes it.
+    let is_lost = match Credential::read(&file) {
+        Ok(own) if own.claims().name == admin_name_of(holdfast_volmgr::node_in(dir)?.0) => {
+            let mut records = admin.credentials().await?.into_iter();
+            records.any(|it| it.revoked && it.claims.is_some_and(|it| it.id == own.claims().id))
+        }
+        _ => !file.exists(),
+    };
+    if is_lost { enrollment::replace_admin(admin, SPARE_ADMIN, dir).await } else { Ok(()) }
 }
 
 /// The settings of roles, by index. In a secure cluster, formats and enrolls those that are new.

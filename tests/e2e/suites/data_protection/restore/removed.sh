@@ -30,9 +30,15 @@ holdfast credential revoke volmgr-3 --erased
 [ -z "$(problem ca_key_exposed .)" ]
 stop_all
 
-# `up` takes its removed volume managers back.
+# `up` takes its removed volume managers back, also the first, and keeps a credential that works.
 holdfast up --dir data --no-mount --volmgrs 3 --metanodes 1 --datanodes 2 --code 1+1
 holdfast volmgr remove 2 3
+stop_all
+holdfast up --dir data --no-mount
+query 'length == 3 and all(.part != "waiting")' volmgr list
+holdfast credential create admin-1 --admin --out own.pem
+mv own.pem data/volmgr/admin.pem
+holdfast volmgr remove 1 2
 stop_all
 holdfast up --dir data --no-mount
 query 'length == 3 and all(.part != "waiting")' volmgr list

@@ -216,7 +216,7 @@ impl<P: Platform> View for Seat<'_, P> {
     }
 
     fn is_revoked(&self, credential: u64) -> bool {
-        self.context.platform.is_revoked(credential)
+        self.context.platform.is_revoked(credential, self.volume().0)
     }
 
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {

@@ -62,8 +62,8 @@ pub trait Platform: Send + Sync + Sized + 'static {
 
     /// Reads what the volume manager said. Nothing else may be locked meanwhile.
     fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T;
-    /// Whether the credential with this id is revoked.
-    fn is_revoked(&self, _credential: u64) -> bool {
+    /// Whether the credential with this id is revoked, for this volume or for all.
+    fn is_revoked(&self, _credential: u64, _volume: u64) -> bool {
         false
     }
     /// Takes in the answer to a heartbeat, and returns what has changed.

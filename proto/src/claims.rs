@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::control::Role;
 use crate::security::claims::Grant;
-use crate::security::{AccessKey, AuthorityKey, Claims, ClientGrant, EnrollRequest, Mode, NodeGrant};
+use crate::security::{AccessKey, AuthorityKey, Claims, ClientGrant, EnrollRequest, Mode, NodeGrant, Withdrawals};
 
 /// Whether a pattern of volume names includes a name, or all that another pattern matches. A pattern is a name, or a prefix followed by `*`.
 #[must_use]
@@ -71,6 +71,25 @@ impl Claims {
                 if client.limits.is_some_and(|limits| limits.root_squash) { ", root squash" } else { "" }
             ),
             Some(Grant::Node(_) | Grant::Admin(_) | Grant::Viewer(_)) | None => "cluster".to_owned(),
+        }
+    }
+}
+
+impl Withdrawals {
+    /// Whether the service with this credential has lost a volume.
+    #[must_use]
+    pub fn contains(&self, credential: u64, volume: u64) -> bool {
+        self.all
+            .iter()
+            .any(|it| it.credentials.binary_search(&credential).is_ok() && it.volumes.binary_search(&volume).is_ok())
+    }
+
+    /// Takes in the leader's list. A partial one only adds.
+    pub fn update(&mut self, news: Self) {
+        let former = std::mem::replace(self, news);
+        if self.is_partial {
+            let kept = Vec::from_iter(former.all.into_iter().filter(|it| !self.all.contains(it)));
+            self.all.extend(kept);
         }
     }
 }

@@ -157,6 +157,7 @@ pub(crate) struct Manager {
     answers: Answers,
     security_reports: OrderedMap<NodeId, security::Reported>,
     certificates: security::Usage,
+    withdrawn: security::Withdrawn,
     key_holders: encryption::KeyHolders,
     /// Unlike the rest, they outlast a term.
     pub(crate) master_keys: MasterKeys,

@@ -168,7 +168,7 @@ pub struct VolumeInfo {
     pub async_dirs: bool,
     /// Whether its table last reported that it has Object Locks, or can get one.
     pub has_locks: bool,
-    /// The earliest names that it was renamed from. An id alone could be that of a volume in another cluster.
+    /// Former names: the earliest, as an id alone could be that of a volume in another cluster, and one for each pattern that it has left.
     pub first_names: Vec<String>,
     /// For each layout, the domain that no two members of a block group share, as long as there are enough.
     pub failure_domains: Vec<FailureDomain>,

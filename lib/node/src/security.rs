@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use holdfast_control::{Outcome, Periodic};
 use holdfast_proto::duties::Duty;
 use holdfast_proto::security::security_client::SecurityClient;
-use holdfast_proto::security::{Mode, Policy, RenewCredentialRequest, ReportRequest, RevokeCredentialRequest};
+use holdfast_proto::security::{
+    Mode, Policy, RenewCredentialRequest, ReportRequest, RevokeCredentialRequest, Withdrawals,
+};
 use holdfast_security::{Credential, CredentialError, Keyring, PrivateKey};
 use tokio::task::{JoinSet, spawn_blocking};
 
@@ -20,7 +22,7 @@ use crate::volmgr::VolumeManager;
 pub const CREDENTIAL_FILE: &str = "node.pem";
 /// An empty file in a volume manager's directory: its cluster is open on purpose.
 const OPEN_FILE: &str = "open";
-const POLICY: Kind = Kind::file("security", *b"HFPOLICY", 1 << 20, "a node directory");
+const POLICY: Kind = Kind::file("security", *b"HFPOLICY", 16 << 20, "a node directory");
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while a cluster may be in the midst of being secured: each step waits for a report of every node.
 const BRISK_INTERVAL: Duration = Duration::from_millis(100);
@@ -188,6 +190,9 @@ impl NodeSecurity {
     fn apply(&mut self, credential: Credential, policy: Option<Policy>) {
         let newer = policy.filter(|policy| self.policy.as_ref().is_none_or(|known| policy.version > known.version));
         if newer.is_some() || self.credential.as_ref() != Some(&credential) {
+            // They change apart from the version.
+            let withdrawals = self.policy.as_ref().and_then(|known| known.withdrawals.clone());
+            let newer = newer.map(|it| Policy { withdrawals: withdrawals.or(it.withdrawals), ..it });
             self.policy = newer.or(self.policy.take());
             self.keyring.set(credential.clone(), self.policy.as_ref());
             self.credential = Some(credential);
@@ -204,21 +209,40 @@ impl NodeSecurity {
         }
         let Some(credential) = self.credential.clone() else { return Ok(read.map(|_| Outcome::Idle)?) };
         let records = self.keyring.unreported();
-        let (count, request) = (records.len(), ReportRequest { policy_version: self.stored_version, records });
+        let withdrawals = self.policy.as_ref().and_then(|policy| policy.withdrawals.as_ref());
+        let (count, withdrawals_digest) = (records.len(), Some(withdrawals.map_or(0, |it| it.digest)));
+        let request = ReportRequest { policy_version: self.stored_version, records, withdrawals_digest };
         // Heartbeats report an unreachable volume manager.
         let Ok(response) = volmgr.ask(async |channel| SecurityClient::new(channel).report(request).await).await else {
             return Ok(Outcome::Idle);
         };
         self.keyring.confirm_reported(count);
-        if let Some(policy) = response.policy {
-            // A full disk must not delay a revocation.
-            self.apply(credential, Some(policy.clone()));
-            let (directory, version) = (self.directory.clone(), policy.version);
-            spawn_blocking(move || superblock::write(&directory, POLICY, &policy)).await??;
-            self.stored_version = version;
+        if response.policy.is_some() || response.withdrawals.is_some() {
+            self.enforce(credential, response.policy, response.withdrawals).await?;
         }
         // A renewal also replaces a file that is damaged or gone.
         if response.renew || !matches!(read, Ok(Some(_))) { self.renew(volmgr).await } else { Ok(Outcome::Idle) }
+    }
+
+    /// Applies changes before it stores them: a full disk must not delay a revocation.
+    async fn enforce(
+        &mut self,
+        credential: Credential,
+        policy: Option<Policy>,
+        withdrawals: Option<Withdrawals>,
+    ) -> Result<(), Failure> {
+        self.apply(credential.clone(), policy);
+        let Some(policy) = &mut self.policy else { return Ok(()) };
+        if let Some(news) = withdrawals {
+            policy.withdrawals.get_or_insert_default().update(news);
+            self.keyring.set(credential, Some(policy));
+            // If the write fails, the next report asks for the policy again.
+            self.stored_version = 0;
+        }
+        let (directory, version, policy) = (self.directory.clone(), policy.version, policy.clone());
+        spawn_blocking(move || superblock::write(&directory, POLICY, &policy)).await??;
+        self.stored_version = version;
+        Ok(())
     }
 
     async fn renew(&mut self, volmgr: &VolumeManager) -> Result<Outcome, Failure> {
@@ -230,5 +254,41 @@ impl NodeSecurity {
         spawn_blocking(move || store_credential(&directory, CREDENTIAL_FILE, &stored)).await??;
         self.apply(credential, None);
         Ok(Outcome::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_proto::security::claims::Grant;
+    use holdfast_proto::security::{AdminGrant, Withdrawal};
+    use holdfast_security::authority::Signer;
+
+    fn withdrawn(volume: u64, is_partial: bool) -> Option<Withdrawals> {
+        let all = vec![Withdrawal { credentials: vec![7], volumes: vec![volume] }];
+        Some(Withdrawals { digest: volume, all, is_partial })
+    }
+
+    #[tokio::test]
+    async fn withdrawals_outlast_restarts_new_policies_and_partial_lists() {
+        let (directory, signer) = (tempfile::tempdir().unwrap(), Signer::generate(1, None).unwrap());
+        let authorities = vec![signer.authority().clone()];
+        let credential = signer.issue("node", Grant::Admin(AdminGrant {}), 3600, &authorities).unwrap();
+        let policy = |version| Policy { version, authorities: authorities.clone(), ..Policy::default() };
+        enroll(directory.path(), &credential, &policy(1)).unwrap();
+        let load = || NodeSecurity::load(directory.path()).unwrap();
+        for (policy, withdrawals, expected) in [
+            (None, withdrawn(2, false), [true, false]),
+            (Some(policy(2)), None, [true, false]),
+            (None, withdrawn(3, true), [true, true]),
+            (Some(policy(3)), withdrawn(3, false), [false, true]),
+        ] {
+            let mut running = load();
+            running.enforce(credential.clone(), policy, withdrawals).await.unwrap();
+            for node in [running, load()] {
+                assert_eq!([2, 3].map(|volume| node.keyring.is_revoked(7, volume)), expected);
+                assert!(!node.keyring.is_revoked(8, 2));
+            }
+        }
     }
 }

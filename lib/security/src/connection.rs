@@ -38,14 +38,15 @@ impl Verified {
         let pinned = chain.iter().filter(|der| by.pinned.is_some_and(|pinned| blake3::hash(der) == pinned));
         let authorities: Vec<_> = by.authorities.iter().chain(pinned).cloned().collect();
         let claims = Arc::new(certificate::verify(&chain, &authorities, now_s())?);
-        if by.revoked.contains(&claims.id) { Err(Denied::revoked(&claims)) } else { Ok(Self { chain, claims, by }) }
+        by.check(&claims)?;
+        Ok(Self { chain, claims, by })
     }
 
     /// Signatures are verified only if something may have changed the result.
     fn recheck(&mut self, trust: Arc<Trust>) -> Result<(), Denied> {
         if trust.authorities == self.by.authorities
             && now_s() <= self.claims.expires_s
-            && !trust.revoked.contains(&self.claims.id)
+            && trust.check(&self.claims).is_ok()
         {
             self.by = trust;
         } else {

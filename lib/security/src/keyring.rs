@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use holdfast_proto::security::{AuditRecord, Claims, Mode, Policy};
+use holdfast_proto::security::{AuditRecord, Claims, Mode, Policy, Withdrawals};
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
@@ -47,9 +47,20 @@ pub(crate) struct Trust {
     pub(crate) credential: Option<Credential>,
     pub(crate) mode: Mode,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
-    pub(crate) revoked: OrderedSet<u64>,
+    revoked: OrderedSet<u64>,
+    withdrawals: Withdrawals,
     /// The fingerprint of the only trusted CA, for a host that enrolls or a first login.
     pub(crate) pinned: Option<[u8; 32]>,
+}
+
+impl Trust {
+    pub(crate) fn check(&self, claims: &Claims) -> Result<(), Denied> {
+        if self.revoked.contains(&claims.id) {
+            return Err(Denied::revoked(claims));
+        }
+        let is_withdrawn = claims.client().is_some_and(|it| self.withdrawals.contains(claims.id, it.volume));
+        if is_withdrawn { Err(Denied::withdrawn(claims)) } else { Ok(()) }
+    }
 }
 
 impl From<Credential> for Keyring {
@@ -136,12 +147,14 @@ impl Keyring {
                 mode: Mode::Required,
                 authorities: credential.authorities(),
                 revoked: self.trust().revoked.clone(),
+                withdrawals: self.trust().withdrawals.clone(),
                 ..Trust::default()
             },
             Some(policy) => Trust {
                 mode: Mode::try_from(policy.mode).unwrap_or(Mode::Required),
                 authorities: policy.authorities.iter().map(|authority| authority.certificate.to_vec().into()).collect(),
                 revoked: policy.revoked.iter().copied().collect(),
+                withdrawals: policy.withdrawals.clone().unwrap_or_default(),
                 ..Trust::default()
             },
         };
@@ -194,10 +207,16 @@ impl Keyring {
         self.trust().credential.as_ref().map(|credential| Arc::clone(credential.claims()))
     }
 
-    /// Whether the credential with this id is revoked.
+    /// Whether the credential with this id is revoked, for this volume or for all.
     #[must_use]
-    pub fn is_revoked(&self, credential: u64) -> bool {
-        self.0.trust.borrow().revoked.contains(&credential)
+    pub fn is_revoked(&self, credential: u64, volume: u64) -> bool {
+        let trust = self.0.trust.borrow();
+        trust.revoked.contains(&credential) || trust.withdrawals.contains(credential, volume)
+    }
+
+    /// Refuses the claims of a revoked credential, and those of a service for a volume that it has lost.
+    pub fn check(&self, claims: &Claims) -> Result<(), Denied> {
+        self.0.trust.borrow().check(claims)
     }
 
     /// The mode that it enforces.

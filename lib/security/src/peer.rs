@@ -82,6 +82,12 @@ impl Denied {
         Self(format!("credential '{}' was revoked", claims.name))
     }
 
+    /// The peer is a service, and the volume of its certificate has left its pattern.
+    #[must_use]
+    pub fn withdrawn(claims: &Claims) -> Self {
+        Self(format!("credential '{}' does not cover volume '{}' since that was renamed", claims.name, claims.scope()))
+    }
+
     /// The denial that an I/O error carries.
     #[must_use]
     pub fn within(error: &io::Error) -> Option<&Self> {

@@ -119,8 +119,8 @@ impl Platform for RealPlatform {
         self.neighbours.stamp_ns(holdfast_security::now_ns())
     }
 
-    fn is_revoked(&self, credential: u64) -> bool {
-        self.volmgr.keyring().is_revoked(credential)
+    fn is_revoked(&self, credential: u64, volume: u64) -> bool {
+        self.volmgr.keyring().is_revoked(credential, volume)
     }
 
     async fn sleep(&self, duration: Duration) {

@@ -82,7 +82,7 @@ pub(super) fn permit(
     keyring.permit(sender, Action::Relay { is_replica, has_claims: client.claims().is_some() })?;
     match client.claims() {
         None if keyring.mode() == Mode::Required => Err(Denied::missing()),
-        Some(claims) if keyring.is_revoked(claims.id) => Err(Denied::revoked(claims)),
-        _ => Ok(()),
+        None => Ok(()),
+        Some(claims) => keyring.check(claims),
     }
 }

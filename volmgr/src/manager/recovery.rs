@@ -257,7 +257,10 @@ impl Manager {
         record.request = random;
         if !request.name.is_empty() {
             check_volume_name(&request.name)?;
-            record.name = request.name;
+            let former = std::mem::replace(&mut record.name, request.name);
+            if former != record.name && !record.first_names.contains(&former) {
+                record.first_names.push(former);
+            }
         }
         Ok(entry(Step::Adopt(AdoptVolume {
             saved: Some(saved),

@@ -5,6 +5,7 @@ mod overview;
 mod revocation;
 mod usage;
 mod validation;
+mod withdrawals;
 
 use holdfast_common::{NodeId, VolumeId};
 use holdfast_proto::security::claims::Grant;
@@ -18,6 +19,7 @@ use holdfast_security::authority::CLOCK_SKEW_S;
 use holdfast_security::{Action, Denied, Peer, Token, authorize, credential_id};
 
 pub(super) use self::usage::Usage;
+pub(super) use self::withdrawals::Withdrawn;
 use super::audit::sanitized;
 use super::{Denial, Manager, Now, VolmgrResponse};
 use crate::master_key::Entropy;
@@ -33,6 +35,7 @@ pub(super) struct Reported {
     policy_version: u64,
     /// The CA of the certificate that it used.
     authority: u32,
+    withdrawals_digest: Option<u64>,
 }
 
 /// Authorizes a request. The listener that accepted the peer may not have the latest policy, so that is checked again.
@@ -40,6 +43,7 @@ pub(super) fn admit(state: &ClusterState, peer: &Peer, request: &VolmgrRequest) 
     let mode = state.security().mode();
     match (peer, request) {
         (Peer::Holder(claims), _) if state.security().is_revoked(claims.id) => Err(Denied::revoked(claims)),
+        (Peer::Holder(claims), _) if withdrawals::is_withdrawn(state, claims) => Err(Denied::withdrawn(claims)),
         (Peer::Open, _) if mode == Mode::Required => Err(Denied::missing()),
         (Peer::Open, VolmgrRequest::Security(it))
             if mode == Mode::Open
@@ -150,12 +154,12 @@ impl Manager {
             }
             Request::RevokeCredential(request) => return self.plan_revocation(state, request),
             Request::Report(request) => {
+                self.update_withdrawals(now, state);
                 let change = self.hear_report(state, request, peer);
                 return Ok(change.or_else(|| self.take_tick(now, state).then(|| Change::Record(AuditList::default()))));
             }
-            Request::Delegate(_) | Request::DescribeLogin(_) | Request::ListCredentials(_) | Request::ListAudit(_) => {
-                return Ok(None);
-            }
+            Request::Delegate(it) => return self.await_withdrawals(now, state, &it.volume).map(|()| None),
+            Request::DescribeLogin(_) | Request::ListCredentials(_) | Request::ListAudit(_) => return Ok(None),
         }))
     }
 
@@ -232,8 +236,9 @@ impl Manager {
     fn hear_report(&mut self, state: &ClusterState, request: &ReportRequest, peer: &Peer) -> Option<Change> {
         let claims = peer.claims()?;
         let node = claims.node()?.node;
-        self.security_reports
-            .insert(NodeId(node), Reported { policy_version: request.policy_version, authority: claims.authority });
+        let ReportRequest { policy_version, withdrawals_digest, .. } = *request;
+        let reported = Reported { policy_version, authority: claims.authority, withdrawals_digest };
+        self.security_reports.insert(NodeId(node), reported);
         let stamped = |record: &AuditRecord| {
             let [actor, address, action] = [&record.actor, &record.address, &record.action].map(|text| sanitized(text));
             AuditRecord { actor, address, action, node, ..*record }
@@ -307,11 +312,13 @@ impl Manager {
                 let is_current = claims.authority == security.authority() && security.claims(claims.id).is_some();
                 let renew = !is_current || now.wall_s() >= claims.issued_s.midpoint(claims.expires_s);
                 // After a restore, the node may know of revocations that its first heartbeat has yet to bring.
-                let is_merged = state.history().record.restored_ns == 0
-                    || claims.node().is_some_and(|grant| self.liveness.was_heard(NodeId(grant.node)));
+                let was_heard = claims.node().is_some_and(|grant| self.liveness.was_heard(NodeId(grant.node)));
+                let is_merged = state.history().record.restored_ns == 0 || was_heard;
                 let policy =
                     (is_merged && it.policy_version < security.policy.version).then(|| security.policy.clone());
-                VolmgrResponse::Report(ReportResponse { policy, renew })
+                // They have no version that would reveal a state that was copied back.
+                let withdrawals = it.withdrawals_digest.filter(|_| was_heard).and_then(|it| self.withdrawn.unless(it));
+                VolmgrResponse::Report(ReportResponse { policy, renew, withdrawals })
             }
         })
     }

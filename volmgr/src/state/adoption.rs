@@ -131,17 +131,11 @@ impl ClusterState {
     /// An unconfirmed volume that has the name was renamed or deleted in the lost branch, and gives it up.
     fn recover_name(&mut self, id: VolumeId, name: String) {
         match self.volume_named(&name).map(|(holder, _)| holder) {
-            Some(holder) if holder == id || !self.is_unconfirmed(holder) => return,
+            Some(holder) if holder == id || !self.is_unconfirmed(holder) => return self.remember_name(id, name),
             Some(holder) => self.rename(holder, format!("{name:.40}.{holder}")),
             None => {}
         }
         self.rename(id, name);
-    }
-
-    fn rename(&mut self, id: VolumeId, name: String) {
-        if let Some(info) = self.volumes.get_mut(&id) {
-            info.name = name;
-        }
     }
 
     fn merge_groups(&mut self, id: VolumeId, records: &[GroupRecord]) {

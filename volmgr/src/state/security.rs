@@ -80,6 +80,14 @@ impl Security {
         self.records().filter(|record| !record.revoked).filter_map(|record| record.claims.as_ref())
     }
 
+    /// The id and pattern of each service, ascending by id.
+    pub(crate) fn services(&self) -> impl Iterator<Item = (u64, &str)> {
+        self.records().filter_map(|record| record.claims.as_ref()).filter_map(|claims| match &claims.grant {
+            Some(Grant::Service(service)) => Some((claims.id, service.volumes.as_str())),
+            _ => None,
+        })
+    }
+
     pub(crate) fn named(&self, name: &str) -> Option<&Claims> {
         self.credentials.named(name)
     }

@@ -7,6 +7,7 @@ use holdfast_proto::cluster::{
     ActivateVolume, ClusterReply, ConfirmDrops, CreateVolume, DeleteVolume, RestoreVolume, SetVolume,
 };
 use holdfast_proto::control::{Role, VolumeState};
+use holdfast_proto::pattern_covers;
 
 use super::storage::{domain_of, storage_of};
 use super::{ClusterState, FIRST_VOLUME, Groups, Refusal, Replicas, VolumeInfo};
@@ -143,22 +144,38 @@ impl ClusterState {
                 return Err(Refusal::NameTaken(name.clone()));
             }
         }
-        // Members below protocol level 5 would not keep them.
-        let names_max = if self.history.is_kept() { FIRST_NAMES_MAX } else { 0 };
         let info = self.living_volume(volume, Incarnation(command.incarnation))?;
-        if let Some(name) = command.name.filter(|name| *name != info.name) {
-            let former = std::mem::replace(&mut info.name, name);
-            if info.first_names.len() < names_max && !info.first_names.contains(&former) {
-                info.first_names.push(former);
-            }
-        }
         info.quota_bytes = command.quota_bytes.unwrap_or(info.quota_bytes);
         info.async_dirs = command.async_dirs.unwrap_or(info.async_dirs);
         if let Some(domain) = command.failure_domain {
             let standard = info.standard_layout() as usize;
             info.failure_domains[standard] = domain_of(domain);
         }
+        if let Some(name) = command.name {
+            self.rename(volume, name);
+        }
         Ok(ClusterReply { volume: volume.0, ..ClusterReply::default() })
+    }
+
+    pub(super) fn rename(&mut self, volume: VolumeId, name: String) {
+        let Some(info) = self.volumes.get_mut(&volume) else { return };
+        let former = std::mem::replace(&mut info.name, name);
+        self.remember_name(volume, former);
+    }
+
+    /// Keeps the first former names, and one for each pattern of a service that the volume has left. Members below protocol level 8 keep
+    /// only the first ones, and those below level 5 none. No later entry depends on them.
+    pub(super) fn remember_name(&mut self, volume: VolumeId, former: String) {
+        let Some(info) = self.volumes.get_mut(&volume).filter(|_| self.history.is_kept()) else { return };
+        let is_needed = |pattern| {
+            pattern_covers(pattern, &former)
+                && !info.first_names.iter().chain([&info.name]).any(|name| pattern_covers(pattern, name))
+        };
+        let is_new = former != info.name && !info.first_names.contains(&former);
+        let mut patterns = self.security.services().map(|(_, pattern)| pattern);
+        if is_new && (info.first_names.len() < FIRST_NAMES_MAX || patterns.any(is_needed)) {
+            info.first_names.push(former);
+        }
     }
 
     /// A volume that is being deleted, or was, stays so: the report that it is ready may be older, and is no fault of the node that

@@ -2,7 +2,7 @@
 
 use holdfast_proto::control::Role;
 use holdfast_proto::security::claims::Grant;
-use holdfast_proto::security::{AdminGrant, Mode, NodeGrant, Policy};
+use holdfast_proto::security::{AdminGrant, ClientGrant, Mode, NodeGrant, Policy, Withdrawal, Withdrawals};
 use holdfast_security::authority::Signer;
 use holdfast_security::{Credential, Keyring, Token};
 use holdfast_serving::AdmissionLimits;
@@ -38,8 +38,11 @@ impl Secure {
     }
 
     fn enforce(&self, mode: Mode, revoked: Vec<u64>) {
-        let policy =
-            Policy { version: 1, mode: mode.into(), authorities: vec![self.signer.authority().clone()], revoked };
+        self.follow(Policy { mode: mode.into(), revoked, ..Policy::default() });
+    }
+
+    fn follow(&self, policy: Policy) {
+        let policy = Policy { version: 1, authorities: vec![self.signer.authority().clone()], ..policy };
         self.keyring.set(self.keyring.credential().unwrap(), Some(&policy));
     }
 
@@ -118,6 +121,20 @@ async fn a_new_policy_closes_the_connections_that_it_forbids() {
     secure.enforce(Mode::Required, vec![web.claims().id]);
     assert_eq!(held.await.unwrap(), RpcError::Disconnected);
     secure.denies(web, "credential 'web' was revoked").await;
+}
+
+#[tokio::test]
+async fn a_withdrawal_closes_only_the_connections_for_its_volume() {
+    let secure = Secure::start();
+    let [lost, kept] = [2, 3].map(|volume| {
+        issue(&secure.signer, "csi", Grant::Client(ClientGrant { volume, is_delegated: true, ..Default::default() }))
+    });
+    let held = secure.hanging(lost.clone()).await;
+    let all = [&lost, &kept].map(|it| Withdrawal { credentials: vec![it.claims().id], volumes: vec![2] }).into();
+    secure.follow(Policy { withdrawals: Some(Withdrawals { all, ..Default::default() }), ..Policy::default() });
+    assert_eq!(held.await.unwrap(), RpcError::Disconnected);
+    secure.denies(lost, "since that was renamed").await;
+    secure.call(kept).await.unwrap();
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, Run, claims, processes};
 use serde_json::Value;
 use std::fs::{self, File};
+use std::io::ErrorKind::PermissionDenied;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
@@ -21,7 +22,7 @@ const CLAIMS: &[Claim] = &claims![
     60 => a_read_only_mount_reads_and_changes_nothing,
     90 => a_limited_mount_sees_only_its_directory,
     60 => a_squashed_mount_treats_root_as_nobody,
-    60 => viewers_and_services_stay_within_their_rights,
+    120 => viewers_and_services_stay_within_their_rights,
 ];
 
 const SMALL: [&str; 6] = ["--metanodes", "1", "--datanodes", "2", "--code", "1+1"];
@@ -244,7 +245,15 @@ fn viewers_and_services_stay_within_their_rights(room: &mut Room) {
     assert_eq!(run_as(cluster, &viewer, "status --json").json()["security"]["mode"], "required");
     allowed(&service, "volume create pvc-1");
     let mounted = mount_as(cluster, &service, "pvc-1");
-    write_synced(&mounted.point().join("file"), &vec![1; 1 << 20]).unwrap();
+    let path = mounted.point().join("file");
+    allowed(&service, "volume set pvc-1 --rename pvc-2");
+    write_synced(&path, &vec![1; 1 << 20]).unwrap();
+    cluster.admin_ok(&words("volume set pvc-2 --rename private"));
+    let is_denied = || fs::create_dir(mounted.point().join("late")).is_err_and(|it| it.kind() == PermissionDenied);
+    wait::for_state("the service has lost the volume", seconds(30), is_denied);
+    wait::for_state("its cache is not served", seconds(30), || fs::read(&path).is_err());
+    cluster.admin_ok(&words("volume set private --rename pvc-1"));
+    wait::for_state("it has access again", seconds(30), || fs::read(&path).is_ok());
     mounted.unmount();
     allowed(&service, "volume delete pvc-1 --yes --force");
     for file in [&viewer, &service] {

@@ -1,5 +1,7 @@
 //! Enabling security, join tokens, revocation and the audit log.
 
+mod withdrawals;
+
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_proto::SecurityRequest as Request;
 use holdfast_proto::cluster::Position;
@@ -203,8 +205,15 @@ fn denials_are_recorded_once_and_do_not_displace_changes() {
     for batch in (0..70_u64).chain([69]) {
         let denial =
             |number| AuditRecord { id: batch * 64 + number, denied: true, action: "a\nb".into(), ..Default::default() };
-        rig.by(founder(), Request::Report(ReportRequest { policy_version: 1, records: (0..64).map(denial).collect() }))
-            .unwrap();
+        rig.by(
+            founder(),
+            Request::Report(ReportRequest {
+                policy_version: 1,
+                records: (0..64).map(denial).collect(),
+                ..Default::default()
+            }),
+        )
+        .unwrap();
     }
     let records = rig.volmgr.cluster_state().security().audit.records();
     assert_eq!(records[..2], changes);
@@ -223,7 +232,7 @@ fn a_new_policy_outranks_those_that_a_restored_backup_has_missed() {
         Request::RenewCredential(RenewCredentialRequest { public_key: key(1), ..Default::default() }),
     )
     .unwrap();
-    let report = Request::Report(ReportRequest { policy_version: 50, records: vec![] });
+    let report = Request::Report(ReportRequest { policy_version: 50, ..Default::default() });
     let Ok(VolmgrResponse::Report(response)) = rig.by(again, report) else { panic!() };
     assert_eq!(response.policy.unwrap().revoked, [founder().id]);
 }

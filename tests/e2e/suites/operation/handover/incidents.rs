@@ -81,6 +81,7 @@ fn a_mount_follows_its_renamed_volume_and_directory(room: &mut Room) {
         assert_eq!(text(&kept.point.join("file")), "data\n");
     }
     site.ok("holdfast volume set v-second --rename private");
+    for_state("the service has lost the volume", PATIENCE, || fs::read(service.point.join("file")).is_err());
     service.site.fails("holdfast upgrade-mount m", "does not cover");
     service.unmount();
     client.unmount();

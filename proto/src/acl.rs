@@ -87,6 +87,12 @@ impl Acl {
         as_member.unwrap_or_else(|| self.mode() & bits == bits && (!by.has_unknown_groups || groups().all(grants)))
     }
 
+    /// Whether the mask, and each entry that it limits, has these permission bits.
+    #[must_use]
+    pub fn grants_group_class(&self, bits: u32) -> bool {
+        self.0.iter().filter(|it| !matches!(it[0], OWNER | OTHERS)).all(|it| u32::from(it[2]) & bits == bits)
+    }
+
     /// The access ACL that a new inode gets from this default ACL. The umask does not apply.
     #[must_use]
     pub fn inherited_by(self, op: &CreateNode) -> Self {

@@ -205,10 +205,6 @@ async fn list(place: &Place) -> Result<List> {
     Ok((rows.iter().map(Row::json).collect(), text))
 }
 
-const VERSIONS_NOTE: &str = "
-In an S3 bucket with versioning, the older versions of your files count too, and du(1) does not show them.
-The bucket's owner can delete them, or expire them by a lifecycle rule.";
-
 async fn list_own(own: &OwnPlace, json: bool) -> Result<()> {
     let (mut rows, mut next) = (Vec::new(), Some(Default::default()));
     while let Some(cursor) = next {
@@ -224,8 +220,7 @@ async fn list_own(own: &OwnPlace, json: bool) -> Result<()> {
     let text = if rows.is_empty() {
         "you have no quotas here; 'df' shows the limit of the mount".to_owned()
     } else {
-        let is_full = rows.iter().any(|row| quota_state(&row.quota) == "full");
-        listing(HEAD, rows.iter().map(|row| row.cells(&own.volume))) + if is_full { VERSIONS_NOTE } else { "" }
+        listing(HEAD, rows.iter().map(|row| row.cells(&own.volume)))
     };
     print(json, rows.iter().map(Row::json).collect::<Value>(), text)
 }

@@ -24,6 +24,10 @@ bitflags::bitflags! {
         const CLASS = 0xf << 8;
         /// The number of its compression; 0 follows the volume.
         const COMPRESSION = 0x3 << 12;
+        /// It has names only among a bucket's older versions, and counts against no user's or group's quota.
+        const OLDER_VERSION = 1 << 14;
+        /// The permissions of group and others that it has lost in a bucket, and gets back when it leaves the trash.
+        const WITHHELD = 0o77 << 15;
     }
 }
 

@@ -20,8 +20,10 @@ use crate::error::Result;
 use crate::gateways::STORE;
 use crate::names::{Inode, find};
 use holdfast_client::FileSystem;
-use holdfast_common::InodeId;
+use holdfast_common::{InodeFlags, InodeId};
+use holdfast_proto::meta::Attr;
 use holdfast_proto::object::{Record, Versioning};
+use holdfast_proto::volume::AccountKind;
 
 /// Whether a volume's root, or its snapshot, is a bucket that keeps older versions.
 pub async fn is_versioned(fs: &FileSystem, root: InodeId) -> Result<bool> {
@@ -50,4 +52,10 @@ impl Inode {
         let record = Record { version, lock: None, ..self.object() };
         Self { record: Some((record.to_bytes(), false)), ..self.clone() }
     }
+}
+
+/// The user and the group against whose quotas an inode counts. An older version has none.
+pub(crate) fn owners_of(attr: &Attr) -> impl Iterator<Item = (AccountKind, u64)> + use<> {
+    let owners = [(AccountKind::User, attr.uid.into()), (AccountKind::Group, attr.gid.into())];
+    (attr.flags & InodeFlags::OLDER_VERSION.bits() == 0).then_some(owners).into_iter().flatten()
 }

@@ -47,6 +47,9 @@ impl Table {
         let before = (self.is_limited(&effects) && !ignores_quotas).then(|| self.clone());
         self.scratch.ignores_quotas = ignores_quotas;
         self.scratch.store = self.store_hidden_from(session, InodeId::ROOT);
+        self.scratch.any_store = self.store_known_to(session);
+        self.scratch.is_mirroring =
+            self.scratch.any_store.is_some() && (self.volume.is_receiver(session) || self.volume.is_rewriting(session));
         let outcome = self.dispatch(op, &effects, session, now_ns);
         let Scratch { footprints, trashed, actor, .. } = std::mem::take(&mut self.scratch);
         self.scratch.actor = actor;
@@ -149,6 +152,10 @@ pub(crate) struct Scratch {
     pub(crate) locking: Option<Box<Locking>>,
     /// The bucket's `.s3`, if its author knows only files.
     pub(crate) store: Option<Store>,
+    /// The same directory for any author. That of a copy may not have its settings yet.
+    pub(crate) any_store: Option<InodeId>,
+    /// Its author makes the bucket equal to a snapshot, and sets all permissions itself.
+    pub(crate) is_mirroring: bool,
     /// The extents that it has copied into versions.
     pub(crate) copied_count: usize,
     /// The inodes in the trash that it has changed.

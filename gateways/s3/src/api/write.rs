@@ -127,7 +127,7 @@ pub(super) async fn copy(context: &Context<'_>, input: dto::CopyObjectInput) -> 
         (bucket.stage_as(&path, path.preference(class)).await?, former.checksum.as_ref().map(|it| it.algorithm()));
     // The restored version of a deleted file has no current one to follow.
     if is_local && source.entry.key == input.key && !source.entry.is_directory() {
-        Box::pin(bucket.copy_permissions(&source.entry.attr, file.inode())).await?;
+        Box::pin(bucket.copy_permissions(&source.entry.restored_attr(), file.inode())).await?;
     }
     let content = if is_local && algorithm.or(known) == known {
         source.share(&file, 0).await.map(|()| former.clone())?

@@ -14,6 +14,15 @@ fn has_acl(attr: &Attr) -> bool {
     attr.flags & InodeFlags::ACCESS_ACL.bits() != 0
 }
 
+impl Entry {
+    /// The attributes for a copy to its own key. An older version that is still a file elsewhere has not been narrowed yet.
+    pub(crate) fn restored_attr(&self) -> Attr {
+        let is_shared =
+            !self.name.is_empty() && self.attr.nlink > 1 && self.attr.flags & InodeFlags::OLDER_VERSION.bits() == 0;
+        Attr { mode: if is_shared { self.attr.mode & !0o077 } else { self.attr.mode }, ..self.attr }
+    }
+}
+
 impl Bucket {
     /// Gives `heir` the permissions of `former`, without set-ID bits. Sends nothing if it has them already.
     pub(crate) async fn copy_permissions(&self, former: &Attr, heir: InodeId) -> Result<()> {

@@ -2,6 +2,7 @@
 //!
 //! Giving up discards what has arrived. So it takes a change of the source that bears on the failure, and not just any change.
 
+use crate::bucket::owners_of;
 use crate::catalog::{clean_up, take_temporary_snapshot};
 use crate::diff::{Change, Diff};
 use crate::error::{Error, Result};
@@ -56,8 +57,7 @@ impl Growth {
     fn count(&mut self, path: &Bytes, attr: &Attr, sign: i128) {
         let share = sign * PARTS / i128::from(if attr.kind() == Kind::Directory { 1 } else { attr.nlink.max(1) });
         let above = (0..path.len()).filter(|at| *at == 0 || path[*at] == b'/');
-        let owners = [(AccountKind::User, attr.uid), (AccountKind::Group, attr.gid)]
-            .map(|(kind, id)| (kind, u64::from(id), Bytes::new()));
+        let owners = owners_of(attr).map(|(kind, id)| (kind, id, Bytes::new()));
         for key in above.map(|end| (AccountKind::Directory, 0, path.slice(..end))).chain(owners) {
             if let Some([bytes, inodes]) = self.0.get_mut(&key) {
                 *bytes += share * i128::from(attr.mapped_bytes);

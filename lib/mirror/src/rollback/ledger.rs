@@ -1,6 +1,7 @@
 //! Sums how the usage of each quota differs between two trees. Pure.
 
-use holdfast_common::InodeId;
+use crate::bucket::owners_of;
+use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Attr, Kind};
 use holdfast_proto::snapshots::live;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
@@ -56,10 +57,11 @@ impl Ledger {
 
     /// Counts an inode that is added to the older versions of a bucket.
     pub(super) fn add_version(&mut self, attr: Attr) {
-        self.book(Tree::Target, attr, BTreeSet::from([InodeId::ROOT]));
+        let flags = attr.flags | InodeFlags::OLDER_VERSION.bits();
+        self.book(Tree::Target, Attr { flags, ..attr }, BTreeSet::from([InodeId::ROOT]));
     }
 
-    /// A file of the base moves there, and so leaves only the quotas of its directories.
+    /// A file of the base moves there, and so leaves the quotas of its owners and directories.
     pub(super) fn retire(&mut self, attr: Attr) {
         if attr.nlink == 1 { self.add_version(attr) } else { _ = self.retired.insert(live(InodeId(attr.inode))) }
     }
@@ -78,7 +80,7 @@ impl Ledger {
 
     fn book(&mut self, tree: Tree, attr: Attr, directories: BTreeSet<InodeId>) {
         let sign = if tree == Tree::Target { 1 } else { -1 };
-        let others = [None, Some((AccountKind::User, attr.uid.into())), Some((AccountKind::Group, attr.gid.into()))];
+        let others = owners_of(&attr).map(Some).chain([None]);
         for key in directories.into_iter().map(|it| Some((AccountKind::Directory, it.0))).chain(others) {
             let (bytes, inodes) = self.growth.entry(key).or_default();
             *bytes += sign * i128::from(attr.mapped_bytes);
@@ -121,6 +123,15 @@ mod tests {
         assert_eq!(excess_bytes(&[(2, 1, 30)], &[(3, 2, 40), (3, 2, 40)]), Some(10));
         assert_eq!(excess_bytes(&[(2, 2, 30)], &[(3, 1, 40)]), Some(40));
         assert_eq!(excess_bytes(&[(2, 2, 30), (2, 2, 30)], &[(3, 1, 40)]), Some(10));
+    }
+
+    #[test]
+    fn an_older_version_needs_only_the_quota_of_the_volume() {
+        let mut ledger = Ledger::default();
+        ledger.add_version(Attr { mapped_bytes: 9, ..Attr::default() });
+        let excess = [None, Some(Account { kind: AccountKind::User.into(), id: 0 })]
+            .map(|account| ledger.excess(&Quota { account, limit_bytes: 1, ..Quota::default() }).map(|it| it.bytes));
+        assert_eq!(excess, [Some(8), None]);
     }
 
     #[test]

@@ -145,7 +145,7 @@ impl Prefix {
         let fs = plan.diff.fs;
         if pair.new.node.is_directory && plan.moves.contains(&inode)? {
             bucket::check(fs, &join(&self.name, &pair.new.path), Some(job), drop).await?;
-        } else if !pair.new.node.is_directory && plan.target.stat(inode).await?.was_put() {
+        } else if !pair.new.node.is_directory && plan.target.stat(inode).await?.attr.kind() == Kind::File {
             for key in plan.target.paths(inode).await?.iter().filter_map(|path| key_of(&join(&self.name, path))) {
                 bucket::repair(job, fs, &key).await?;
             }

@@ -122,6 +122,7 @@ impl Table {
             return Err(Code::TooManyLinks.into());
         }
         let kind = inode.kind;
+        self.before_arrival(self.scratch.store, id, (parent_id, &op.name), now_ns)?;
         self.charge_again(id)?;
         let ctime_ns = self.view().change_time(id, now_ns);
         let mut inode = self.known_mut(id)?;
@@ -135,7 +136,6 @@ impl Table {
         }
         self.namespace.clear_orphan(id);
         self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;
-        self.note_arrival(op.parent, &op.name, now_ns)?;
         Ok(with_attr(attr))
     }
 
@@ -153,12 +153,18 @@ impl Table {
             (true, true) if !self.view().is_removable(dentry.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
-        let leaving = || vec![Leaving { parent: parent_id, name: op.name.clone(), is_replaced: false }];
+        let leaving = || vec![Leaving { parent: parent_id, name: op.name.clone(), is_replaced: false, to: None }];
         self.keep_names(leaving, now_ns)?;
         self.remove_name(parent_id, &probe, now_ns)?;
         self.trash_name(parent_id, &op.name, dentry.inode, Cause::Unlink(op.remover.as_ref()), now_ns);
-        let attr = self.drop_link(dentry.inode, parent_id, now_ns)?;
+        let attr = self.drop_removed(dentry.inode, parent_id, now_ns)?;
         Ok(MutateResponse { other_attr: Some(attr), ..MutateResponse::default() })
+    }
+
+    /// [`Self::drop_link`] for a name that a client has removed or replaced.
+    pub(super) fn drop_removed(&mut self, id: InodeId, parent: InodeId, now_ns: i64) -> Outcome<Attr> {
+        self.note_departure(id, parent)?;
+        Ok(self.drop_link(id, parent, now_ns)?)
     }
 
     /// Takes one name's link away; the last one makes an orphan, unless the trash has it: only the leader knows who has it open.
@@ -205,6 +211,7 @@ impl Table {
         drop(directory);
         self.note_footprint(inode);
         self.namespace.add_name(&mut self.snapshots, key, Dentry { inode, kind, cookie });
+        self.note_place(inode, parent)?;
         self.charge_again(inode)
     }
 

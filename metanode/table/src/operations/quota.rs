@@ -20,7 +20,8 @@ impl Table {
         let Some(inode) = self.namespace.inodes().get(&id).filter(|it| !is_trashed(it.nlink, it.flags)) else {
             return Footprint::default();
         };
-        self.quotas.footprint(inode.uid, inode.gid, self.namespace.ancestry().scopes_of(id), inode.charged_bytes())
+        let owners = (!inode.flags.contains(InodeFlags::OLDER_VERSION)).then_some((inode.uid, inode.gid));
+        self.quotas.footprint(owners, self.namespace.ancestry().scopes_of(id), inode.charged_bytes())
     }
 
     pub(crate) fn footprints_from(&self, first: InodeId) -> impl Iterator<Item = (InodeId, Footprint)> {

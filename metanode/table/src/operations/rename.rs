@@ -17,9 +17,10 @@ struct Place {
 }
 
 impl Place {
-    fn leaving(&self, successor: Option<Dentry>) -> Leaving {
+    fn leaving(&self, successor: Option<Dentry>, to: Option<&Self>) -> Leaving {
         let is_replaced = successor.is_some_and(|it| it.kind == Kind::File);
-        Leaving { parent: self.parent, name: Bytes::copy_from_slice(self.probe.name()), is_replaced }
+        let name = |place: &Self| Bytes::copy_from_slice(place.probe.name());
+        Leaving { parent: self.parent, name: name(self), is_replaced, to: to.map(|it| (it.parent, name(it))) }
     }
 }
 
@@ -31,7 +32,6 @@ impl Table {
         let crossed = crossed_quotas(self.view(), &self.quotas, op);
         let response = self.move_name(op, now_ns)?;
         self.note_rename(op, now_ns);
-        self.note_arrival(op.new_parent, &op.new_name, now_ns)?;
         crossed.into_iter().for_each(|directory| self.recount_quota(directory));
         // Two names of one file both stay.
         if let Some(OwnerIds { uid, gid }) = op.whiteout
@@ -72,10 +72,11 @@ impl Table {
     }
 
     fn rename_to_new_name(&mut self, from: &Place, to: &Place, source: Dentry, now_ns: i64) -> Outcome<MutateResponse> {
-        self.keep_names(|| vec![from.leaving(None)], now_ns)?;
+        self.keep_names(|| vec![from.leaving(None, Some(to))], now_ns)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
         assert!(!self.breaks(Sabotage::RenamePanics), "injected bug");
         self.add_name(to.parent, to.probe.to_key(), source.inode, source.kind, now_ns)?;
+        self.note_version_move(source.inode, from.parent, to.parent)?;
         self.moved(source.inode, to.parent, now_ns)
     }
 
@@ -99,12 +100,12 @@ impl Table {
             (true, true) if !self.view().is_removable(target.inode) => return Err(Code::NotEmpty.into()),
             (true, true) | (false, false) => {}
         }
-        self.keep_names(|| vec![from.leaving(None), to.leaving(Some(source))], now_ns)?;
+        self.keep_names(|| vec![from.leaving(None, Some(to)), to.leaving(Some(source), None)], now_ns)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
         // The kinds agree, so the new parent keeps its count: the replaced directory goes, the moved one comes.
         self.redirect(to, source, now_ns)?;
         self.trash_name(to.parent, to.probe.name(), target.inode, Cause::Rename, now_ns);
-        let replaced = self.drop_link(target.inode, to.parent, now_ns)?;
+        let replaced = self.drop_removed(target.inode, to.parent, now_ns)?;
         let response = self.moved(source.inode, to.parent, now_ns)?;
         Ok(MutateResponse { other_attr: Some(replaced), ..response })
     }
@@ -123,7 +124,7 @@ impl Table {
             let attr = self.namespace.known(source.inode)?.attr(source.inode);
             return Ok(MutateResponse { other_attr: Some(attr), ..with_attr(attr) });
         }
-        self.keep_names(|| vec![from.leaving(Some(target)), to.leaving(Some(source))], now_ns)?;
+        self.keep_names(|| vec![from.leaving(Some(target), Some(to)), to.leaving(Some(source), Some(from))], now_ns)?;
         self.redirect(from, target, now_ns)?;
         self.redirect(to, source, now_ns)?;
         match (source.kind == Kind::Directory, target.kind == Kind::Directory) {
@@ -145,7 +146,7 @@ impl Table {
         self.note_footprint(to.inode);
         self.namespace.redirect(&mut self.snapshots, place.probe.to_key(), dentry, to);
         self.known_mut(place.parent)?.touch(now_ns);
-        Ok(())
+        self.note_place(to.inode, place.parent)
     }
 
     fn move_parent_link(&mut self, from: InodeId, to: InodeId) -> Result<(), Broken> {

@@ -88,7 +88,7 @@ impl Table {
         op.requester.iter().try_for_each(|by| self.check_own_restore(by, op))?;
         let (id, directory) =
             (self.trash.inode_of(op.id).ok_or(Code::NotFound)?, self.view().live_directory(op.parent)?);
-        let (probe, mut inode) = (dentry_probe(directory, &op.name)?, self.namespace.known(id)?);
+        let (probe, inode) = (dentry_probe(directory, &op.name)?, self.namespace.known(id)?);
         if self.namespace.dentries().contains(&probe) {
             return Err(Code::Exists.into());
         }
@@ -97,6 +97,11 @@ impl Table {
         {
             return Err(Code::NotPermitted.into());
         }
+        if inode.nlink < LINKS_MAX {
+            self.before_arrival(self.store_in(InodeId::ROOT), id, (directory, &op.name), now_ns)?;
+            self.return_withheld(id, directory)?;
+        }
+        let mut inode = self.namespace.known(id)?;
         match &mut inode.body {
             // A kernel keeps a removed directory dead while a process holds it. A new birth time is a new generation there.
             Body::Directory { parent, .. } if inode.nlink == 0 => {
@@ -111,7 +116,7 @@ impl Table {
         self.namespace.clear_orphan(id);
         self.add_name(directory, probe.to_key(), id, inode.kind, now_ns)?;
         self.enforce_lock(id, None, now_ns);
-        Ok(with_attr(inode.attr(id)))
+        Ok(with_attr(self.namespace.known(id)?.attr(id)))
     }
 
     pub(crate) fn purge(&mut self, op: &Purge) -> Outcome<()> {

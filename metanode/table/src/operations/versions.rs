@@ -6,13 +6,17 @@
 
 mod copies;
 mod histories;
+mod ids;
+mod permissions;
+mod places;
 
 use crate::queries::bucket::Store;
 use crate::records::Link;
+use crate::state::PATH_BYTES_MAX;
 use crate::{Denial, Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::limits::LINKS_MAX;
-use holdfast_common::{InodeId, Order as _};
+use holdfast_common::{InodeId, Order as _, OrderedMap};
 use holdfast_proto::meta::{Code, FileCommit, Kind};
 use holdfast_proto::object::{Record, Versioning};
 use std::ops::Bound::Included;
@@ -39,6 +43,16 @@ pub(super) struct Leaving {
     pub(super) name: Bytes,
     /// A file takes the name, so the key needs no delete marker.
     pub(super) is_replaced: bool,
+    /// The directory and the name to which the inode moves.
+    pub(super) to: Option<(InodeId, Bytes)>,
+}
+
+/// The files that a change of names concerns, each with a key.
+#[derive(Default)]
+struct Moves {
+    /// They need a version there. True if a file takes their name.
+    kept: Vec<(InodeId, String, bool)>,
+    arriving: Vec<(InodeId, String)>,
 }
 
 /// The places that need a file's content before it changes.
@@ -102,18 +116,22 @@ impl Table {
         )
     }
 
+    fn entries_of(&self, id: InodeId) -> impl Iterator<Item = (InodeId, Bytes)> {
+        let name = |link: Link| Some((link.0, Bytes::copy_from_slice(self.namespace.cookies().get(&link)?.name())));
+        self.namespace.ancestry().links(id, Link::default()).filter_map(name)
+    }
+
     fn plan_edit(&self, id: InodeId, harm: Harm) -> Option<(Store, Plan)> {
         self.may_keep_content(id, harm).ok()?;
         let store = self.scratch.store.filter(|_| self.kind_of(id) == Some(Kind::File))?;
         // Spares most commits the search for their keys.
         let may_keep = self.is_worth_keeping(store, id, false, harm);
-        let (ancestry, mut plan) = (self.namespace.ancestry(), Plan::default());
-        for link in ancestry.links(id, Link::default()) {
-            let name = Bytes::copy_from_slice(self.namespace.cookies().get(&link)?.name());
-            if ancestry.is_within(link.0, store.directory) {
-                plan.stored.push((link.0, name));
+        let mut plan = Plan::default();
+        for (parent, name) in self.entries_of(id) {
+            if self.namespace.ancestry().is_within(parent, store.directory) {
+                plan.stored.push((parent, name));
             } else if may_keep {
-                plan.keys.extend(self.key_to_keep(store, id, (link.0, &name), harm));
+                plan.keys.extend(self.key_to_keep(store, id, (parent, &name), harm));
             }
         }
         // A key can be both a path and escaped, but needs one version.
@@ -139,7 +157,17 @@ impl Table {
 
     /// Must precede a change of a file's content.
     pub(super) fn keep_content(&mut self, id: InodeId, harm: Harm, now_ns: i64) -> Outcome<()> {
-        let Some((store, Plan { keys, stored })) = self.plan_edit(id, harm) else { return Ok(()) };
+        if let Some((store, plan)) = self.plan_edit(id, harm) {
+            self.leave_copy(store, id, plan, now_ns)?;
+        }
+        // A descriptor can outlast the file's last name outside `.s3`, and must not write for free.
+        if self.scratch.store.is_some() {
+            self.mark_older(id, false)?;
+        }
+        Ok(())
+    }
+
+    fn leave_copy(&mut self, store: Store, id: InodeId, Plan { keys, stored }: Plan, now_ns: i64) -> Outcome<()> {
         self.beyond_quotas(|table| {
             let slots = keys.iter().map(|key| table.next_slot(store, key, now_ns)).collect::<Outcome<Vec<_>>>()?;
             let copy = table.take_copy(store, id, now_ns)?;
@@ -162,28 +190,38 @@ impl Table {
         let Some(store) = self.scratch.store.filter(|it| it.versioning != Versioning::Unversioned) else {
             return Ok(());
         };
-        for (id, key, is_replaced) in self.plan_names(store, names())? {
-            self.beyond_quotas(|table| table.retire(store, id, &key, is_replaced, now_ns))?;
+        let Moves { kept, arriving } = self.plan_names(store, names())?;
+        let left: OrderedMap<_, _> = kept.iter().map(|(id, key, _)| (&key[..], *id)).collect();
+        let clashing = self.prepare_arrivals(store, &arriving, &left, now_ns)?;
+        for (id, key, is_replaced) in &kept {
+            let may_copy = !clashing.contains(id);
+            self.beyond_quotas(|table| table.retire(store, (*id, may_copy), key, *is_replaced, now_ns))?;
         }
-        Ok(())
+        clashing.into_iter().try_for_each(|id| self.part_from_versions(store, id, now_ns))
     }
 
-    fn plan_names(&self, store: Store, mut names: Vec<Leaving>) -> Outcome<Vec<(InodeId, String, bool)>> {
+    fn plan_names(&self, store: Store, names: Vec<Leaving>) -> Outcome<Moves> {
         // Only a mount that began to defer before versioning was enabled sends such a batch, and it cannot be refused.
         let (visited_max, kept_max) =
             if self.scratch.batch_ns.is_some() { (usize::MAX, usize::MAX) } else { (VISITED_MAX, KEPT_MAX) };
-        let (mut kept, mut visited_count) = (Vec::new(), 0);
-        while let Some(Leaving { parent, name, is_replaced }) = names.pop() {
+        let (Moves { mut kept, mut arriving }, mut visited_count) = (Moves::default(), 0);
+        let path = |(parent, name): (InodeId, Bytes)| self.view().recorded_path_in(parent.0, &name);
+        let mut names =
+            Vec::from_iter(names.into_iter().map(|it| (it.parent, it.name, it.is_replaced, it.to.and_then(path))));
+        while let Some((parent, name, is_replaced, to)) = names.pop() {
             let Some(dentry) = self.view().dentry(parent, &name) else { continue };
             let id = dentry.inode;
             if dentry.kind == Kind::File {
                 kept.extend(
                     self.key_to_keep(store, id, (parent, &name), Harm::Removes).map(|it| (id, it, is_replaced)),
                 );
+                arriving.extend(to.and_then(|path| histories::key_of(&path)).map(|key| (id, key)));
             } else if dentry.kind == Kind::Directory {
+                let to = to.filter(|path| path.len() <= PATH_BYTES_MAX);
                 let (first, last) = ((id, 0), (id, u64::MAX));
                 for (_, key) in self.namespace.cookies().range(Included(&first), Included(&last)).take(visited_max) {
-                    names.push(Leaving { parent: id, name: Bytes::copy_from_slice(key.name()), is_replaced: false });
+                    let below = to.as_ref().map(|path| [&path[..], b"/", key.name()].concat().into());
+                    names.push((id, Bytes::copy_from_slice(key.name()), false, below));
                     visited_count += 1;
                 }
             }
@@ -198,18 +236,32 @@ impl Table {
                 return Err(Denial::crossing("the directory has too many objects to keep their versions").into());
             }
         }
-        Ok(kept)
+        Ok(Moves { kept, arriving })
     }
 
     /// Adds the file to the history of a key that it is leaving.
-    fn retire(&mut self, store: Store, id: InodeId, key: &str, is_replaced: bool, now_ns: i64) -> Outcome<()> {
+    fn retire(
+        &mut self,
+        store: Store,
+        (id, may_copy): (InodeId, bool),
+        key: &str,
+        is_replaced: bool,
+        now_ns: i64,
+    ) -> Outcome<()> {
         let (slot, nlink) = (self.next_slot(store, key, now_ns)?, self.namespace.known(id)?.nlink);
         // Beyond the entry's budget the file itself becomes the version, and is copied if it changes later.
-        let version = if self.charge_copy(id) || nlink >= LINKS_MAX { self.take_copy(store, id, now_ns)? } else { id };
+        let version = if (may_copy && self.charge_copy(id)) || nlink >= LINKS_MAX {
+            self.take_copy(store, id, now_ns)?
+        } else {
+            id
+        };
         self.describe_version(id, version, std::slice::from_ref(&slot), now_ns)?;
         self.give_name(version, slot.0, slot.1.as_bytes(), now_ns)?;
         if version != id && nlink == 1 {
             self.renew_version(id, now_ns)?;
+        } else if version != id {
+            // Its other names keep the ID. Only a file with a valid record is compared when it returns.
+            self.describe_version(id, id, &[], now_ns)?;
         }
         if is_replaced { Ok(()) } else { self.add_marker(store, key, now_ns) }
     }

@@ -19,7 +19,7 @@ pub(crate) struct Store {
 
 impl Table {
     /// `None` unless the directory is the root, live or in a snapshot.
-    fn store_in(&self, directory: InodeId) -> Option<Store> {
+    pub(crate) fn store_in(&self, directory: InodeId) -> Option<Store> {
         let root = Some(directory).filter(|it| live(*it) == InodeId::ROOT && self.feature_level() >= BUCKET_LEVEL)?;
         let dentry = self.view().dentry(root, STORE.as_bytes())?;
         let versioning = self.view().directory_record(&dentry).ok()?.settings?.versioning();
@@ -29,6 +29,12 @@ impl Table {
     /// The same, if the session knows only files. Gateways and commands maintain `.s3` and its versions themselves.
     pub(crate) fn store_hidden_from(&self, session: SessionId, directory: InodeId) -> Option<Store> {
         self.store_in(directory).filter(|_| self.knows_only_files(session))
+    }
+
+    /// The directory `.s3`. Replicas and restores fill it before it gets its settings.
+    pub(crate) fn store_known_to(&self, session: SessionId) -> Option<InodeId> {
+        let store = self.view().store_directory().filter(|_| self.feature_level() >= BUCKET_LEVEL)?;
+        (!self.knows_only_files(session) || self.store_in(InodeId::ROOT).is_some()).then_some(store)
     }
 
     pub(crate) fn knows_only_files(&self, session: SessionId) -> bool {

@@ -118,10 +118,15 @@ impl Quotas {
         all.into_iter().flat_map(u64::to_le_bytes).collect()
     }
 
-    /// Of an inode with these owners, below these directories.
-    pub(crate) fn footprint(&self, uid: u32, gid: u32, scopes: impl Iterator<Item = InodeId>, bytes: u64) -> Footprint {
-        let owners = [key(AccountKind::User, uid.into()), key(AccountKind::Group, gid.into())];
-        let all = scopes.map(|it| key(AccountKind::Directory, it.0)).chain(owners);
+    /// Of an inode that counts against this user and group, and is below these directories.
+    pub(crate) fn footprint(
+        &self,
+        owners: Option<(u32, u32)>,
+        scopes: impl Iterator<Item = InodeId>,
+        bytes: u64,
+    ) -> Footprint {
+        let owners = owners.map(|(uid, gid)| [key(AccountKind::User, uid.into()), key(AccountKind::Group, gid.into())]);
+        let all = scopes.map(|it| key(AccountKind::Directory, it.0)).chain(owners.into_iter().flatten());
         Footprint { accounts: all.filter(|it| self.accounts.contains(it)).collect(), bytes }
     }
 

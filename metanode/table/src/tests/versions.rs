@@ -1,5 +1,9 @@
 //! What a mount can do to a bucket: nothing to `.s3`, and nothing that loses a version.
 
+mod ids;
+mod permissions;
+mod quotas;
+
 use super::{Fixture, ROOT, chunk, create, file_commit};
 use crate::FEATURE_LEVEL;
 use crate::state::PiecesMax;
@@ -9,7 +13,7 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{self, Code, Commit, Extent, FileCommit, Kind, Rename, SessionKind, SetAttr, step};
 use holdfast_proto::object::{Record, Settings, Versioning};
 use holdfast_proto::volume::manage::Change;
-use holdfast_proto::volume::{Account, AccountKind, Policy, Quota};
+use holdfast_proto::volume::{Account, AccountKind, Policy, Quota, Restore};
 
 /// A bucket with the object `d/k`, of the version `v`, and the object `other`. The fixture's own session acts as the gateway.
 struct Bucket {
@@ -27,6 +31,16 @@ fn unlink(parent: u64, name: &'static str) -> Op {
 
 fn moving(parent: u64, name: &'static str, new_parent: u64, new_name: &'static str) -> Rename {
     Rename { parent, name: name.into(), new_parent, new_name: new_name.into(), ..Rename::default() }
+}
+
+fn link(inode: u64, parent: u64, name: &'static str) -> Op {
+    Op::Link(meta::Link { inode, parent, name: name.into() })
+}
+
+/// The same step as a gateway sends it.
+fn by_gateway(change: step::Change) -> Op {
+    let steps = vec![meta::Step { change: Some(change) }];
+    Op::Transact(meta::Transact { steps, locking: Some(Box::default()), ..Default::default() })
 }
 
 fn truncate(inode: u64, size_bytes: u64) -> Op {
@@ -88,6 +102,41 @@ impl Bucket {
     fn write(&mut self, inode: u64, offset: u64) {
         let op = self.writing(inode, offset);
         assert_eq!(self.run(op).commits[0].code(), Code::Ok);
+    }
+
+    /// Gives `d/k` more extents than an entry may copy.
+    fn fragment(&mut self) {
+        let record = self.fixture.table.view().stored_record(InodeId(self.file));
+        for index in 1..7 {
+            let id = self.fixture.reserve_chunk();
+            self.fixture.commit_one(chunk(id, 100), file_commit(self.file, index * 8192, 100, id));
+        }
+        self.record(self.file, &record);
+        self.fixture.table.pieces_max = PiecesMax(2);
+    }
+
+    /// Repeats a command while it advances a copy.
+    fn finish(&mut self, op: Op) {
+        let code = (0..9).map(|_| self.run(op.clone()).code()).find(|code| *code != Code::Unavailable);
+        assert_eq!(code, Some(Code::Ok));
+    }
+
+    /// Makes `d/k` an older version, as a gateway does. Returns the history, in which it is named `f`.
+    fn supersede(&mut self) -> u64 {
+        let versions = self.fixture.create(self.store, b"versions", Kind::Directory);
+        let history = self.fixture.create(versions, b"642f6b-", Kind::Directory);
+        self.fixture.ok(by_gateway(step::Change::Rename(moving(self.directory, "k", history, "f"))));
+        history
+    }
+
+    fn enable_trash(&mut self) {
+        self.fixture.set_policy(Policy { trash_s: 60, ..Policy::default() });
+    }
+
+    /// Restores the latest entry of the trash.
+    fn restoring(&self, parent: u64) -> Op {
+        let restore = Restore { id: self.fixture.table.last_trashed(), parent, name: "k".into(), requester: None };
+        Op::Manage(Change::Restore(restore).into())
     }
 
     fn content(&self, inode: u64) -> (u64, Vec<Extent>) {
@@ -287,56 +336,6 @@ fn a_refused_change_keeps_nothing() {
     assert_eq!(bucket.run(Op::Commit(commit)).commits[0].code(), Code::Truncated);
     assert_eq!(bucket.run(Op::Rename(moving(ROOT, "d", ROOT, "other"))).code(), Code::NotDirectory);
     assert!(bucket.fixture.table.view().is_empty_directory(InodeId(bucket.store)));
-}
-
-#[test]
-fn an_object_that_returns_to_its_key_has_another_id() {
-    let mut bucket = Bucket::versioned();
-    bucket.ok(Op::Rename(moving(ROOT, "other", ROOT, "away")));
-    bucket.ok(Op::Rename(moving(ROOT, "away", ROOT, "other")));
-    let current = bucket.fixture.table.view().stored_record(InodeId(bucket.other));
-    assert_eq!(current.etag, "e");
-    assert!(bucket.history("other").iter().all(|(_, older)| older.version != current.version));
-}
-
-#[test]
-fn no_file_brings_an_id_back_to_its_key() {
-    fn link(it: &Bucket, parent: u64, name: &'static str) -> Op {
-        Op::Link(meta::Link { inode: it.file, parent, name: name.into() })
-    }
-    let away: Harm = |it| Op::Rename(moving(it.directory, "k", ROOT, "away"));
-    let back: Harm = |it| Op::Rename(moving(ROOT, "away", it.directory, "k"));
-    let second: Harm = |it| link(it, ROOT, "second");
-    let journeys: [&[Harm]; 4] = [
-        &[away, back],
-        &[|_| Op::Rename(moving(ROOT, "d", ROOT, "e")), |_| Op::Rename(moving(ROOT, "e", ROOT, "d"))],
-        &[second, away, back],
-        &[second, |it| unlink(it.directory, "k"), |it| link(it, it.directory, "k")],
-    ];
-    for (journey, is_written) in journeys.into_iter().flat_map(|it| [(it, false), (it, true)]) {
-        let mut bucket = Bucket::versioned();
-        if is_written {
-            bucket.write(bucket.file, 0);
-        }
-        for step in journey {
-            let op = step(&mut bucket);
-            bucket.ok(op);
-        }
-        let entry = bucket.fixture.table.view().key_entry(InodeId(bucket.file)).unwrap();
-        let ids = [fingerprint(&bucket.fixture.attr(bucket.file)), Record::read(entry.record).version];
-        let shown = &ids[usize::from(!entry.is_modified)];
-        assert!(bucket.history("d/k").iter().all(|(_, older)| older.version != *shown));
-    }
-}
-
-#[test]
-fn a_version_is_as_private_as_its_directory_was() {
-    for (directory_mode, kept_mode) in [(0o711, 0o644), (0o750, 0o640), (0o700, 0o600)] {
-        let mut bucket = Bucket::versioned();
-        bucket.ok(chmod(bucket.directory, directory_mode));
-        bucket.ok(unlink(bucket.directory, "k"));
-        assert_eq!(bucket.fixture.attr(bucket.history("d/k")[1].0).mode, kept_mode);
-    }
 }
 
 #[test]

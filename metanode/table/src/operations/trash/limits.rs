@@ -72,7 +72,8 @@ impl Table {
         let Some(inode) = has_shares.then(|| self.namespace.inodes().get(&inode)).flatten() else {
             return Bytes::new();
         };
-        let footprint = self.quotas.footprint(inode.uid, inode.gid, self.namespace.ancestry().scopes_above(parent), 0);
+        let footprint =
+            self.quotas.footprint(Some((inode.uid, inode.gid)), self.namespace.ancestry().scopes_above(parent), 0);
         self.quotas.payer(footprint, self.sessions.reservations())
     }
 

@@ -1,8 +1,7 @@
 //! Copies of whole files that share their chunks. A file with more extents than an entry may handle is copied in steps.
 
-use super::KEPT_MAX;
 use crate::queries::bucket::Store;
-use crate::records::{Inode, Link, NameProbe};
+use crate::records::{Inode, NameProbe};
 use crate::{Outcome, Table};
 use holdfast_common::{AclKind, InodeFlags, InodeId};
 use holdfast_proto::bucket::fingerprint;
@@ -37,6 +36,37 @@ impl Table {
         if self.extents.live(id, 0, u64::MAX).nth(self.pieces_budget()).is_none() {
             return Ok(());
         }
+        if self.advance_copy(store, id, self.pieces_budget(), now_ns)? { Ok(()) } else { Err(Code::Unavailable.into()) }
+    }
+
+    /// Charges the entry for what the copies of these files lack. If that is too much, it advances them, and answers `UNAVAILABLE`.
+    pub(super) fn stage_copies(&mut self, store: Store, files: &[InodeId], now_ns: i64) -> Outcome<()> {
+        let (mut steps, mut left) = (Vec::new(), self.pieces_budget());
+        for &id in files {
+            let count = self.missing_count(store, id, left + 1)?;
+            steps.push((id, count.min(left)));
+            if count > left {
+                for (id, count) in steps.into_iter().filter(|(_, count)| *count > 0) {
+                    self.advance_copy(store, id, count, now_ns)?;
+                }
+                return Err(Code::Unavailable.into());
+            }
+            left -= count;
+        }
+        self.scratch.copied_count += self.pieces_budget() - left;
+        Ok(())
+    }
+
+    /// The extents that the copy of a file does not have yet, up to a limit.
+    fn missing_count(&self, store: Store, id: InodeId, max_count: usize) -> Outcome<usize> {
+        let directory = self.descend(store.directory, &format!("{PARTS}/{}", self.staging_name(id)?));
+        let copy = directory.and_then(|it| self.view().inode(self.view().dentry(it, STAGED)?.inode).ok());
+        let (start, end) = (copy.map_or(0, |it| it.size_bytes), self.namespace.known(id)?.size_bytes);
+        Ok(if start < end { self.extents.live(id, start, end).take(max_count).count() } else { 0 })
+    }
+
+    /// Adds at most this many extents to the copy in `.s3/parts`. True if it is complete.
+    fn advance_copy(&mut self, store: Store, id: InodeId, max_count: usize, now_ns: i64) -> Outcome<bool> {
         let directory = self.provide(store, &format!("{PARTS}/{}", self.staging_name(id)?), now_ns)?;
         let copy = match self.view().dentry(directory, STAGED) {
             Some(dentry) => dentry.inode,
@@ -45,7 +75,7 @@ impl Table {
                 self.give_name(copy, directory, STAGED, now_ns).map(|()| copy)?
             }
         };
-        if self.extend_copy(id, copy, self.pieces_budget())? { Ok(()) } else { Err(Code::Unavailable.into()) }
+        self.extend_copy(id, copy, max_count)
     }
 
     /// A complete copy with the file's attributes. The caller must give it a name and a record.
@@ -73,27 +103,8 @@ impl Table {
         (inode.mode, inode.uid, inode.gid, inode.atime_ns, inode.mtime_ns) = (mode, uid, gid, atime_ns, mtime_ns);
         (inode.flags, inode.ctime_ns) = (flags & (InodeFlags::ACCESS_ACL | InodeFlags::STORAGE), now_ns);
         drop(inode);
-        let narrowed = mode & !self.unreachable_bits(store, id, gid);
-        if narrowed != mode {
-            self.set_mode(copy, narrowed)?;
-        }
+        self.narrow(copy, self.withheld_from_names(store.directory, id)?)?;
         Ok(copy)
-    }
-
-    /// The permissions of a file that its directories withhold. A version loses them, because it may return without those directories.
-    fn unreachable_bits(&self, store: Store, id: InodeId, gid: u32) -> u32 {
-        let ancestry = self.namespace.ancestry();
-        let parents = ancestry.links(id, Link::default()).take(KEPT_MAX).map(|link| link.0);
-        let above = parents.filter(|it| !ancestry.is_within(*it, store.directory)).flat_map(|it| ancestry.upward(it));
-        let withheld = |directory: Inode| match directory.mode & 0o011 {
-            0o011 => 0,
-            0o010 if directory.gid == gid => 0o007,
-            _ => 0o077,
-        };
-        above
-            .filter(|it| *it != InodeId::ROOT)
-            .filter_map(|it| self.view().inode(it).ok())
-            .fold(0, |bits, it| bits | withheld(it))
     }
 
     /// An empty file without links. It has the storage settings from the start, so that no shared chunk is converted.

@@ -12,7 +12,7 @@ use holdfast_proto::meta::{Attr, Code, CreateNode, KeyEntry, Kind};
 use holdfast_proto::object::Record;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// The newest versions of a key that are searched for an ID. A file that returns to its key brings that back.
+/// The newest versions of a key that are searched for the ID of a new one. An earlier release may have left a duplicate.
 const COMPARED_MAX: usize = 16;
 /// The length of the IDs that gateways make.
 const ID_DIGITS: usize = 24;
@@ -24,8 +24,19 @@ fn history_path(key: &str) -> String {
     format!("versions/{}", directory_of(key))
 }
 
+/// The key of the current file at a path.
+pub(super) fn key_of(path: &[u8]) -> Option<String> {
+    let names = || path.split(|byte| *byte == b'/');
+    let key = match Role::of(path, false) {
+        Role::Escaped(key) => key,
+        Role::Plain if names().all(|it| it != ESCAPED.as_bytes()) => String::from_utf8(path.to_vec()).ok()?,
+        Role::Plain | Role::Version(_) | Role::Container(_) => return None,
+    };
+    (key.len() <= KEY_BYTES_MAX && !names().any(|it| Record::default().is_private(it))).then_some(key)
+}
+
 /// The ID under which gateways serve a current file.
-fn shown_version(entry: &KeyEntry) -> String {
+pub(super) fn shown_version(entry: &KeyEntry) -> String {
     if entry.is_modified {
         fingerprint(&entry.attr.unwrap_or_default())
     } else {
@@ -42,17 +53,10 @@ fn record_of_written(entry: &KeyEntry, version: String) -> Bytes {
 impl Table {
     /// The key under which gateways serve the file with this name.
     pub(super) fn key_at(&self, parent: InodeId, name: &[u8]) -> Option<String> {
-        let path = self.view().recorded_path_in(parent.0, name)?;
-        let names = || path.split(|byte| *byte == b'/');
-        let key = match Role::of(&path, false) {
-            Role::Escaped(key) => key,
-            Role::Plain if names().all(|it| it != ESCAPED.as_bytes()) => String::from_utf8(path.to_vec()).ok()?,
-            Role::Plain | Role::Version(_) | Role::Container(_) => return None,
-        };
-        let is_served = key.len() <= KEY_BYTES_MAX
-            && !names().any(|it| Record::default().is_private(it))
-            && !self.namespace.ancestry().upward(parent).any(|it| self.view().stored_record(it).is_private(b""));
-        is_served.then_some(key)
+        let key = key_of(&self.view().recorded_path_in(parent.0, name)?)?;
+        let is_hidden =
+            self.namespace.ancestry().upward(parent).any(|it| self.view().stored_record(it).is_private(b""));
+        (!is_hidden).then_some(key)
     }
 
     pub(super) fn descend(&self, top: InodeId, path: &str) -> Option<InodeId> {
@@ -64,11 +68,11 @@ impl Table {
     }
 
     /// The names and inodes of a history, the newest first.
-    fn newest_of(&self, history: InodeId, count: usize) -> Vec<(String, InodeId)> {
+    pub(super) fn versions_in(&self, history: InodeId) -> impl Iterator<Item = (String, InodeId)> {
         let probe = NameProbe::before_names(history);
         let all = self.namespace.dentries().range(Excluded(&probe), Unbounded);
-        let own = all.take_while(|(key, _)| key.inode() == history).take(count);
-        own.map(|(key, dentry)| (String::from_utf8_lossy(key.name()).into_owned(), dentry.inode)).collect()
+        let own = all.take_while(move |(key, _)| key.inode() == history);
+        own.map(|(key, dentry)| (String::from_utf8_lossy(key.name()).into_owned(), dentry.inode))
     }
 
     /// The directory at a path in `.s3`, which is created if it is missing.
@@ -94,7 +98,7 @@ impl Table {
 
     pub(super) fn next_slot(&mut self, store: Store, key: &str, now_ns: i64) -> Outcome<Slot> {
         let history = self.provide(store, &history_path(key), now_ns)?;
-        let name = name_before(&self.newest_of(history, 1).pop().unwrap_or_default().0);
+        let name = name_before(&self.versions_in(history).next().unwrap_or_default().0);
         if self.descend(history, &name).is_some() { Err(Code::Exists.into()) } else { Ok((history, name)) }
     }
 
@@ -176,23 +180,9 @@ impl Table {
         self.put_valid(id, record.as_deref())
     }
 
-    /// After a file has got a name. One with several names keeps its ID when it loses one, and may bring it back to that key.
-    pub(crate) fn note_arrival(&mut self, parent: u64, name: &[u8], now_ns: i64) -> Outcome<()> {
-        let Some(store) = self.scratch.store else { return Ok(()) };
-        let Some(id) = self.view().dentry(InodeId(parent), name).map(|it| it.inode) else { return Ok(()) };
-        if self.kind_of(id) != Some(Kind::File) || self.namespace.known(id)?.nlink < 2 || self.is_retained(id) {
-            return Ok(());
-        }
-        let shown = shown_version(&self.view().key_entry(id)?);
-        match self.key_at(InodeId(parent), name).and_then(|key| self.history(store, &key)) {
-            Some(history) if self.has_version(history, &shown) => self.renew_version(id, now_ns),
-            _ => Ok(()),
-        }
-    }
-
     fn has_version(&self, history: InodeId, version: &str) -> bool {
-        self.newest_of(history, COMPARED_MAX)
-            .iter()
-            .any(|(_, older)| self.view().stored_record(*older).version == version)
+        self.versions_in(history)
+            .take(COMPARED_MAX)
+            .any(|(_, older)| self.view().stored_record(older).version == version)
     }
 }

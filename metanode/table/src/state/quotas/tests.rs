@@ -14,7 +14,7 @@ fn quotas(counted_below: u64) -> Quotas {
 }
 
 fn file(bytes: u64) -> Footprint {
-    quotas(COUNTED).footprint(5, 6, std::iter::empty(), bytes)
+    quotas(COUNTED).footprint(Some((5, 6)), std::iter::empty(), bytes)
 }
 
 #[test]

@@ -166,7 +166,7 @@ def check_objects(site: Site) -> None:
     listed = [it for it in rows if "Size" in it and not it["Key"].endswith("/")]
     versions = [(key, node) for key in sorted(wanted) for node in wanted[key] if node]
     assert [(it["Key"], it["Size"]) for it in listed] == [(key, len(node.data)) for key, node in versions]
-    # A link through a mount can bring an ID to a key that has it. Only the newest of those can be read.
+    # An interrupted rollback can bring an ID to a key that has it. Only the newest of those can be read.
     readable = {(it["Key"], it["VersionId"]): it for it in reversed(listed)}
     for row, (key, node) in zip(listed, versions):
         if readable[key, row["VersionId"]] is row and (node.metadata or root.find(PurePath(key)) is not node):

@@ -26,7 +26,11 @@ def round_words(world: World) -> list[str]:
 
 def remove_obstacles(site: Site, after: Volume) -> None:
     """Removes the quotas of a copy that forbid its next state, as the manual advises."""
-    for account in after.exceeded_since(site.model):
+    # A file that becomes an older version counts against its owners until the round has moved it.
+    older = after.root.nodes().keys() - after.current_nodes().keys()
+    moving = [node for identity, node in site.model.current_nodes().items() if identity in older]
+    owners = {account for it in moving for account in [("user", it.uid), ("group", it.gid)]}
+    for account in sorted({*after.exceeded_since(site.model), *(owners & site.model.quotas.keys())}):
         drop_quota(site, account)
 
 

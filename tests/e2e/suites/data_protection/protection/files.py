@@ -56,10 +56,8 @@ def write(world: World) -> None:
     assert (count < len(data)) == bool(whole.exceeded_since(before))
     if count:
         site.model.keep_content(path, offset)
-    # A version is kept even beyond a quota.
-    kept = site.model.copy()
     site.model.root[path].write(offset, data[:count])
-    assert not site.model.exceeded_since(kept)
+    assert not site.model.exceeded_since(before)
 
 
 def truncate(world: World) -> None:
@@ -74,7 +72,7 @@ def link(world: World) -> None:
     site, after = world.source, world.source.model.copy()
     old, new = world.path(lambda it: it.is_file), world.free_path()
     after.link(new, after.root[old])
-    require(not after.may_bring_id(new))
+    require(not after.may_part(new))
     call(site, after, os.link, site.mount / old, site.mount / new)
 
 
@@ -87,9 +85,9 @@ def rename(world: World) -> None:
     error = errno.EXDEV if node.is_directory and after.quotas_over(old) != after.quotas_over(new) else 0
     versions = after.versions_of(old) | after.versions_of(new, is_replaced=True)
     after.link(new, after.unlink(old))
-    require(not after.may_bring_id(new))
-    call(site, after, os.rename, site.mount / old, site.mount / new, error=error)
     after.add_versions(versions)
+    require(not after.may_part(new))
+    call(site, after, os.rename, site.mount / old, site.mount / new, error=error)
 
 
 def delete(world: World) -> None:

@@ -125,15 +125,14 @@ class Volume:
         for key, node in top.walk(path) if top else []:
             if node.is_file and (node.etag or key in self.root.versions or node.data):
                 versions[key] = [node.as_version()] if is_replaced else [None, node.as_version()]
-                # The file gets a record with a new ID.
-                if sum(it is node for it in self.root.links()) == 1:
-                    node.etag = node.etag or ANY_ETAG
+                # The file gets a record.
+                node.etag = node.etag or ANY_ETAG
         return versions
 
-    def may_bring_id(self, key: PurePath) -> bool:
-        """Whether a written file with several names may have got a record on arriving here. The model has no IDs."""
-        node = self.root[key]
-        return key in self.root.versions and not node.etag and sum(it is node for it in self.root.links()) > 1
+    def may_part(self, path: PurePath) -> bool:
+        """Whether a file that has arrived at or below a path may have parted from its versions. The model has no IDs."""
+        older = {it.identity for nodes in self.root.versions.values() for it in nodes if it}
+        return any(key in self.root.versions and it.identity in older for key, it in self.root[path].walk(path))
 
     def retire_object(self, key: PurePath) -> None:
         if self.root.find(key) and self.bucket.is_versioned:
@@ -165,8 +164,12 @@ class Volume:
     def quotas_over(self, path: PurePath) -> set[Account]:
         return {("directory", it) for it in self.ancestors(path)} & self.quotas.keys()
 
+    def current_nodes(self) -> dict[int, Node]:
+        """All but those that are only older versions."""
+        return {node.identity: node for _, node in self.root.walk()}
+
     def usage(self, account: Account) -> Amount:
-        (kind, number), nodes = account, self.root.nodes()
+        (kind, number), nodes = account, self.current_nodes()
         if kind == "directory":
             counted = [it for it in nodes[number].nodes().values() if it.identity != number]
         else:

@@ -88,7 +88,7 @@ def restore_from_trash(world: World) -> None:
     is_free = after.ancestors(path) == ancestors and not after.root.find(path)
     destination = path if is_free else world.free_path()
     after.undelete(index, destination)
-    require(not after.exceeded_since(site.model))
+    require(not after.exceeded_since(site.model) and not after.may_part(destination))
     options = [] if is_free else ["--to", site.at(destination)]
     world.complete(site, "trash", "restore", site.at(path), "--all", *options, if_done="no matching entries")
     site.model = after

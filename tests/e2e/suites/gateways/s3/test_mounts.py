@@ -161,6 +161,32 @@ def test_a_restored_version_is_as_private_as_its_removed_directory(cluster, vers
     assert (cluster.mount / "secrets/f").stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.parametrize("way", ["marker", "copy", "linked-marker", "linked-copy", "trash"])
+def test_a_version_that_s3_has_deleted_is_as_private_as_its_removed_directory(cluster, versioned, way):
+    cluster.ask("volume", "set", "demo", "--trash", "1d")
+    shell(cluster, f"mkdir -m 700 {way} other-{way}")
+    first = versioned.put(key := f"{way}/f", b"secret")["VersionId"]
+    if way.startswith("linked"):
+        shell(cluster, f"ln {key} other-{way}")
+    deleted = versioned.delete_object(Key=key, **({"VersionId": first} if way == "trash" else {}))
+    shell(cluster, f"rmdir {way}")
+    if way.endswith("marker"):
+        versioned.delete_object(Key=key, VersionId=deleted["VersionId"])
+    elif way.endswith("copy"):
+        versioned.copy_object(Key=key, CopySource=f"demo/{key}?versionId={first}")
+    else:
+        cluster.ask("trash", "restore", f"demo/{key}")
+    assert (cluster.mount / key).stat().st_mode & (cluster.mount / way).stat().st_mode & 0o044 == 0
+
+
+def test_deleting_a_file_frees_the_quota_of_its_user(cluster, versioned):
+    cluster.ask("quota", "set", "demo", "--user", "4321", "--size", "8K")
+    for _ in range(3):
+        shell(cluster, "touch full; chown 4321 full; head -c 8192 /dev/zero >full; sync full; rm full")
+    assert history(versioned, "full") == [bytes(8192)] * 3
+    cluster.ask("quota", "remove", "demo", "--user", "4321")
+
+
 def test_an_open_descriptor_does_not_change_an_older_version(cluster, versioned):
     versioned.put("open", b"old")
     with (cluster.mount / "open").open("r+b", buffering=0) as file:

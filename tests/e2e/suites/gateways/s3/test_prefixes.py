@@ -350,26 +350,27 @@ def test_commands_take_a_snapshot_in_the_same_forms(cluster, filled):
 def test_listings_end_in_spite_of_duplicate_ids_and_fsck_repairs_them(cluster, demo):
     for key in ["damaged/a", "b", "damaged/c"]:
         demo.put(key, key.encode())
-    enable_versioning(demo)
+    cluster.ask("volume", "set", "demo", "--trash", "1d")
     os.link(cluster.mount / "damaged/c", cluster.mount / "link")
-    for key in ["damaged/a", "damaged/c"]:
+    for key in ["b", "link"]:
+        demo.delete_object(Key=key)
+    enable_versioning(demo)
+    # Only a restore straight into a history bypasses the comparison of IDs.
+    for key, deleted in [("damaged/a", "b"), ("damaged/c", "link")]:
         demo.put(key, b"second")
         demo.delete_object(Key=key)
-    # Files with several names bring their version IDs along with their directory.
-    (linked := cluster.mount / "linked").mkdir()
-    os.link(cluster.mount / "b", linked / "a")
-    os.link(cluster.mount / "link", linked / "c")
-    linked.rename(cluster.mount / "damaged")
+        cluster.ask("trash", "restore", f"demo/{deleted}", "--to", f"demo/.s3/versions/{key.encode().hex()}-/{9:016x}")
+        demo.put(key, b"last")
     pages = demo.listed("list_object_versions", "Versions", Prefix="damaged/a", PaginationConfig={"PageSize": 1})
-    assert [it["VersionId"] == "null" for it in pages] == [True, False, True]
+    assert [it["VersionId"] == "null" for it in pages] == [False, True, False, True]
     ended = cluster.run("fsck", "demo")
     assert ended.returncode == 3 and b"2 duplicate version IDs; run 'holdfast fsck demo --repair'" in ended.stdout
     assert all(it["repaired"] for it in cluster.ask("fsck", "demo", "--repair")["histories"]["duplicates"])
     assert histories(demo, "damaged/") == {
-        "a": [b"b", None, b"second", b"damaged/a"],
-        "c": [b"damaged/c", None, b"second"],
+        "a": [b"last", b"b", None, b"second", b"damaged/a"],
+        "c": [b"last", b"damaged/c", None, b"second"],
     }
-    assert "the histories of 4 S3 keys are intact" in text(cluster, "fsck", "demo")
+    assert "the histories of 2 S3 keys are intact" in text(cluster, "fsck", "demo")
 
 
 def test_the_remedy_for_a_stopped_restore_runs_as_printed(cluster, bucket, tmp_path):

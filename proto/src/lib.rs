@@ -58,6 +58,10 @@ pub use wire::{DecodeError, Source, Wire};
 
 /// The status details of the refusal with which a restored volume manager asks for a node's roster.
 pub const ROSTER_WANTED: &[u8] = b"roster";
+/// The feature level from which a batch may end with a change of attributes.
+pub const BATCHED_ATTRIBUTES_LEVEL: u32 = 25;
+/// The feature level from which every leader keeps the two parts of an append together.
+pub const JOINED_APPENDS_LEVEL: u32 = 25;
 
 impl From<volume::manage::Change> for volume::Manage {
     fn from(change: volume::manage::Change) -> Self {
@@ -121,6 +125,28 @@ impl meta::mutation::Op {
             _ => None,
         }
     }
+
+    /// The file and the bytes that a truncation, a hole or a copy replaces, unless [the reply](meta::MutateResponse::replaced_bytes)
+    /// says how far it came. The range of a copy is empty, because only its reply has the length.
+    #[must_use]
+    pub fn replaced_bytes(&self) -> Option<(u64, lease::ByteRange)> {
+        match self {
+            Self::SetAttr(op) => Some((op.inode, lease::ByteRange::span(op.size_bytes?, u64::MAX))),
+            Self::Fallocate(op) if op.mode() != meta::FallocateMode::Allocate => {
+                Some((op.inode, lease::ByteRange::span(op.offset, op.length_bytes)))
+            }
+            Self::CopyRange(op) => Some((op.inode, lease::ByteRange::span(op.offset, 0))),
+            _ => None,
+        }
+    }
+}
+
+impl meta::MutateResponse {
+    /// The bytes that a successful operation has replaced, given [those that it names](meta::mutation::Op::replaced_bytes).
+    #[must_use]
+    pub fn replaced_bytes(&self, named: lease::ByteRange) -> lease::ByteRange {
+        if self.covered_bytes == 0 { named } else { lease::ByteRange::span(named.start, self.covered_bytes) }
+    }
 }
 
 impl meta::Deferred {
@@ -136,6 +162,12 @@ impl lease::ByteRange {
     pub const EMPTY: Self = Self { start: 0, end: 0 };
     /// A whole file, however it grows.
     pub const ALL: Self = Self { start: 0, end: u64::MAX };
+
+    /// The range of this length, or up to the highest offset.
+    #[must_use]
+    pub fn span(start: u64, length_bytes: u64) -> Self {
+        Self { start, end: start.saturating_add(length_bytes) }
+    }
 
     /// Whether it has no byte.
     #[must_use]

@@ -21,6 +21,14 @@ use std::ops::Range;
 /// Size from which on a file's pages are worth more than an exact access time.
 const KEPT_BYTES_MIN: u64 = 1 << 20;
 
+/// Whether a handle bypasses the page cache although it then cannot be mapped.
+///
+/// The kernel honours O_DIRECT by itself, but would truncate the file to the size that it knows after a failed write. It splits cached
+/// appends, whose parts an older leader does not keep together.
+fn stays_direct(mode: OpenMode, flags: i32, joins_appends: impl FnOnce() -> bool) -> bool {
+    mode.write && (flags & libc::O_DIRECT != 0 || (mode.append && !joins_appends()))
+}
+
 impl Adapter {
     /// Whether handles that bypass the page cache can be mapped, and the kernel writes dirty pages back before their transfers.
     pub(super) fn maps_direct_handles(&self) -> bool {
@@ -39,10 +47,7 @@ impl Adapter {
             Paging::Keep if self.keeps_pages(mode, &known, flags) => opened.flags |= OpenFlags::KEEP_CACHE,
             Paging::Bypass | Paging::Keep | Paging::Drop => {}
         }
-        // The kernel honours O_DIRECT by itself, but would truncate the file to the size that it knows after a failed write.
-        // It splits cached appends, whose parts a leader below feature level 25 does not keep together.
-        let stays_direct =
-            mode.write && (flags & libc::O_DIRECT != 0 || (mode.append && !self.file_system.joins_appends()));
+        let stays_direct = stays_direct(mode, flags, || self.file_system.joins_appends());
         if !self.maps_direct_handles() && mode.read && !lacks_right && !stays_direct {
             opened.flags -= OpenFlags::DIRECT_IO | OpenFlags::PARALLEL_DIRECT_WRITES;
         }
@@ -230,5 +235,20 @@ impl Adapter {
             ownership::clear_foreign_sgid(&self.file_system, call, known).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_appending_handle_uses_the_page_cache_only_if_the_leader_joins_appends() {
+        for (append, flags, is_direct) in
+            [(true, libc::O_APPEND, [true, false]), (false, 0, [false, false]), (false, libc::O_DIRECT, [true, true])]
+        {
+            let mode = OpenMode { read: true, write: true, append, sync: false };
+            assert_eq!([false, true].map(|joins| stays_direct(mode, libc::O_RDWR | flags, || joins)), is_direct);
+        }
     }
 }

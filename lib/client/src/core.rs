@@ -133,6 +133,8 @@ pub(crate) struct Core {
     /// The effects of the current step.
     out: Effects,
     settings: Settings,
+    /// The table's feature level; 0 while the leader is below protocol level 8.
+    feature_level: u32,
     /// Its numbers differ from those of other mounts. They are not secret.
     random: Random,
     /// The peak of [`Self::held_bytes`] at the end of a step.
@@ -301,6 +303,7 @@ impl Core {
             now,
             due: None,
             out: Effects::default(),
+            feature_level: 0,
             random: Random::new(settings.seed),
             most_held_bytes: 0,
             operations: Operations::default(),

@@ -338,7 +338,7 @@ impl<V: View> Reader<'_, V> {
         response.takes_batches = table.takes_batches();
         response.takes_first_syncs = table.takes_first_syncs();
         response.takes_ordered_batches = table.takes_ordered_batches();
-        response.takes_batched_attributes = table.takes_batched_attributes();
+        response.feature_level = table.feature_level();
         let volume = self.view.volume();
         response.is_replicated =
             self.view.known(|known| known.assignment(volume).is_some_and(|it| it.replicas.len() > 1));

@@ -88,7 +88,7 @@ pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
 /// A quota's first limit on inodes raises a barrier.
 pub(crate) const ORDERED_LEVEL: u32 = 22;
 /// A batch may end with a change of attributes.
-const BATCHED_ATTRIBUTES_LEVEL: u32 = 25;
+const BATCHED_ATTRIBUTES_LEVEL: u32 = holdfast_proto::BATCHED_ATTRIBUTES_LEVEL;
 /// Suspensions of sessions outlast their leader.
 pub(crate) const SUSPENSIONS_LEVEL: u32 = 25;
 /// The right to lock a file locally. A metanode that relays a watch must know the field that returns it.
@@ -244,7 +244,7 @@ impl Table {
     }
 
     /// Whether it allows a batch to end with a change of attributes.
-    pub fn takes_batched_attributes(&self) -> bool {
+    pub(crate) fn takes_batched_attributes(&self) -> bool {
         self.feature_level() >= BATCHED_ATTRIBUTES_LEVEL
     }
 

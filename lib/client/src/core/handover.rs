@@ -182,7 +182,7 @@ impl Core {
         self.restore_watch(saved.watch);
         self.apply_rules(saved.rules);
         self.admission.quotas.restore(&saved.payers);
-        let stale = saved.stale_pages.into_iter().map(InodeId);
+        let stale = saved.stale_pages.into_iter().map(InodeId).chain(self.files.outdated());
         self.out.invalidations.extend(stale.map(|inode| ((inode, 0), Invalidation::Pages(inode))));
     }
 

@@ -10,7 +10,7 @@ use super::{Asker, Core, Moment, OpId, ReadResult, RequestId, Sabotage, State, T
 use crate::kernel::Invalidation;
 use holdfast_common::limits::{CACHE_VALIDITY_MS, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, OrderedMap, OrderedSet, Rights};
-use holdfast_proto::lease::{Attach, Kept, Recall, RecallKind, References, Settle, Watch};
+use holdfast_proto::lease::{Attach, ByteRange, Kept, Recall, RecallKind, References, Settle, Watch};
 use holdfast_proto::meta::{Grants, ReadResponse, read_request};
 use mappings::Conflicts;
 use std::collections::VecDeque;
@@ -27,6 +27,8 @@ const RELEASES_URGENT: usize = SESSION_LEASES_MAX / 32;
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 /// A read that has blocked a recall of pages for this long fails. The leader would end the session after 41 s (R20).
 const READ_YIELDS_AFTER: Duration = Duration::from_secs(15);
+/// A change fails if it has blocked such a recall on the mapping mount for this long. Other mounts' reads have yielded by then.
+const CHANGE_YIELDS_AFTER: Duration = Duration::from_secs(20);
 
 /// The keys of all recalls.
 pub(crate) const ALL_RECALLS: RangeInclusive<(InodeId, u64)> = (InodeId(0), 0)..=(InodeId(u64::MAX), u64::MAX);
@@ -47,6 +49,14 @@ struct PendingRecall {
     awaited_since: Option<Moment>,
 }
 
+/// An own change for which other mounts are still invalidating pages.
+#[derive(Debug, Default)]
+struct Settling {
+    waiting: Vec<OpId>,
+    /// The bytes that it has changed, unless it is a write at an offset.
+    changed: Vec<ByteRange>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Recalls {
     /// The table gives leases.
@@ -64,8 +74,7 @@ pub(crate) struct Recalls {
     is_urgent: bool,
     /// Keyed by inode and a number that is never reused, as is `settling`.
     pending: OrderedMap<(InodeId, u64), PendingRecall>,
-    /// Own changes for which other mounts are still invalidating pages, with the operations that wait for that.
-    settling: OrderedMap<(InodeId, u64), Vec<OpId>>,
+    settling: OrderedMap<(InodeId, u64), Settling>,
     next_number: u64,
     conflicts: Conflicts,
     /// `None` without a kernel.
@@ -80,6 +89,11 @@ impl Recalls {
     /// Whether a recall of the inode has not been acknowledged yet.
     pub(super) fn is_recalled(&self, inode: InodeId) -> bool {
         self.pending.range((inode, 0)..=(inode, u64::MAX)).next().is_some()
+    }
+
+    /// Whether an own change of the inode waits for other mounts, and so may block its invalidation.
+    fn is_blocking(&self, inode: InodeId) -> bool {
+        self.settling.range((inode, 0)..=(inode, u64::MAX)).any(|(_, it)| !it.waiting.is_empty())
     }
 
     fn number(&mut self) -> u64 {
@@ -100,6 +114,7 @@ impl Recalls {
 impl Core {
     /// Turns on the features that the table's level allows.
     pub(super) fn learn_features(&mut self, response: &ReadResponse) {
+        self.feature_level = self.feature_level.max(response.feature_level);
         self.recalls.is_on |= response.gives_leases;
         self.requests.ask_for_leases(self.recalls.is_on);
         self.writeback.inlining.follow(response, &self.settings);
@@ -155,6 +170,12 @@ impl Core {
             return self.enter_term(watched.term);
         }
         self.recalls.attach.pop_front();
+        if watched.lacks_predecessor {
+            for inode in self.files.writable() {
+                self.files.outdate_pages((inode, 0));
+                self.cache.drop_pages(inode, &mut self.out);
+            }
+        }
         self.locks.watched(self.now);
         self.out.census = self.recalls.hear_census(watched.census);
         watched.recalled_payers.iter().for_each(|payer| self.admission.quotas.recall(payer, self.now));
@@ -165,6 +186,7 @@ impl Core {
         self.cache.set_valid_until(self.cache.valid_until().max(renewed));
         self.shrink_cache();
         self.end_recalls(ALL_RECALLS);
+        self.unblock_kernel();
     }
 
     /// Forgets the leases of former terms, and lists the open files for this one. Term 0: the session is lost.
@@ -194,7 +216,8 @@ impl Core {
         let last = Attach {
             believes_ms,
             downgrading,
-            unsettled: self.unsettled_writes(),
+            unsettled: self.unsettled_changes(),
+            predecessors: self.handover.unfenced().iter().map(|session| session.0).collect(),
             unfinished: self.files.unfinished_appends(),
             is_last: true,
             is_fine_grained: true,
@@ -226,7 +249,7 @@ impl Core {
 
     fn begin_settling(&mut self, inode: InodeId) {
         let number = self.recalls.number();
-        self.recalls.settling.insert((inode, number), Vec::new());
+        self.recalls.settling.insert((inode, number), Settling::default());
         self.ask(read_request::Op::Settle(Settle { inode: inode.0 }), Asker::Settle(inode, number));
     }
 
@@ -355,7 +378,7 @@ impl Core {
         }
         let ended: Vec<_> = pending.extract_if(keys, |_, it| self.is_done(it)).collect();
         self.recalls.pending = pending;
-        for ((inode, _), PendingRecall { recall, .. }) in ended {
+        for ((inode, number), PendingRecall { recall, kernel_until, .. }) in ended {
             match recall.kind() {
                 RecallKind::Cache => {
                     self.cache.keep(inode, self.files.needs(inode) | Rights::HOLD_RANGE, 0);
@@ -366,7 +389,12 @@ impl Core {
                     self.cache.yield_entries(inode);
                 }
                 RecallKind::Range => self.cache.keep(inode, !Rights::HOLD_RANGE, 0),
-                RecallKind::Pages => _ = self.cache.replace_lost_pages(inode, true),
+                RecallKind::Pages => {
+                    self.cache.replace_lost_pages(inode, true);
+                    if kernel_until.is_some() {
+                        self.files.outdate_pages((inode, number));
+                    }
+                }
                 RecallKind::Name | RecallKind::Unused | RecallKind::Wake | RecallKind::Locks => {}
             }
             self.recalls.done.push(recall.stamp);
@@ -381,9 +409,9 @@ impl Core {
         if it.recall.kind() == RecallKind::Locks {
             return !self.locks.has_right(inode.0);
         }
-        let mut settling = self.recalls.settling.range((inode, 0)..=(inode, u64::MAX));
-        let is_blocked = settling.any(|(_, waiting)| !waiting.is_empty()) && sabotage != Sabotage::BlockedDropsAwaited;
-        let may_lapse = it.recall.kind() != RecallKind::Pages || is_blocked;
+        // The leader would forget the outdated bytes of mapped pages. In a deadlock, the mounts that do not map the file yield.
+        let may_yield = !self.files.maps_alone(inode) && sabotage != Sabotage::BlockedDropsAwaited;
+        let may_lapse = it.recall.kind() != RecallKind::Pages || (may_yield && self.recalls.is_blocking(inode));
         let is_dropped = it.kernel_until.is_none_or(|until| may_lapse && self.now >= until);
         let is_flushed = self.files.has_ended(inode, it.flushed_through);
         (is_dropped || sabotage == Sabotage::KernelNotAwaited) && (is_flushed || sabotage == Sabotage::CommitNotAwaited)
@@ -397,10 +425,10 @@ impl Core {
     /// Continues an operation once no other mount has pages from before this mount's changes of the file.
     pub(super) fn settle(&mut self, op: OpId, inode: InodeId, then: Then) {
         let keys = (inode, 0)..=(inode, u64::MAX);
-        let is_first = self.recalls.settling.range(keys.clone()).all(|(_, waiting)| waiting.is_empty());
+        let is_first = !self.recalls.is_blocking(inode);
         let last = self.recalls.settling.range_mut(keys.clone()).next_back();
-        let Some((_, waiting)) = last else { return self.go_on(op, then) };
-        waiting.push(op);
+        let Some((_, last)) = last else { return self.go_on(op, then) };
+        last.waiting.push(op);
         // The time for which an invalidation has already been slow does not count as blocked.
         for (_, it) in self.recalls.pending.range_mut(keys) {
             if is_first && it.recall.kind() == RecallKind::Pages {
@@ -411,7 +439,7 @@ impl Core {
     }
 
     pub(super) fn settled(&mut self, inode: InodeId, number: u64) {
-        for op in self.recalls.settling.remove(&(inode, number)).unwrap_or_default() {
+        for op in self.recalls.settling.remove(&(inode, number)).unwrap_or_default().waiting {
             if let Some(State::Settling(_, then)) = self.operations.take_state(op) {
                 self.go_on(op, then);
             }

@@ -4,6 +4,7 @@
 //! executes it exactly once (R8). A number counts as acknowledged only when its answer was taken in. Questions may be
 //! dropped at any time.
 
+mod mutations;
 pub(crate) mod postponing;
 mod replicas;
 mod verdict;
@@ -36,6 +37,7 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(1);
 const FOREIGN_SEQUENCE: u64 = 1 << 59;
 
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "each request is boxed as a whole")]
 pub(crate) enum Body {
     Mutation(mutation::Op),
     Question(read_request::Op, Option<Extras>),
@@ -200,10 +202,6 @@ impl<A> Requests<A> {
 
     pub(crate) fn body(&self, id: RequestId) -> Option<&Body> {
         self.requests.get(&id).map(|request| &request.body)
-    }
-
-    pub(crate) fn has_mutations(&self) -> bool {
-        self.requests.iter().any(|(_, request)| matches!(request.body, Body::Mutation(_)))
     }
 
     pub(crate) fn release(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) {

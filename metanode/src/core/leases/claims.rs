@@ -140,7 +140,9 @@ impl Lessor<'_> {
                 Need::Look | Need::Attributes => {}
             }
         }
-        self.note_changes(session, claim.changes, reply);
+        for (inode, change) in claim.changes {
+            changed.entry(inode).or_default().1 |= self.note_change(session, inode, change, reply);
+        }
         claim.appends.into_iter().for_each(|(inode, is_unfinished)| self.note_append(session, inode, is_unfinished));
         let mut grants = self.begin_grants(session)?;
         for (inode, (names, is_unsettled)) in changed {

@@ -5,24 +5,17 @@
 
 use super::{LeaseAccess, Leases, Lessor};
 use holdfast_common::{InodeId, Order, Rights, SessionId};
-use holdfast_proto::lease::{Attach, ByteRange, RecallKind};
+use holdfast_proto::lease::{Attach, ByteRange, RecallKind, Unsettled};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, Extent, FallocateMode, FileCommit, MutateResponse, ReadMap};
+use holdfast_proto::meta::{Code, Extent, FileCommit, MutateResponse, ReadMap};
 
 /// What an operation does to the content of a file that another session has open for writing.
 #[derive(Debug)]
 pub(super) enum Change {
     /// The file at this index of a commit writes these bytes, or appends as many.
-    Write {
-        index: usize,
-        ranges: Vec<ByteRange>,
-        appends: bool,
-    },
-    /// As far as the reply says, if it does.
-    Zero(ByteRange),
-    /// From this offset, as far as the reply says.
-    Copy(u64),
-    Truncate(u64),
+    Write { index: usize, ranges: Vec<ByteRange>, appends: bool },
+    /// See [`Op::replaced_bytes`].
+    Replace(ByteRange),
 }
 
 impl Change {
@@ -37,19 +30,13 @@ impl Change {
                 let length_bytes = ranges.iter().fold(0, |sum: u64, it| sum.saturating_add(it.end - it.start));
                 vec![ByteRange { start: end.saturating_sub(length_bytes), end }]
             }
-            Self::Zero(range) if reply.covered_bytes == 0 => vec![range],
-            Self::Zero(ByteRange { start, .. }) | Self::Copy(start) => vec![span(start, reply.covered_bytes)],
-            Self::Truncate(start) => vec![ByteRange { start, end: u64::MAX }],
+            Self::Replace(named) => vec![reply.replaced_bytes(named)],
         }
     }
 }
 
-fn span(start: u64, length_bytes: u64) -> ByteRange {
-    ByteRange { start, end: start.saturating_add(length_bytes) }
-}
-
 fn span_of(extent: &Extent) -> ByteRange {
-    span(extent.file_offset, extent.length_bytes)
+    ByteRange::span(extent.file_offset, extent.length_bytes)
 }
 
 /// The parts of a range outside the holes, which ascend by their starts.
@@ -96,7 +83,6 @@ impl Lessor<'_> {
     /// A mapped commit changes no known bytes: the kernel does not say which were stored.
     pub(super) fn changes_of(&self, session: SessionId, op: &Op) -> Vec<(InodeId, Change)> {
         let is_shared = |inode| self.all.holders_of(session, InodeId(inode), Rights::WRITE).next().is_some();
-        let only = |inode, change| Vec::from_iter(is_shared(inode).then_some((InodeId(inode), change)));
         match op {
             Op::Commit(commit) => (commit.files.iter().enumerate())
                 .filter(|(_, file)| !file.is_mapped && is_shared(file.inode))
@@ -105,20 +91,23 @@ impl Lessor<'_> {
                     (InodeId(file.inode), Change::Write { index, ranges, appends: file.appends })
                 })
                 .collect(),
-            Op::Fallocate(op) if op.mode() != FallocateMode::Allocate => {
-                only(op.inode, Change::Zero(span(op.offset, op.length_bytes)))
-            }
-            Op::CopyRange(op) => only(op.inode, Change::Copy(op.offset)),
-            Op::SetAttr(op) => op.size_bytes.map(|size| only(op.inode, Change::Truncate(size))).unwrap_or_default(),
-            _ => Vec::new(),
+            _ => (op.replaced_bytes().into_iter())
+                .filter(|(inode, _)| is_shared(*inode))
+                .map(|(inode, named)| (InodeId(inode), Change::Replace(named)))
+                .collect(),
         }
     }
 
-    /// Follows the recalls of pages for an executed operation.
-    pub(super) fn note_changes(&mut self, session: SessionId, changes: Vec<(InodeId, Change)>, reply: &MutateResponse) {
-        for (inode, change) in changes {
-            change.done(reply).into_iter().for_each(|bytes| self.outdate(session, inode, bytes));
-        }
+    /// Follows the recalls of pages for an executed operation. Returns whether it must wait for a suspended session to end.
+    pub(super) fn note_change(
+        &mut self,
+        session: SessionId,
+        inode: InodeId,
+        change: Change,
+        reply: &MutateResponse,
+    ) -> bool {
+        change.done(reply).into_iter().for_each(|bytes| self.outdate(session, inode, bytes));
+        self.all.dropping(session, inode).any(|it| !it.changed.is_empty() && self.all.is_suspended(it.session))
     }
 
     fn outdate(&mut self, writer: SessionId, inode: InodeId, bytes: ByteRange) {
@@ -147,18 +136,54 @@ impl Lessor<'_> {
         self.need_suspended(outdated.map(|it| it.session).collect());
     }
 
-    /// Follows a page of an attach. The writes that attaches report may have been applied by a leader that died before their recalls.
+    /// Follows a page of an attach. The changes that attaches report may have been applied by a leader that died before their recalls.
     pub(super) fn inherit_changes(&mut self, session: SessionId, page: &Attach) {
         for (writer, it) in self.all.unsettled.clone() {
             if writer != session && self.all.rights(session, InodeId(it.inode)).contains(Rights::WRITE) {
-                self.outdate_for(session, InodeId(it.inode), span(it.offset, it.length_bytes));
+                self.outdate_for(session, InodeId(it.inode), ByteRange::span(it.offset, it.length_bytes));
             }
         }
         let access = self.table.access_of(session);
         for it in page.unsettled.iter().filter(|it| page.is_last && access.check_write(it.inode).is_ok()) {
-            self.outdate(session, InodeId(it.inode), span(it.offset, it.length_bytes));
-            self.all.unsettled.push((session, *it));
+            let Some(bytes) = self.bytes_of(session, it) else { continue };
+            self.outdate(session, InodeId(it.inode), bytes);
+            self.all
+                .unsettled
+                .push((session, Unsettled { offset: bytes.start, length_bytes: bytes.end - bytes.start, ..*it }));
         }
+        if !page.predecessors.is_empty() {
+            self.succeed(session, &page.predecessors);
+        }
+    }
+
+    /// The bytes that a reported change has replaced. One that was not applied is repeated, and noted like any other.
+    fn bytes_of(&self, session: SessionId, it: &Unsettled) -> Option<ByteRange> {
+        let named = ByteRange::span(it.offset, it.length_bytes);
+        if it.sequence == 0 {
+            return Some(named);
+        }
+        let reply = self.table.remembered_reply(session, it.sequence)?;
+        let change = if it.appends {
+            let index = reply.commits.iter().position(|file| file.attr.is_some_and(|attr| attr.inode == it.inode))?;
+            Change::Write { index, ranges: vec![named], appends: true }
+        } else {
+            Change::Replace(named)
+        };
+        change.done(&reply).pop()
+    }
+
+    /// Passes the outdated bytes of crashed processes to the session that serves their kernel. Their own sessions end next.
+    fn succeed(&mut self, session: SessionId, predecessors: &[u64]) {
+        let inherited =
+            self.all.recalls.iter().filter(|(_, it)| !it.changed.is_empty() && predecessors.contains(&it.session.0));
+        let changes = inherited.flat_map(|((inode, _), it)| it.changed.iter().map(|bytes| (*inode, *bytes)));
+        Vec::from_iter(changes).into_iter().for_each(|(inode, bytes)| self.outdate_for(session, inode, bytes));
+    }
+
+    /// Whether others may have changed files without regard to the pages of a crashed process.
+    pub(super) fn lacks_predecessor(&self, page: &Attach) -> bool {
+        let is_known = |session| self.table.has_session(session) && self.table.marked_term(session) == 0;
+        !page.predecessors.iter().all(|session| is_known(SessionId(*session)))
     }
 
     /// Follows the claim of a commit, which has waited for the overlapping changes of others.
@@ -176,7 +201,7 @@ impl Lessor<'_> {
 impl<L: LeaseAccess> Lessor<'_, L> {
     /// The kernel fills only pages that it lacks, and the mount has committed their former contents before it asks.
     pub(super) fn note_fill(&mut self, session: SessionId, read: &ReadMap) {
-        let (inode, filled) = (InodeId(read.inode), span(read.offset, read.length_bytes));
+        let (inode, filled) = (InodeId(read.inode), ByteRange::span(read.offset, read.length_bytes));
         if read.fills_pages && self.all.outdated(session, inode).any(|it| it.overlaps(filled)) {
             self.exclusively(|lessor| {
                 let recalls = lessor.all.recalls.range_mut((inode, 0)..=(inode, u64::MAX));

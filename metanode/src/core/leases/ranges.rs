@@ -42,9 +42,12 @@ impl Leases {
             || self.ranges_of(session, inode).held == ByteRange::ALL
     }
 
-    /// The recalls of pages that a writer waits for. A suspended session dropped its pages when its lease ran out.
+    /// The recalls of pages that a writer waits for. A suspended session dropped its pages when its lease ran out, but may have
+    /// outdated ones to write back. The writer then waits for its end, because a later leader would not know of them.
     pub(super) fn dropping(&self, asker: SessionId, inode: InodeId) -> impl Iterator<Item = &Pending> {
-        self.pending(inode, RecallKind::Pages).filter(move |it| it.session != asker && !self.is_suspended(it.session))
+        let is_ending = |it: &Pending| !it.changed.is_empty() && !self.breaks(Sabotage::SuspendedWritersIgnored);
+        let others = self.pending(inode, RecallKind::Pages).filter(move |it| it.session != asker);
+        others.filter(move |it| !self.is_suspended(it.session) || is_ending(it))
     }
 
     /// Pages that other sessions were told to drop, and may still have.

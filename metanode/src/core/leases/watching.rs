@@ -32,6 +32,7 @@ impl Lessor<'_> {
         if watch.term != watched.term || !self.is_attached(session) {
             return Some(watched);
         }
+        watched.lacks_predecessor = watch.attach.as_ref().is_some_and(|page| self.lacks_predecessor(page));
         watch.returned_locks.iter().for_each(|returned| self.take_back_locks(session, returned));
         watch.done.iter().for_each(|stamp| _ = self.acknowledge(session, *stamp));
         watch.kept.iter().for_each(|kept| self.keep(session, kept));

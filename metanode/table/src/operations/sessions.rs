@@ -131,6 +131,12 @@ impl Table {
         self.sessions.get(&session).map_or(0, |session| session.marked_term)
     }
 
+    /// The reply to a mutation that was applied, until its session acknowledges it.
+    #[must_use]
+    pub fn remembered_reply(&self, session: SessionId, sequence: u64) -> Option<MutateResponse> {
+        MutateResponse::decode(self.sessions.get(&session)?.replies.get(&sequence)?.as_ref()).ok()
+    }
+
     pub(crate) fn end_session(&mut self, id: SessionId) -> Result<(), Broken> {
         let owner = self.sessions.remove(id)?.owner;
         owner.iter().for_each(|owner| self.namespace.ancestry_mut().count_session(owner, -1));

@@ -6,6 +6,8 @@ use crate::Error;
 use crate::core::{Asker, Core, OpId, Response, Sabotage, State, Then};
 use holdfast_common::mode::SUID_SGID;
 use holdfast_common::{InodeId, Rights};
+use holdfast_proto::BATCHED_ATTRIBUTES_LEVEL;
+use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::{FallocateMode, SetAttr, mutation};
 use std::collections::VecDeque;
 
@@ -18,6 +20,8 @@ pub(crate) struct Change {
     overrules_ns: Option<i64>,
     /// The size that it sets.
     size_bytes: Option<u64>,
+    /// See [`mutation::Op::replaced_bytes`].
+    replaced: Option<ByteRange>,
 }
 
 /// The queue of one inode's changes.
@@ -123,7 +127,7 @@ impl Core {
     pub(in crate::core) fn as_sequel(&self, inode: InodeId, change: &mutation::Op) -> Option<SetAttr> {
         let mutation::Op::SetAttr(set) = *change else { return None };
         let is_plain = set.size_bytes.is_none() && !self.may_change_quotas(&set) && !self.files.has_changes(inode);
-        (is_plain && self.writeback.inlining.takes_attributes && !self.asyncdirs.is_on()).then_some(set)
+        (is_plain && self.feature_level >= BATCHED_ATTRIBUTES_LEVEL && !self.asyncdirs.is_on()).then_some(set)
     }
 
     /// What the reply to a change that is sent now must be applied with.
@@ -131,7 +135,7 @@ impl Core {
         let sets_mtime = matches!(change, mutation::Op::SetAttr(set) if set.mtime_ns.is_some() || set.mtime_now);
         let overrules_ns = self.files.get(inode).filter(|_| sets_mtime).map(|state| state.mtime_ns);
         let size_bytes = if let mutation::Op::SetAttr(set) = change { set.size_bytes } else { None };
-        Change { op, inode, overrules_ns, size_bytes }
+        Change { op, inode, overrules_ns, size_bytes, replaced: change.replaced_bytes().map(|(_, named)| named) }
     }
 
     /// Changes the inode when no other change or commit of it is under way (R8, R9).
@@ -185,7 +189,10 @@ impl Core {
     }
 
     pub(in crate::core) fn barrier_answered(&mut self, change: Change, answer: Result<Response, Error>) {
-        let Change { op, inode, overrules_ns, size_bytes } = change;
+        let Change { op, inode, overrules_ns, size_bytes, replaced } = change;
+        if let (Ok(Response::Mutate(reply)), Some(named)) = (&answer, replaced) {
+            self.recalls.note_unsettled(inode, reply.replaced_bytes(named));
+        }
         if let (Ok(_), Some(size_bytes)) = (&answer, size_bytes) {
             self.files.note_truncation(inode, size_bytes);
         }

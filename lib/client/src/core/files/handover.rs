@@ -41,6 +41,7 @@ impl Files {
         let Some(inode) = self.get(id) else { return Flags::empty() };
         let is_omitted = self.sabotage == Sabotage::ClosedFilesUnrecorded && inode.handles.is_empty();
         Flags::DIRTY.when(!inode.is_clean() && !is_omitted)
+            | Flags::OUTDATED.when(inode.outdated_until.is_some() || inode.unmapped_at_ns.is_some())
             | Flags::of_loss(inode.loss.as_ref().map(|loss| &loss.error))
             | Flags::WRITE_LOSS_HEARD.when(inode.loss.as_ref().is_some_and(|loss| loss.was_heard))
             | inode.loss.as_ref().map_or(Flags::empty(), |loss| Flags::of_guard(loss.guard))
@@ -71,6 +72,9 @@ impl Files {
     pub(crate) fn restore_inode(&mut self, id: InodeId, flags: Flags) {
         if flags.contains(Flags::UNCREATED) {
             self.revoke_handles(id);
+        }
+        if flags.contains(Flags::OUTDATED) {
+            self.outdate_pages((id, 0));
         }
         if !flags.intersects(Flags::WRITE_LOST | Flags::DIRTY) {
             return;
@@ -107,7 +111,8 @@ impl Files {
             attr: inode.attributes(),
             is_doubtful: inode.is_doubtful(),
             was_truncated: inode.was_truncated,
-            is_mappable: Some(self.mappable.contains(&inode.id)),
+            is_mappable: Some(self.mappable.contains(&inode.id))
+                .filter(|has_right| !(*has_right && inode.may_share_right)),
         };
         self.inodes.values().filter(|inode| !inode.handles.is_empty()).map(save).collect()
     }
@@ -116,7 +121,7 @@ impl Files {
     pub(crate) fn restore(&mut self, saved: &[SavedFile]) {
         for file in saved {
             let mut inode = Inode::new(file.attr, self.sabotage);
-            inode.was_truncated = file.was_truncated;
+            (inode.was_truncated, inode.may_share_right) = (file.was_truncated, file.is_mappable.is_none());
             if file.is_doubtful {
                 inode.doubt();
             }

@@ -52,7 +52,11 @@ pub(crate) struct Inode {
     pub(crate) is_unfinished: bool,
     /// The same for the write that is about to be buffered.
     pub(crate) is_next_unfinished: bool,
-    /// The time of modification when the right to map it was lost with a session, until the kernel has dropped its pages.
+    /// Its right to map is from release 0.3.0, so other mounts may have one too.
+    pub(super) may_share_right: bool,
+    /// The kernel may have pages whose outdated bytes no leader knows, until the invalidation with this number has ended.
+    pub(super) outdated_until: Option<u64>,
+    /// The time of modification when a session was lost while it was open for writing, until the kernel has dropped its pages.
     pub(super) unmapped_at_ns: Option<i64>,
     /// The same for the write-backs that the end of the session has interrupted, until the file is found unchanged.
     pub(super) interrupted_at_ns: Option<i64>,

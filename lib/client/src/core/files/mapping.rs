@@ -4,9 +4,10 @@
 //! long as it has a writable handle, also in later terms, so no grant shows that to another mount until then.
 
 use super::Files;
-use crate::core::{Core, Note};
+use crate::core::{Core, Key, Note};
 use crate::{Error, FileHandle};
 use holdfast_common::InodeId;
+use holdfast_proto::JOINED_APPENDS_LEVEL;
 
 impl Files {
     /// Follows the close of a handle.
@@ -20,19 +21,53 @@ impl Files {
     pub(crate) fn lose_mapping_rights(&mut self) {
         // With `sharedmaps`, a file is mapped without the right too.
         self.inodes.values_mut().for_each(|inode| inode.interrupted_at_ns = Some(inode.attributes().mtime_ns));
-        for id in std::mem::take(&mut self.mappable) {
-            self.inodes.entry(id).and_modify(|inode| inode.unmapped_at_ns = Some(inode.attributes().mtime_ns));
+        self.mappable.clear();
+        // A mapping that has outlived an earlier session takes the right back only with its next write-back.
+        for id in self.writable() {
+            self.inodes
+                .entry(id)
+                .and_modify(|inode| inode.unmapped_at_ns = inode.unmapped_at_ns.or(Some(inode.attributes().mtime_ns)));
+            self.touched.push(Key::Inode(id));
         }
+    }
+
+    /// The files that may be mapped for writing.
+    pub(crate) fn writable(&self) -> Vec<InodeId> {
+        self.ids().filter(|id| self.has_writer(*id)).collect()
+    }
+
+    /// Whether this mount has the right, and no other can.
+    pub(crate) fn maps_alone(&self, id: InodeId) -> bool {
+        self.mappable.contains(&id) && self.get(id).is_some_and(|inode| !inode.may_share_right)
+    }
+
+    /// Withholds the right, and so refuses write-backs, until the invalidation with this key has ended.
+    pub(crate) fn outdate_pages(&mut self, (id, number): (InodeId, u64)) {
+        if self.has_writer(id) {
+            self.inodes.entry(id).and_modify(|inode| inode.outdated_until = Some(number));
+            self.touched.push(Key::Inode(id));
+        }
+    }
+
+    /// The files whose pages must be dropped before they can be mapped.
+    pub(crate) fn outdated(&self) -> impl Iterator<Item = InodeId> {
+        self.inodes.values().filter(|inode| inode.outdated_until.is_some()).map(|inode| inode.id)
     }
 
     /// Takes the key of an invalidation that has ended. Only those of pages that no recall asked for have the number 0.
     pub(crate) fn note_dropped_pages(&mut self, (id, number): (InodeId, u64)) {
-        self.inode(id).into_iter().filter(|_| number == 0).for_each(|inode| inode.unmapped_at_ns = None);
+        let Some(inode) = self.inode(id) else { return };
+        let was_unmapped = inode.unmapped_at_ns.take_if(|_| number == 0).is_some();
+        if inode.outdated_until.take_if(|awaited| *awaited == number).is_some() || was_unmapped {
+            self.touched.push(Key::Inode(id));
+        }
     }
 
-    /// Whether the kernel may have pages from a former session that would undo what others have written since.
+    /// Whether the kernel may have pages that would undo what others have written since.
     fn has_outdated_pages(&self, id: InodeId) -> bool {
-        self.get(id).is_some_and(|inode| inode.unmapped_at_ns.is_some_and(|ns| ns != inode.attributes().mtime_ns))
+        self.get(id).is_some_and(|inode| {
+            inode.outdated_until.is_some() || inode.unmapped_at_ns.is_some_and(|ns| ns != inode.attributes().mtime_ns)
+        })
     }
 
     /// The files whose last append may have a second part.
@@ -42,9 +77,9 @@ impl Files {
 }
 
 impl Core {
-    /// Both begin with feature level 25.
+    /// Whether the leader keeps the parts of an append together.
     pub(crate) fn joins_appends(&self) -> bool {
-        self.writeback.inlining.takes_attributes
+        self.feature_level >= JOINED_APPENDS_LEVEL
     }
 
     /// Whether this mount has the right for the file of a writable handle. It takes the right if the last grant allows that.
@@ -58,6 +93,7 @@ impl Core {
             self.files.mappable.insert(inode);
             // The first page that is written again moves the time, so this decides for all of them.
             if let Some(file) = self.files.inode(inode) {
+                file.may_share_right = false;
                 let mtime_ns = file.attributes().mtime_ns;
                 file.interrupted_at_ns.take_if(|ns| *ns == mtime_ns);
             }
@@ -89,12 +125,22 @@ mod tests {
     use crate::core::tests::bench::{BOTH, Bench};
     use crate::core::{Call, Input, Note, Sabotage};
     use holdfast_common::Rights;
-    use holdfast_proto::meta::Grant;
+    use holdfast_proto::meta::{Grant, ReadResponse};
 
     fn grant(bench: &mut Bench, stamp: u64, has_other_writer: bool) {
         let (rights, is_only_writer) = (Rights::of_open(true).bits(), !has_other_writer);
         let grant = Grant { inode: FILE.0, rights, is_shared: true, is_only_writer, ..Grant::default() };
         bench.core.cache.take(&grant, stamp, false);
+    }
+
+    #[test]
+    fn appends_are_joined_only_once_the_feature_level_has_risen() {
+        let mut bench = Bench::mounted();
+        // A leader of release 0.3.0, an upgraded one, the rise, and a late reply.
+        for (feature_level, joins) in [(0, false), (24, false), (25, true), (24, true)] {
+            bench.core.learn_features(&ReadResponse { feature_level, ..ReadResponse::default() });
+            assert_eq!(bench.core.joins_appends(), joins, "level {feature_level}");
+        }
     }
 
     #[test]

@@ -54,6 +54,8 @@ bitflags::bitflags! {
         const WRITE_REFUSED = 1 << 18;
         /// The inode was truncated after its lost write.
         const TRUNCATED = 1 << 19;
+        /// The kernel may have mapped pages of the inode that would undo the changes of others.
+        const OUTDATED = 1 << 20;
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct SavedFile {
     pub(crate) is_doubtful: bool,
     #[prost(bool, tag = "3")]
     pub(crate) was_truncated: bool,
-    /// Absent from release 0.3.0, whose mounts may map every file.
+    /// Absent from release 0.3.0, whose mounts may map every file, and for a right that stems from there.
     #[prost(bool, optional, tag = "10")]
     pub(crate) is_mappable: Option<bool>,
 }

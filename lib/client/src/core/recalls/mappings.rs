@@ -1,13 +1,16 @@
-//! Notices when pages of a shared mapping may undo another client's write. Pure.
+//! Tells a new leader what mapped pages must not undo, and notices when they may undo another client's write. Pure.
 //!
 //! The leader prevents that unless the write came from a mapping too, or the leader is of an older release.
 //! That write recalls this mount's pages. A page from before it is then either still being committed, or written back for the recall.
 //! The kernel does not say which bytes were stored, nor the recall which were written, so a conflict does not prove a loss.
 
-use super::Recalls;
+use super::{CHANGE_YIELDS_AFTER, Recalls};
+use crate::Error;
 use crate::core::{Core, Effects, Files, Moment, Note, State, Then};
 use holdfast_common::{InodeId, OrderedSet, Rights};
-use holdfast_proto::lease::{Kept, Recall, RecallKind, Unsettled};
+use holdfast_proto::lease::{ByteRange, Kept, Recall, RecallKind, Unsettled};
+use holdfast_proto::meta::FileCommit;
+use holdfast_proto::meta::mutation::Op;
 use std::time::Duration;
 
 /// Within this time, a file is named once, and at most [`FILES_MAX`] are.
@@ -43,6 +46,19 @@ impl Conflicts {
 }
 
 impl Recalls {
+    /// Follows the grants of the reply that has changed these bytes.
+    pub(crate) fn note_unsettled(&mut self, inode: InodeId, bytes: ByteRange) {
+        if let Some((_, last)) = self.settling.range_mut((inode, 0)..=(inode, u64::MAX)).next_back() {
+            last.changed.push(bytes);
+        }
+    }
+
+    /// The files whose recalled pages the kernel has not dropped yet, each with the time from which that counts as blocked.
+    pub(crate) fn undropped(&self) -> impl Iterator<Item = (InodeId, Moment)> {
+        let of_pages = self.pending.iter().filter(|(_, it)| it.recall.kind() == RecallKind::Pages);
+        of_pages.filter_map(|((inode, _), it)| Some((*inode, it.kernel_until?)))
+    }
+
     fn report_conflict(&mut self, inode: InodeId, files: &Files, now: Moment, out: &mut Effects) {
         let name = files.file_name(inode);
         let warns = self.conflicts.admit_warning(inode, now);
@@ -74,16 +90,48 @@ impl Recalls {
 
 impl Core {
     /// For an attach: a former leader may have applied them, and died before other mounts had written their pages back.
-    pub(super) fn unsettled_writes(&self) -> Vec<Unsettled> {
-        let unsettled = self.operations.states().filter_map(|state| match state {
+    pub(super) fn unsettled_changes(&self) -> Vec<Unsettled> {
+        let written = self.operations.states().filter_map(|state| match state {
             State::Flushing { then: Then::Written { inode, bytes, .. }, .. }
             | State::Settling(_, Then::Written { inode, bytes, .. }) => {
-                Some(Unsettled { inode: inode.0, offset: bytes.start, length_bytes: bytes.end - bytes.start })
+                Some((inode.0, ByteRange { start: bytes.start, end: bytes.end }))
             }
             _ => None,
         });
-        unsettled.filter(|it| it.length_bytes > 0).take(super::PAGE_MAX).collect()
+        let answered =
+            self.recalls.settling.iter().flat_map(|((inode, _), it)| it.changed.iter().map(|bytes| (inode.0, *bytes)));
+        let known = answered.chain(written).filter(|(_, bytes)| !bytes.is_empty()).map(unsettled);
+        let sent = self.requests.sent_mutations().flat_map(|(sequence, op)| unanswered(sequence, op));
+        sent.chain(known).take(super::PAGE_MAX).collect()
     }
+
+    /// Fails the own changes that have blocked a recall of mapped pages for too long. The leader would end the session (R20).
+    pub(super) fn unblock_kernel(&mut self) {
+        let overdue = self.recalls.undropped().filter(|(inode, blocked_at)| {
+            self.now >= *blocked_at + CHANGE_YIELDS_AFTER && self.files.maps_alone(*inode)
+        });
+        for (inode, _) in Vec::from_iter(overdue) {
+            let error = Error::TimedOut("another mount did not invalidate its cached pages".to_owned());
+            self.abort_where(|state| matches!(state, State::Settling(id, _) if *id == inode), &error);
+            self.recalls.settling.range_mut((inode, 0)..=(inode, u64::MAX)).for_each(|(_, it)| it.waiting.clear());
+        }
+    }
+}
+
+fn unsettled((inode, bytes): (u64, ByteRange)) -> Unsettled {
+    Unsettled { inode, offset: bytes.start, length_bytes: bytes.end - bytes.start, ..Unsettled::default() }
+}
+
+/// The changes of a mutation whose bytes depend on its reply.
+fn unanswered(sequence: u64, op: &Op) -> Vec<Unsettled> {
+    let Op::Commit(commit) = op else {
+        return Vec::from_iter(op.replaced_bytes().map(|named| Unsettled { sequence, ..unsettled(named) }));
+    };
+    let append = |file: &FileCommit| {
+        let length_bytes = file.extents.iter().map(|extent| extent.length_bytes).sum();
+        Unsettled { inode: file.inode, offset: 0, length_bytes, sequence, appends: true }
+    };
+    commit.files.iter().filter(|file| file.appends).map(append).collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Orders of grants and recalls that whole clusters do not show, each also with its rule broken.
 
+mod mappings;
+
 use crate::FileHandle;
 use crate::core::effects::{Send, Wire};
 use crate::core::tests::bench::{BOTH, Bench, commit_of, settings};
@@ -155,7 +157,8 @@ fn a_recall_of_pages_is_acknowledged_once_those_of_mappings_are_committed() {
     bench.write_at(handle, crate::WriteAt::Mapped(0), 4096);
     let (key, _) = bench.invalidations.pop().unwrap();
     bench.step(Input::Invalidated(key));
-    assert_eq!(bench.core.unsettled_writes(), [Unsettled { inode: FILE.0, offset: 7, length_bytes: 2 }]);
+    let unsettled = Unsettled { inode: FILE.0, offset: 7, length_bytes: 2, ..Unsettled::default() };
+    assert_eq!(bench.core.unsettled_changes(), [unsettled]);
     for is_mapped in [false, true] {
         assert!(renew(&mut bench, Vec::new()).is_empty());
         bench.store_all();

@@ -136,6 +136,8 @@ impl Core {
     /// Another mount may have mapped the files since, and a page that waits here would undo its stores.
     fn lose_mappings(&mut self) {
         self.files.lose_mapping_rights();
+        // The modification time that is known here may include the change that a recall is for.
+        self.recalls.undropped().for_each(|(inode, _)| self.files.outdate_pages((inode, 0)));
         if self.settings.kind == SessionKind::Mount {
             let is_mapped = |state: &State| matches!(state, State::Writing(it) if matches!(it.at, WriteAt::Mapped(_)));
             self.abort_where(is_mapped, &Error::SessionLost);

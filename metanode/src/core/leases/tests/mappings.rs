@@ -4,13 +4,19 @@ use super::sharing::shared_file;
 use super::suspension::Pair;
 use super::*;
 use crate::core::leases::appends::SECOND_PART_MS;
-use holdfast_proto::meta::{Commit, CommitResult, Extent, FileCommit, MutateResponse, ReadMap};
+use holdfast_proto::meta::{
+    CloseSession, Commit, CommitResult, Extent, FileCommit, Inline, MarkSessions, MutateResponse, ReadMap,
+};
 
 const PAGE: u64 = 4096;
 
 fn file(inode: u64, file_offset: u64, length_bytes: u64) -> FileCommit {
     let extents = vec![Extent { file_offset, length_bytes, ..Extent::default() }];
     FileCommit { inode, extents, size_at_least: file_offset + length_bytes, ..FileCommit::default() }
+}
+
+fn truncation(inode: u64, size_bytes: u64) -> mutation::Op {
+    mutation::Op::SetAttr(SetAttr { inode, size_bytes: Some(size_bytes), ..SetAttr::default() })
 }
 
 /// The claim of a commit, and what is left of its file. Nothing if it has to wait.
@@ -63,8 +69,7 @@ fn a_write_back_leaves_out_what_others_have_written_until_its_pages_are_dropped(
 fn a_write_back_does_not_undo_a_truncation() {
     for (size_bytes, left) in [(10, vec![(0, 10)]), (0, vec![])] {
         let (mut rig, [mapper, writer], inode) = shared_file();
-        let truncation = SetAttr { inode, size_bytes: Some(size_bytes), ..SetAttr::default() };
-        rig.mutate(writer, mutation::Op::SetAttr(truncation));
+        rig.mutate(writer, truncation(inode, size_bytes));
         assert_eq!(write_back(&mut rig, mapper, inode), Some(left));
     }
 }
@@ -91,11 +96,14 @@ fn a_suspended_session_ends_only_if_its_pages_are_outdated() {
             obey(&mut pair.rig, mapper);
         }
         pair.pass(20);
+        let is_settled =
+            |rig: &mut Rig| rig.view().leases(|it| it.is_settled(SessionId(writer), InodeId(inode), u64::MAX));
         if writes {
-            commit(&mut pair.rig, writer, file(inode, 100, 10)).unwrap();
+            let grants = pair.rig.mutate(writer, truncation(inode, 10)).grants.unwrap().grants;
+            assert!(grants[0].is_unsettled && !is_settled(&mut pair.rig), "a new leader would not end it");
         }
         pair.pass(5);
-        assert_eq!(pair.is_kept(), !writes);
+        assert_eq!((pair.is_kept(), is_settled(&mut pair.rig)), (!writes, true));
     }
 }
 
@@ -113,11 +121,92 @@ fn fail_over(rig: &mut Rig, inode: u64, attaches: [(u64, Attach); 2]) {
 fn a_new_leader_learns_of_writes_that_have_not_returned_in_any_order_of_attaches() {
     for first in 0..2 {
         let (mut rig, [mapper, writer], inode) = shared_file();
-        let unsettled = vec![Unsettled { inode, offset: 5, length_bytes: 5 }];
+        let unsettled = vec![Unsettled { inode, offset: 5, length_bytes: 5, ..Unsettled::default() }];
         let mut attaches = [(mapper, Attach::default()), (writer, Attach { unsettled, ..Attach::default() })];
         attaches.swap(0, first);
         fail_over(&mut rig, inode, attaches);
         assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, 5), (10, 2 * PAGE)]);
+    }
+}
+
+#[test]
+fn a_new_leader_leaves_out_an_unanswered_truncation_only_if_it_was_applied() {
+    for (first, is_applied) in [(0, true), (1, true), (0, false)] {
+        let (mut rig, [mapper, writer], inode) = shared_file();
+        let sequence = rig.sequence + 1;
+        if is_applied {
+            rig.mutate(writer, truncation(inode, 10));
+        }
+        let unsettled = vec![Unsettled { inode, offset: 10, length_bytes: u64::MAX - 10, sequence, appends: false }];
+        let mut attaches = [(mapper, Attach::default()), (writer, Attach { unsettled, ..Attach::default() })];
+        attaches.swap(0, first);
+        fail_over(&mut rig, inode, attaches);
+        assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, if is_applied { 10 } else { 2 * PAGE })]);
+    }
+}
+
+#[test]
+fn a_new_leader_leaves_out_an_unanswered_append_where_it_has_landed() {
+    let (mut rig, [mapper, writer], inode) = shared_file();
+    rig.mutate(writer, truncation(inode, 10));
+    let inline = Some(Inline::of("12345".into()));
+    let files = vec![FileCommit { appends: true, inline, ..file(inode, 0, 5) }];
+    assert_eq!(
+        rig.mutate(writer, mutation::Op::Commit(Commit { files, ..Commit::default() })).commits[0].code(),
+        Code::Ok
+    );
+    let unsettled = vec![Unsettled { inode, offset: 0, length_bytes: 5, sequence: rig.sequence, appends: true }];
+    fail_over(&mut rig, inode, [(mapper, Attach::default()), (writer, Attach { unsettled, ..Attach::default() })]);
+    assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, 10), (15, 2 * PAGE)]);
+}
+
+/// The session that takes a file over from a crashed process, and whether the leader lacks the latter.
+fn recover(rig: &mut Rig, crashed: u64, inode: u64) -> (u64, bool) {
+    let session = rig.open_session(crashed.to_string().repeat(2).leak().as_bytes());
+    let files = vec![Kept { inode, rights: Rights::of_open(true).bits(), ..Kept::default() }];
+    let attach = Some(Attach { files, predecessors: vec![crashed], is_last: true, ..Attach::default() });
+    let (term, waited) = (rig.term, Waited::since(rig.now_ms));
+    let watch = Watch { term: term.0, attach, ..Watch::default() };
+    let [first, repeated] = [(); 2].map(|()| {
+        let watched = rig.view().leases(|it| it.lead(term).then(|| it.watch(SessionId(session), &watch, waited)));
+        watched.flatten().unwrap().lacks_predecessor
+    });
+    assert_eq!(first, repeated);
+    (session, first)
+}
+
+fn close(rig: &mut Rig, session: u64) {
+    assert_eq!(rig.mutate(session, mutation::Op::CloseSession(CloseSession {})).code(), Code::Ok);
+}
+
+#[test]
+fn the_successors_of_a_crashed_mount_leave_out_what_others_have_changed() {
+    let (mut rig, [mut mapper, writer], inode) = shared_file();
+    rig.mutate(writer, truncation(inode, 10));
+    for _ in 0..2 {
+        let (successor, lacks_predecessor) = recover(&mut rig, mapper, inode);
+        assert!(!lacks_predecessor);
+        close(&mut rig, std::mem::replace(&mut mapper, successor));
+    }
+    assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, 10)]);
+    obey(&mut rig, mapper);
+    assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, 2 * PAGE)]);
+}
+
+#[test]
+fn a_successor_is_told_if_others_have_stopped_waiting_for_its_predecessor() {
+    for fate in ["absent", "marked", "ended"] {
+        let (mut rig, [mapper, _], inode) = shared_file();
+        match fate {
+            "marked" => {
+                let marks = MarkSessions { term: rig.term.0, marked: vec![mapper], ..MarkSessions::default() };
+                rig.apply_own(mutation::Op::MarkSessions(marks));
+            }
+            "ended" => close(&mut rig, mapper),
+            _ => {}
+        }
+        rig.term = Term(rig.term.0 + 1);
+        assert_eq!(recover(&mut rig, mapper, inode).1, fate != "absent", "{fate}");
     }
 }
 

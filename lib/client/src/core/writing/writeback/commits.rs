@@ -8,6 +8,7 @@ use crate::core::files::inode::Inode;
 use crate::core::{Answer, Asker, Core, Files, JobId, MutateResult, ReadResult, Recalls, Sabotage, code_of};
 use holdfast_common::Rights;
 use holdfast_common::limits::COMMIT_EXTENTS_MAX;
+use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::{
     Batch, ChunkRecord, Code, Commit, CommitResult, Extent, FileCommit, GetAttr, MutateResponse, mutation, read_request,
 };
@@ -184,6 +185,10 @@ impl Core {
                     && !self.settings.encrypts
                 {
                     self.writeback.inlining.set_base(work.inode, attr.data_version, frozen);
+                }
+                if let Some(attr) = result.attr.filter(|_| frozen.is_some_and(|it| it.appends)) {
+                    let (start, end) = (attr.size_bytes.saturating_sub(work.bytes as u64), attr.size_bytes);
+                    self.recalls.note_unsettled(work.inode, ByteRange { start, end });
                 }
                 let keeps_map = is_inline && self.settings.sabotage == Sabotage::MapKeptUnderInline;
                 let extents = if keeps_map { &[] } else { extents };

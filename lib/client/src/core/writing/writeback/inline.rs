@@ -25,8 +25,6 @@ pub(crate) struct Inlining {
     pub(super) takes_first_syncs: bool,
     /// A write may have several extents, and be followed by a rename. Its batch may have links, truncations, copies and extended attributes.
     pub(in crate::core) takes_ordered: bool,
-    /// A write may be followed by a change of attributes.
-    pub(in crate::core) takes_attributes: bool,
     paused_until: Moment,
     crowded_until: Moment,
     pub(super) bases: Bases,
@@ -39,7 +37,6 @@ impl Inlining {
         self.is_on |= if settings.encrypts { seals } else { response.takes_inline };
         self.takes_first_syncs = response.takes_first_syncs && (response.is_replicated || settings.wants_inline);
         self.takes_ordered = response.takes_ordered_batches;
-        self.takes_attributes = response.takes_batched_attributes;
     }
 
     pub(super) fn crowded(&mut self, now: Moment) {

@@ -15,7 +15,8 @@ fn unpacking(takes_attributes: bool) -> (Bench, FileHandle, OpId) {
     let mut bench = Bench::mounted();
     let handle = held(&mut bench);
     let inlining = &mut bench.core.writeback.inlining;
-    (inlining.takes_first_syncs, inlining.takes_ordered, inlining.takes_attributes) = (true, true, takes_attributes);
+    (inlining.takes_first_syncs, inlining.takes_ordered) = (true, true);
+    bench.core.feature_level = holdfast_proto::BATCHED_ATTRIBUTES_LEVEL - u32::from(!takes_attributes);
     bench.written(handle, 0, 100);
     let op = bench.begin(Call::Barrier { inode: FILE, op: mutation::Op::SetAttr(times()) });
     (bench, handle, op)

@@ -104,8 +104,6 @@ struct Stop<'a> {
     stopping: BTreeSet<u64>,
     /// Another datanode, of which some data is out of service.
     impaired: Option<&'a Node>,
-    /// Data is being drained or rebalanced, and a datanode with data stops.
-    meets_moves: bool,
 }
 
 impl<'a> Stop<'a> {
@@ -113,15 +111,12 @@ impl<'a> Stop<'a> {
         let nodes: BTreeMap<u64, &Node> = cluster.nodes.iter().map(|node| (node.node, node)).collect();
         let stopping: BTreeSet<u64> =
             ids.iter().copied().filter(|id| nodes.get(id).is_some_and(|it| it.alive)).collect();
-        let holders = || nodes_of(cluster, Role::Datanode).filter(|node| !node.member_disks.is_empty());
-        let impaired = holders().filter(|node| !stopping.contains(&node.node)).filter(|node| {
+        let holders = nodes_of(cluster, Role::Datanode).filter(|node| !node.member_disks.is_empty());
+        let impaired = holders.filter(|node| !stopping.contains(&node.node)).filter(|node| {
             !is_ready(node) || node.disks.iter().any(|disk| !disk.healthy && node.member_disks.contains(&disk.disk))
         });
         let impaired = impaired.min_by_key(|node| (is_unreported(node), node.alive));
-        let is_moving = cluster.healing.as_ref().is_some_and(|healing| healing.balancing)
-            || holders().any(|node| node.leaving_disks.iter().any(|disk| node.member_disks.contains(disk)));
-        let meets_moves = is_moving && holders().any(|node| stopping.contains(&node.node));
-        Self { nodes, stopping, impaired, meets_moves }
+        Self { nodes, stopping, impaired }
     }
 
     /// `current` are the members that have caught up.
@@ -167,10 +162,11 @@ impl<'a> Stop<'a> {
         let cause = match self.impaired {
             Some(node) if is_unreported(node) => "some datanodes are yet to report to the volume manager".to_owned(),
             Some(node) => format!("{} or one of its disks is not in service", name_of(node)),
+            None if remainder.awaits_moves => "shards are being moved to other disks".to_owned(),
             None => format!("its layout needs these disks: see 'holdfast volume show {}'", volume.name),
         };
         Some(Obstacle {
-            is_permanent: self.impaired.is_none(),
+            is_permanent: self.impaired.is_none() && !remainder.awaits_moves,
             ..Obstacle::passing(code, format!("{effect}; {cause}"))
         })
     }
@@ -178,11 +174,9 @@ impl<'a> Stop<'a> {
     /// Chunks can have fewer shards than their block groups suggest. Their counts do not say where they are, so the worst is assumed.
     fn of_chunks(&self, volume: &Volume, remainder: &Remainder) -> Option<Obstacle> {
         let is_exposed = volume.conversion.as_ref().is_some_and(|conversion| conversion.exposed_bytes > 0);
-        // A slot that moves is recorded on its new disk while the old one still serves it.
-        let hides_slots = self.meets_moves && self.impaired.is_some();
-        let counts = if volume.open_slots > 0 || is_exposed || hides_slots { &volume.chunks } else { &volume.damaged };
-        let lost_shards = remainder.lost_shards.max(self.meets_moves.into());
-        let is_at_risk = counts.iter().filter_map(|count| spare_shards(volume, count)).any(|spare| spare < lost_shards);
+        let counts = if volume.open_slots > 0 || is_exposed { &volume.chunks } else { &volume.damaged };
+        let is_at_risk =
+            counts.iter().filter_map(|count| spare_shards(volume, count)).any(|spare| spare < remainder.lost_shards);
         is_at_risk.then(|| Obstacle::passing("degraded", "some data has too little redundancy until it is rebuilt"))
     }
 }

@@ -32,6 +32,8 @@ pub struct Reporter {
 /// With many awake tables, a round of reports lasts this long for each, up to the maximum.
 const REPORT_PAUSE_MS: u64 = 2;
 const ROUND_MS_MAX: u64 = 2000;
+/// With more vacant slots, a table's report lists only the first ones.
+const VACANCIES_MAX: usize = 1024;
 
 /// Contents of a report besides the tables.
 #[derive(Debug, Default)]
@@ -183,6 +185,8 @@ pub(crate) fn table_report(
     let leads = status.role == Role::Leader;
     let census =
         if leads { table.chunks().census(|member| health(member).serves(), wanting) } else { Census::default() };
+    let listed = leads.then(|| table.chunks().groups().vacancies(|member| health(member).serves()));
+    let vacancies = Vec::from_iter(listed.into_iter().flatten().take(VACANCIES_MAX + 1));
     let counted = |(((wanted_shards, parity_shards), present_shards), chunks_count)| ChunkCount {
         parity_shards,
         wanted_shards,
@@ -227,6 +231,8 @@ pub(crate) fn table_report(
         unreadable_groups: lacks.unreadable_groups,
         leaving: known.leaving().map(leaving).collect(),
         open_bytes: lacks.open_bytes,
+        has_more_vacancies: vacancies.len() > VACANCIES_MAX,
+        vacancies,
         chunks: census.chunks.into_iter().map(counted).collect(),
         damaged: census.damaged.into_iter().map(counted).collect(),
         // Filled in by the heartbeat, which has the attendance and the count.

@@ -3,6 +3,7 @@
 mod layouts;
 mod losses;
 mod remainder;
+mod slots;
 mod stores;
 mod survival;
 mod volumes;

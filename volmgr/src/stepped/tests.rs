@@ -16,6 +16,7 @@ mod renewing;
 mod security;
 mod shutdown;
 mod tasks;
+mod vacancies;
 
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{Incarnation, VolumeId};

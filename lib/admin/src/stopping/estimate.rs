@@ -38,6 +38,7 @@ impl Outage {
             lost_shards,
             unreadable: storage.layouts.iter().any(|layout| lost_shards > layout.parity_shards),
             unwritable,
+            awaits_moves: false,
         }
     }
 }

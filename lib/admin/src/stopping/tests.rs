@@ -78,6 +78,14 @@ fn a_lack_of_disks_is_permanent_only_while_all_others_serve() {
 }
 
 #[test]
+fn a_stop_waits_for_a_slot_that_is_moving() {
+    let with = |awaits_moves| {
+        verdict("1", |it| (it.remainders[0].unreadable, it.remainders[0].awaits_moves) = (true, awaits_moves))
+    };
+    assert_eq!([false, true].map(with), ["UNREADABLE", "unreadable"]);
+}
+
+#[test]
 fn chunks_that_await_a_rebuild_hold_the_stop_back_and_lost_ones_do_not() {
     assert_eq!(verdict("1", |it| it.volume.damaged = chunks(2)), "degraded");
     assert_eq!(verdict("1", |it| (it.volume.open_slots, it.volume.chunks) = (1, chunks(2))), "degraded");

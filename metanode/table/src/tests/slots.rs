@@ -71,6 +71,21 @@ fn a_slot_passes_from_its_member_to_the_next_one() {
 }
 
 #[test]
+fn a_slot_is_listed_as_vacant_while_one_of_its_disks_serves() {
+    let mut fixture = Fixture::new();
+    let listed = |fixture: &Fixture, serving: Member| {
+        let vacancies = fixture.table.chunks.groups().vacancies(|member| member == serving);
+        Vec::from_iter(vacancies.map(|it| (it.group, it.slot, it.former.unwrap().disk, it.next.map(|next| next.disk))))
+    };
+    fixture.lead(vacate(1));
+    assert_eq!([FORMER, NEXT].map(|serving| listed(&fixture, serving)), [vec![(1, SLOT, 4, None)], vec![]]);
+    fixture.lead(assign(2, NEXT));
+    assert_eq!([FORMER, NEXT].map(|serving| listed(&fixture, serving)), [[(1, SLOT, 4, Some(9))]; 2]);
+    fixture.lead(fill(3));
+    assert_eq!(listed(&fixture, NEXT), []);
+}
+
+#[test]
 fn disks_that_left_a_slot_are_remembered_also_by_snapshots() {
     let mut fixture = Fixture::new();
     let other = (NodeId(110), DiskId(10));

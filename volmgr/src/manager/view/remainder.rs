@@ -5,6 +5,7 @@ use holdfast_common::{DiskId, NodeId, OrderedMap, OrderedSet, VolumeId};
 use holdfast_proto::control::Remainder;
 
 use super::View;
+use super::slots::{self, Slot};
 use crate::state::{NodeState, VolumeInfo, code_of};
 
 /// The disks that are in service now.
@@ -14,6 +15,19 @@ struct Disks {
     staying: OrderedSet<DiskId>,
     /// Those of nodes that are unready.
     doubtful: OrderedSet<DiskId>,
+}
+
+impl Disks {
+    fn affects(&self, slot: &Slot) -> bool {
+        slot.holder.iter().chain(slot.successors.iter().flatten()).any(|it| self.stopping.contains(&it.disk))
+    }
+
+    /// Whether a slot that can be read now would remain, even if its move ends before the stop. `None` if it cannot be read.
+    fn keeps(&self, slot: Slot) -> Option<bool> {
+        let goes = |disk: &DiskId| self.stopping.contains(disk) || self.doubtful.contains(disk);
+        let holder = slot.holder.map(|it| it.disk).filter(|disk| self.staying.contains(disk) || goes(disk))?;
+        Some(!goes(&holder) && !slot.successors.iter().flatten().any(|it| goes(&it.disk)))
+    }
 }
 
 impl View<'_> {
@@ -45,29 +59,41 @@ impl View<'_> {
     }
 
     fn remainder(&self, id: VolumeId, info: &VolumeInfo, disks: &Disks) -> Remainder {
-        let current_replicas = self.manager.lags.current(id, info);
-        let mut remainder = Remainder { volume: id.0, current_replicas, ..Remainder::default() };
-        let (mut affected, mut is_writable) = (OrderedSet::new(), OrderedMap::<u32, bool>::new());
-        for group in info.local_groups() {
-            let slots_on = |set: &OrderedSet<DiskId>| -> Vec<u8> {
-                (0..=u8::MAX)
-                    .zip(&group.members)
-                    .filter(|(_, it)| set.contains(&it.disk))
-                    .map(|(slot, _)| slot)
-                    .collect()
-            };
-            let code = code_of(info.layout(group.layout));
-            let (staying, stopping) = (slots_on(&disks.staying), slots_on(&disks.stopping));
-            *is_writable.entry(group.layout).or_default() |= staying.len() >= code.least_slots(&staying);
-            if !stopping.is_empty() {
-                affected.insert(group.layout);
-                let lost = u32::try_from(stopping.len() + slots_on(&disks.doubtful).len()).unwrap_or(u32::MAX);
-                remainder.lost_shards = remainder.lost_shards.max(lost);
-                remainder.unreadable |= staying.len() < usize::from(code.k());
+        let known = self.manager.tables.get(&(id, info.incarnation));
+        let (report, stops_disks) = (known.map(|it| it.report()).unwrap_or_default(), !disks.stopping.is_empty());
+        // Vacant slots that were not reported may be on any disk.
+        let (mut lost_shards, mut unreadable) =
+            (usize::from(stops_disks && known.is_none()), stops_disks && report.has_more_vacancies);
+        let mut is_settled = false;
+        for (group, slots) in slots::of_groups(info, &report) {
+            if slots.clone().any(|slot| disks.affects(&slot)) {
+                let count = |is_kept| slots.clone().filter(|slot| disks.keeps(*slot) == Some(is_kept)).count();
+                lost_shards = lost_shards.max(count(false));
+                let is_short = count(true) < info.layout(group.layout).data_shards as usize;
+                unreadable |= is_short;
+                is_settled |= is_short && slots.clone().all(|slot| slot.successors.is_none());
             }
         }
-        remainder.unwritable =
-            info.storage.current_layouts().any(|(layout, _)| affected.contains(&layout) && !is_writable[&layout]);
-        remainder
+        Remainder {
+            volume: id.0,
+            current_replicas: self.manager.lags.current(id, info),
+            lost_shards: u32::try_from(lost_shards).unwrap_or(u32::MAX),
+            unreadable,
+            unwritable: is_unwritable(info, disks),
+            awaits_moves: unreadable && !is_settled,
+        }
     }
+}
+
+/// Whether a class that loses a disk would have no block group with enough slots for new data.
+fn is_unwritable(info: &VolumeInfo, disks: &Disks) -> bool {
+    let (mut affected, mut is_writable) = (OrderedSet::new(), OrderedMap::<u32, bool>::new());
+    for group in info.local_groups() {
+        let slots = (0..=u8::MAX).zip(&group.members);
+        let staying = Vec::from_iter(slots.filter(|(_, it)| disks.staying.contains(&it.disk)).map(|(slot, _)| slot));
+        let least_count = code_of(info.layout(group.layout)).least_slots(&staying);
+        *is_writable.entry(group.layout).or_default() |= staying.len() >= least_count;
+        affected.extend(group.members.iter().any(|it| disks.stopping.contains(&it.disk)).then_some(group.layout));
+    }
+    info.storage.current_layouts().any(|(layout, _)| affected.contains(&layout) && !is_writable[&layout])
 }

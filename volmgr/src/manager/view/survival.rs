@@ -4,7 +4,7 @@ use holdfast_common::{DiskId, NodeId, OrderedMap, VolumeId};
 use holdfast_proto::control::{Disk, Role, Survival, TableReport, VolumeState};
 use holdfast_proto::node::DiskLocation;
 
-use super::{View, place_of};
+use super::{View, place_of, slots};
 use crate::state::{GroupInfo, VolumeInfo};
 use crate::survival::{Domains, Weakest, device_numbers, spare_shards};
 
@@ -117,8 +117,8 @@ impl View<'_> {
             let is_used = info.storage.current_layouts().any(|(current, _)| current == number)
                 || report.usage.iter().any(|usage| usage.layout == number && usage.chunks_count > 0);
             let by_chunks = spare_shards(layout, &report.chunks, is_reduced).min(by_table);
-            for group in info.local_groups().filter(|group| is_used && group.layout == number) {
-                let serving = self.serving_members(group);
+            for (_, slots) in slots::of_groups(info, report).filter(|(group, _)| is_used && group.layout == number) {
+                let serving = self.serving(slots.filter_map(|slot| slot.holder).map(|it| (it.node, it.disk)));
                 weakest.add(&serving, spare_of(serving.len(), layout.data_shards as usize).min(by_chunks));
             }
         }

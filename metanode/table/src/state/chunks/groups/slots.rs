@@ -7,6 +7,7 @@ use crate::level::{HEALING_LEVEL, MOVED_DISKS_LEVEL};
 use crate::records::{Group, Member, Slot};
 use crate::{Broken, Outcome};
 use holdfast_common::{DiskId, Epoch, GroupId, NodeId, Order};
+use holdfast_proto::control::{GroupMember, Vacancy};
 use holdfast_proto::meta::{AssignSlot, ChunkRecord, Code, FillSlot, GroupState, MoveDisk, MutateResponse, VacateSlot};
 use std::ops::Bound;
 
@@ -261,6 +262,16 @@ impl Groups {
             lacks.unreadable_groups += u64::from(unreadable > parity_shards);
         }
         lacks
+    }
+
+    /// The slots without a member of which a disk serves, ascending.
+    pub fn vacancies(&self, serves: impl Fn(Member) -> bool) -> impl Iterator<Item = Vacancy> {
+        let wire = |(node, disk): Member| GroupMember { disk: disk.0, node: node.0 };
+        let groups = self.index.ids(Set::Vacant).filter_map(|id| Some((id, self.index.get(&id)?)));
+        let slots = groups.flat_map(|(id, group)| (0..).zip(group.slots.iter()).map(move |it| (id.0, it)));
+        slots.filter(move |(_, (_, it))| it.member.is_none() && it.disks().any(&serves)).map(
+            move |(group, (slot, it))| Vacancy { group, slot, former: it.former.map(wire), next: it.next.map(wire) },
+        )
     }
 
     /// Slots that a disk is needed for, and about how many bytes they have there. It was the member, is the last one or may be the next; or it

@@ -76,7 +76,25 @@ impl Layout {
     }
 }
 
+/// The name of the interim class of a recall, for the files of "standard".
+const RECALLING: &str = "recalling";
+
+/// The name of the class that the files of a class have until their recall ends.
+#[must_use]
+pub fn interim_class(own: u32) -> String {
+    if own == 0 { RECALLING.to_owned() } else { format!("{RECALLING}-{own}") }
+}
+
 impl Storage {
+    /// For an [`interim_class`], the class to which its files return.
+    #[must_use]
+    pub fn recalled_from(&self, class: u32) -> Option<u32> {
+        match self.class(class)?.name.strip_prefix(RECALLING)? {
+            "" => Some(0),
+            suffix => suffix.strip_prefix('-')?.parse().ok(),
+        }
+    }
+
     /// Whether a class has ever used a store.
     #[must_use]
     pub fn has_stores(&self) -> bool {

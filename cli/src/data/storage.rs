@@ -56,6 +56,9 @@ pub(crate) enum PathStorageCommand {
         /// Keep it on disks: give it the class 'pinned', which has no transition
         #[arg(long)]
         pin: bool,
+        /// Only finish the recalls that were interrupted
+        #[arg(long, conflicts_with = "pin")]
+        resume: bool,
     },
     /// Show the settings of a file or directory
     Show(PlaceArg),
@@ -71,9 +74,14 @@ pub(crate) async fn run(Administer { command, admin }: Administer<PathStorageCom
             value["inodes_count"] = count.into();
             print(json, value, format!("{text}\nfiles and directories set: {count}"))
         }
-        PathStorageCommand::Recall { at, pin } => {
+        PathStorageCommand::Recall { at, pin, resume } => {
+            let mode = match (pin, resume) {
+                (true, _) => recall::Mode::Pin,
+                (_, true) => recall::Mode::Resume,
+                _ => recall::Mode::Age,
+            };
             let place = sessions.locate(&at.path).await?;
-            let count = Box::pin(recall::run(&place, *pin, json)).await?;
+            let count = Box::pin(recall::run(&place, mode, json)).await?;
             let (mut value, text) = describe(&place).await?;
             value["recalled_files_count"] = count.into();
             print(json, value, format!("{text}\nfiles recalled: {count}"))

@@ -13,6 +13,7 @@ mod gather;
 mod hidden;
 mod order;
 mod pacing;
+mod recalls;
 mod reclaim;
 mod salvage;
 mod spans;

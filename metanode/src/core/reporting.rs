@@ -267,7 +267,10 @@ pub(crate) fn table_report(
 /// The progress of conversion in a volume with storage settings. An empty table forgets its survey when it sleeps, and needs none.
 pub(crate) fn conversion(table: &Table, surveyed: &Conversion) -> Option<Conversion> {
     let version = Some(table.storage().version).filter(|version| *version > 0)?;
-    Some(if table.live_count() == 0 { Conversion { version, ..Conversion::default() } } else { surveyed.clone() })
+    // A replica's files have the classes of its source, whose recall may be running.
+    let stranded_bytes = if table.policy().incoming().is_some() { 0 } else { surveyed.stranded_bytes };
+    let surveyed = Conversion { stranded_bytes, ..surveyed.clone() };
+    Some(if table.live_count() == 0 { Conversion { version, ..Conversion::default() } } else { surveyed })
 }
 
 /// A replica that a node has. Later ones of a table on that node are greater.

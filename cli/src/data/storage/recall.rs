@@ -13,6 +13,7 @@ use holdfast_proto::classes::Preference;
 use holdfast_proto::control::{ChangeStorageRequest, ClassChange};
 use holdfast_proto::meta::{ChunkRecord, Code};
 use holdfast_proto::snapshots::tag_of;
+use holdfast_proto::stores::interim_class;
 use parking_lot::Mutex;
 
 use super::inodes::visit;
@@ -21,23 +22,18 @@ use crate::common::place::Place;
 use crate::common::progress::{Progress, bar};
 
 const PINNED: &str = "pinned";
-/// Files have it until their data has arrived. It tells a repeated command which files an interrupted one has left.
-/// Those of another class than `standard` get it with the suffix `-NUMBER`, so that they return to their own.
-const RECALLING: &str = "recalling";
 /// One round ends at this many files that have not arrived.
 const AWAITED_MAX: usize = 64;
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 
-fn interim_class(own: u32) -> String {
-    if own == 0 { RECALLING.to_owned() } else { format!("{RECALLING}-{own}") }
-}
-
-/// The inverse of [`interim_class`].
-fn former_class(name: &str) -> Option<u32> {
-    match name.strip_prefix(RECALLING)? {
-        "" => Some(0),
-        suffix => suffix.strip_prefix('-')?.parse().ok(),
-    }
+/// The files that a recall takes, and the class that they end in.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Mode {
+    /// All return to their own class.
+    Age,
+    Pin,
+    /// Only those that an interrupted recall has left in an interim class.
+    Resume,
 }
 
 /// A file's class, and whether it has data in a store. `None` if it was deleted.
@@ -88,21 +84,22 @@ async fn rejuvenate(place: &Place, inode: InodeId) -> Result<()> {
 }
 
 /// Returns the number of files that had data in a store, or that an earlier recall has left.
-pub(super) async fn run(place: &Place, pins: bool, json: bool) -> Result<usize> {
+pub(super) async fn run(place: &Place, mode: Mode, json: bool) -> Result<usize> {
+    let (pins, resumes) = (mode == Mode::Pin, mode == Mode::Resume);
     ensure!(tag_of(place.existing()?.inode) == 0, "{place} is in a snapshot or a replica");
     let admin = connect(&place.volmgr).await?;
     let volume = admin.volume(&place.volume).await?;
     let (storage, name, mut table) = (storage_of(&volume), &volume.name, Table::of(&admin, &volume)?);
-    ensure!(storage.has_stores(), "volume '{name}' uses no store; see 'holdfast store --help'");
+    ensure!(storage.has_stores() || resumes, "volume '{name}' uses no store; see 'holdfast store --help'");
     let pinned = if pins { Some(lasting_class(&admin, name, PINNED).await?) } else { None };
     let (mut progress, mut awaited) = (Progress::begin(json), VecDeque::new());
     for (count, inode) in files_at(place, pinned).await?.into_iter().enumerate() {
         let Some((class, is_cold)) = examine(place, &mut table, inode).await? else { continue };
-        let former = storage.class(class).and_then(|it| former_class(&it.name));
+        let former = storage.recalled_from(class);
         let class = former.unwrap_or(class);
         // A class in a store would take the file back at once.
         let is_kept = storage.class(class).is_some_and(|it| storage.store_of(it.layout).is_none());
-        awaited.extend((is_cold || former.is_some()).then_some((inode, if is_kept { class } else { 0 })));
+        awaited.extend(((is_cold && !resumes) || former.is_some()).then_some((inode, if is_kept { class } else { 0 })));
         progress.show(|_| format!("files examined: {count}"));
     }
     if let Some((first, _)) = awaited.front().filter(|_| !pins) {

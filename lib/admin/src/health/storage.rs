@@ -17,6 +17,7 @@ pub(super) fn of_volume(volume: &Volume) -> Vec<Problem> {
     };
     let reduced_count = volume.chunks.iter().filter(is_reduced).map(|count| count.chunks_count).sum();
     problems.extend(of_conversion(&volume.name, &volume.conversion.clone().unwrap_or_default(), reduced_count));
+    problems.extend(of_recall(volume));
     for (number, class) in storage.live_classes() {
         let (name, Some(layout)) = (&class.name, volume.layouts.get(class.layout as usize)) else { continue };
         if !layout.unplaceable.is_empty() {
@@ -80,6 +81,14 @@ fn of_hosts(volume: &Volume) -> Vec<Problem> {
         Some(Degraded.of("weak_code", text))
     };
     (0..).zip(&storage.layouts).filter_map(of_layout).collect()
+}
+
+fn of_recall(Volume { name, conversion, .. }: &Volume) -> Option<Problem> {
+    let size = show_size(conversion.as_ref().map(|it| it.stranded_bytes).filter(|bytes| *bytes > 0)?);
+    let text = format!(
+        "an interrupted recall has left {size} in an interim class, where files do not age; run 'holdfast storage recall {name} --resume'"
+    );
+    Some(Degraded.of("recall", text))
 }
 
 fn of_conversion(
@@ -159,6 +168,17 @@ mod tests {
             of_volume(&Volume { chunks, storage, ..Volume::default() }).pop().map(|problem| problem.kind)
         });
         assert_eq!(kinds, [None, Some("exposed_data")]);
+    }
+
+    #[test]
+    fn an_interrupted_recall_is_a_problem_with_the_command_that_finishes_it() {
+        let found = [0, 9].map(|stranded_bytes| {
+            let conversion = Some(Conversion { stranded_bytes, ..Conversion::default() });
+            let volume =
+                Volume { name: "demo".into(), storage: Some(Storage::plain(4, 2)), conversion, ..Volume::default() };
+            of_volume(&volume).pop().map(|it| (it.grade, it.text.ends_with("'holdfast storage recall demo --resume'")))
+        });
+        assert_eq!(found, [None, Some((Degraded, true))]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! A walk over all extents that finds the data which is not in its target. It judges overlapping references together, as a pass moves them.
 
 use super::census::{Census, Coverage};
+use super::recalls::Recalls;
 use super::survey::CHUNKS_MAX;
 use super::targets::{Demand, Targets, is_exposed};
 use holdfast_common::{ChunkId, OrderedMap, OrderedSet};
@@ -33,6 +34,7 @@ pub(super) struct Backlog {
     pub(super) weaker_bytes: u64,
     /// When more data becomes due by its age.
     pub(super) due_ns: Option<i64>,
+    pub(super) recalls: Recalls,
 }
 
 impl Backlog {
@@ -46,13 +48,18 @@ impl Backlog {
     ) -> bool {
         let [mut of_files, of_chunks] = [(); 2].map(|()| Targets::new(table, now_ns));
         of_files.due_ns = self.due_ns;
+        let has_interim = table.storage().live_classes().any(|(it, _)| table.storage().recalled_from(it).is_some());
+        let mut recalls = has_interim.then_some(self.recalls);
         let has_ended = census.walk(
             table,
             LOOKS_MAX,
-            |remnant| Some(of_files.demand(remnant.inode)),
+            |remnant| {
+                recalls.iter_mut().for_each(|recalls| recalls.note(table, remnant));
+                Some(of_files.demand(remnant.inode))
+            },
             |chunk, coverage| self.note(table, &of_chunks, (chunk, coverage), skipped.contains(&chunk)),
         );
-        self.due_ns = of_files.due_ns;
+        (self.due_ns, self.recalls) = (of_files.due_ns, recalls.unwrap_or_default());
         has_ended
     }
 

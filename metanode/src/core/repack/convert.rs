@@ -123,6 +123,8 @@ pub(super) struct Converter {
     baseline: Option<Baseline>,
     survey: Option<Survey>,
     backlog: Backlog,
+    /// Of files that an interrupted recall has left.
+    stranded_bytes: u64,
     pass: Option<Pass>,
     obstacle: Option<Obstacle>,
     /// By layout: since when little data has waited for its store.
@@ -144,7 +146,8 @@ impl Converter {
         let Backlog { pending_bytes, exposed_bytes, weaker_bytes, .. } = self.backlog;
         let weaker_bytes = weaker_bytes.min(pending_bytes);
         let held_back = self.obstacle.map(|obstacle| obstacle.to_string()).unwrap_or_default();
-        Conversion { version: self.surveyed_version, pending_bytes, exposed_bytes, held_back, weaker_bytes }
+        let Self { surveyed_version: version, stranded_bytes, .. } = *self;
+        Conversion { version, pending_bytes, exposed_bytes, held_back, weaker_bytes, stranded_bytes }
     }
 
     pub(super) fn due_ns(&self) -> Option<i64> {
@@ -253,6 +256,10 @@ impl Converter {
         if let Some(baseline) = baseline.filter(|_| found.pending_bytes == 0) {
             self.baseline = Some(Baseline { due_ns: found.due_ns, ..baseline });
         }
+        self.baseline.take_if(|_| found.recalls.exist);
+        let stranded_bytes = found.recalls.stranded_bytes(self.backlog.recalls);
+        self.surveyed_ns.take_if(|_| stranded_bytes.is_none());
+        self.stranded_bytes = stranded_bytes.unwrap_or(0);
         let pause_ms = (patience.raise_interval_ms / SURVEY_PART).max(now_ms.saturating_sub(begun_ms) * PAUSE_FACTOR);
         view.table(|table| self.unreadable.0.retain(|chunk| table.chunks().is_live(*chunk)));
         self.pauses.take_if(|_| found.pending_bytes == 0);

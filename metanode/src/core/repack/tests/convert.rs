@@ -1,6 +1,7 @@
 //! Conversion, and repacking in several layouts.
 
 mod obstacles;
+mod recalls;
 
 use super::*;
 use crate::core::repack::convert::Obstacle;

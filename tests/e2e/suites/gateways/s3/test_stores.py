@@ -233,8 +233,8 @@ def test_files_are_recalled_and_pinned(tier):
 @long
 def test_a_refused_or_interrupted_recall_leaves_no_file_on_disks(tier):
     cluster, file = tier.cluster, tier.mount / "file"
-    tier.write({"file": os.urandom(MIB)})
-    until(lambda: tier.stores_of("file") == {"cold"})
+    tier.write({"file": os.urandom(MIB), "other": os.urandom(MIB)})
+    until(lambda: tier.stores_of("file", "other") == {"cold"})
     cluster.ask("volume", "set", "demo", "--mode", "read-only", "--yes")
     assert b"read-only" in cluster.run("storage", "recall", file).stderr
     assert cluster.ask("storage", "show", file)["class"] == "standard"
@@ -248,8 +248,10 @@ def test_a_refused_or_interrupted_recall_leaves_no_file_on_disks(tier):
         recall.terminate()
     tier.proxy.fault = ""
     until(lambda: tier.stores_of("file") == {None})
-    assert cluster.ask("storage", "recall", file)["class"] == "own"
-    until(lambda: tier.stores_of("file") == {"cold"})
+    until(lambda: "'holdfast storage recall demo --resume'" in tier.problems().get("recall", ""))
+    assert cluster.ask("storage", "recall", "demo", "--resume")["recalled_files_count"] == 1
+    assert cluster.ask("storage", "show", file)["class"] == "own"
+    until(lambda: tier.stores_of("file") == {"cold"} and "recall" not in tier.problems())
 
 
 def test_lifecycle_rules_choose_the_store(server, tmp_path):

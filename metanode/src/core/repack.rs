@@ -39,10 +39,11 @@ use holdfast_proto::data::Status;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ChunkRecord, Code, MutateResponse, Repack, TakeChunks};
 use holdfast_proto::storage::Conversion;
-use holdfast_table::{REPACKING_LEVEL, Sabotage, TAKEN_CHUNKS, Table};
+use holdfast_table::{REPACKING_LEVEL, Sabotage, TAKEN_CHUNKS, Table, Wanting};
 use order::{ORDERS_MIN, has_key, orders_max, place, request};
 use spill::Spill;
 use std::ops::Range;
+use std::sync::Arc;
 pub(super) use survey::FULL_PERCENT;
 
 /// Pause between a leader's rounds.
@@ -109,6 +110,11 @@ impl Repacker {
 
     pub(crate) fn conversion(&self) -> Conversion {
         self.converter.report()
+    }
+
+    /// The collector's findings. To be called before each round.
+    pub(crate) fn note_wanting(&mut self, wanting: &Arc<Wanting>) {
+        self.compactor.salvager.wanting.clone_from(wanting);
     }
 
     /// No object from this chunk on was ordered in this term.
@@ -262,6 +268,10 @@ impl Repacker {
             self.outcomes.push((batch.purpose, Err("a datanode does not respond".to_owned())));
             return self.fail(batch.purpose, 1);
         };
+        // A salvage finds the lost extents by trying them. The loss is reported separately.
+        if batch.purpose == Purpose::Salvage && !answer.unreadable.is_empty() {
+            return self.compactor.pass.iter_mut().for_each(|pass| pass.gatherer.retry(&batch, &answer.unreadable));
+        }
         if let Err(error) = outcome_of(answer.status, &answer.detail) {
             self.outcomes.push((batch.purpose, Err(error)));
         }

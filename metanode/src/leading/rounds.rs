@@ -146,6 +146,7 @@ impl Shift for Repacker {
     async fn round<P: Platform>(&mut self, seat: &Seat<'_, P>) -> bool {
         let former_due_ns = self.due_ns();
         self.follow(seat.term);
+        self.note_wanting(&seat.hosted.wanting.lock());
         let (context, interval) = (seat.context, Duration::from_millis(Self::INTERVAL_MS));
         let mut asked = Questions::new();
         loop {

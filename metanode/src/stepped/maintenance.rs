@@ -73,6 +73,7 @@ impl Maintenance {
 
     /// Runs a round of repacking.
     pub fn repack(&mut self, leader: &mut SteppedLeader, mut build: impl FnMut(RepackRequest) -> RepackResponse) {
+        self.repacker.note_wanting(self.collector.wanting());
         loop {
             let step = self.repacker.next(&leader.parts().0, &SECRET);
             match step {

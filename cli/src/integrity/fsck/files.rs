@@ -43,11 +43,7 @@ pub(super) fn text_of(report: &Report) -> String {
             "offline",
             "do not delete any; bring the disks or the store back, or give disks up with 'holdfast disk remove' and check again",
         ),
-        (
-            Readability::Readable,
-            "intact",
-            "do not delete any; after a loss of disks the cluster copies their data. Replace those that stay listed by a copy made with 'cp --reflink=never'",
-        ),
+        (Readability::Readable, "intact", "do not delete any; the cluster copies the data that they have on disks"),
     ];
     let mut lines = Vec::new();
     for (readability, state, advice) in lists {

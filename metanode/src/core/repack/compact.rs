@@ -37,7 +37,7 @@ pub(super) struct Compactor {
     layout: u32,
     hidden: HiddenWaste,
     orderer: Orderer,
-    salvager: Salvager,
+    pub(super) salvager: Salvager,
     pub(super) pass: Option<Pass>,
     /// The gatherer's work in this round.
     pub(super) looks: usize,

@@ -5,13 +5,14 @@
 
 use super::FAILURES_MAX;
 use super::batch::{Batch, Purpose, Source, file_bytes};
-use super::salvage::survives;
-use super::spans::{Span, spans_of};
+use super::salvage::{divide, may_survive};
+use super::spans::{Span, merge, spans_of};
 use super::targets::{Targets, form_of};
 use holdfast_common::{ChunkId, Order, OrderedMap, OrderedSet};
 use holdfast_proto::classes::Target;
 use holdfast_table::{Fill, Remnant, Run, Table};
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 
 /// References that are read in one round. As many are sorted together, besides those of one chunk.
 pub(super) const REFERENCES_MAX: usize = 1 << 17;
@@ -41,6 +42,8 @@ pub(super) struct Gatherer {
     conversion: Option<(u32, i64)>,
     /// None is empty.
     batches: OrderedMap<Target, Batch>,
+    /// Of a salvage that was not stopped: the parts of unreadable batches, each for a batch of its own.
+    retries: Option<VecDeque<Vec<Remnant>>>,
 }
 
 impl Gatherer {
@@ -57,9 +60,14 @@ impl Gatherer {
         Self { purpose: Purpose::Defragment, unread: Vec::new(), spans, ..all }
     }
 
-    /// Takes only the data whose shards have disks.
+    /// Takes only the data that can be read.
     pub(super) fn salvaging(self) -> Self {
-        Self { purpose: Purpose::Salvage, ..self }
+        Self { purpose: Purpose::Salvage, retries: Some(VecDeque::new()), ..self }
+    }
+
+    /// Tries a batch of a salvage again in parts, because it needs lost pages of these chunks.
+    pub(super) fn retry(&mut self, batch: &Batch, unreadable: &[u64]) {
+        self.retries.iter_mut().for_each(|retries| retries.extend(divide(&batch.moves, unreadable)));
     }
 
     /// Takes only the data that has to be rewritten to this layout.
@@ -84,11 +92,11 @@ impl Gatherer {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        matches!(self.stage, Stage::Done)
+        matches!(self.stage, Stage::Done) && self.retries.as_ref().is_none_or(VecDeque::is_empty)
     }
 
     pub(super) fn stop(&mut self) {
-        self.stage = Stage::Done;
+        (self.stage, self.retries) = (Stage::Done, None);
     }
 
     /// Counts failed orders, and stops if there are too many.
@@ -111,7 +119,10 @@ impl Gatherer {
                         return Some(batch);
                     }
                 }
-                Stage::Done => return None,
+                Stage::Done => {
+                    self.spans = merge(self.retries.as_mut()?.pop_front()?, None);
+                    self.stage = self.begin_taking();
+                }
             }
         }
     }
@@ -133,6 +144,10 @@ impl Gatherer {
         if count < REFERENCES_MAX && !self.unread.is_empty() {
             return Stage::Read(count);
         }
+        self.begin_taking()
+    }
+
+    fn begin_taking(&mut self) -> Stage {
         self.spans.order_by_key(|span| Reverse((span.references[0].inode, span.references[0].file_offset)));
         Stage::Take
     }
@@ -153,7 +168,7 @@ impl Gatherer {
         }
         let batch = self.batches.pop_first().map(|(_, batch)| batch);
         if self.batches.is_empty() {
-            self.stop();
+            self.stage = Stage::Done;
         }
         batch
     }
@@ -174,7 +189,7 @@ impl Gatherer {
                 let in_place = (self.purpose == Purpose::Protect).then(|| form_of(table, &record));
                 targets.destination(hottest, &record).into_iter().chain(in_place).find(|it| it.layout == layout)?
             }
-            None if self.is_salvaging() && !survives(table, &record, run) => return None,
+            None if self.is_salvaging() && !may_survive(table, &record, run) => return None,
             None => form_of(table, &record),
         };
         let source =

@@ -172,6 +172,10 @@ pub(super) fn request(
         (record.length_bytes, record.slots) = (batch.length_bytes, stripe.slots.clone().into());
     }
     request.header = Some(header(volume, &record, 0));
+    if batch.purpose == Purpose::Salvage {
+        // An offline source would make a lost page look like a passing failure.
+        source_lists(&mut request).for_each(|list| list.retain(|source| serves(source, view)));
+    }
     // A batch allows for one source for each shard. Slots that are being healed have more, the least likely last.
     for count in (1..SOURCES_MAX).rev().step_by(4) {
         if request.encoded_len() <= REQUEST_BYTES_MAX {
@@ -183,6 +187,10 @@ pub(super) fn request(
     request.nodes = nodes(source_lists(&mut request).flat_map(|list| &*list).chain(&members), view);
     let node = NodeId(member((0, stripe.slots.first()?)).node);
     Some((request.rewrite.is_none().then_some(record), Question::Repack(node, request)))
+}
+
+fn serves(source: &ShardSource, view: &impl View) -> bool {
+    view.known(|known| known.is_well(NodeId(source.node), DiskId(source.disk)))
 }
 
 fn source_lists(request: &mut RepackRequest) -> impl Iterator<Item = &mut Vec<ShardSource>> {
@@ -225,12 +233,11 @@ fn chunk_key(view: &impl View, salt: &[u8]) -> Option<Secret> {
 /// All that a datanode needs to read and decode ranges of a chunk.
 fn source_chunk(table: &Table, view: &impl View, record: &ChunkRecord, cuts: Vec<Cut>) -> SourceChunk {
     let (sources, encoding) = (sources(table, view, record, 0, None), record.encoding.as_deref());
-    let serves = |source: &&ShardSource| view.known(|known| known.is_well(NodeId(source.node), DiskId(source.disk)));
     SourceChunk {
         header: Some(header(view.volume(), record, 0)),
         encoding: encoding.cloned(),
         key: encoding.filter(|it| !it.salt.is_empty()).and_then(|it| chunk_key(view, &it.salt)),
-        serving_count: sources.iter().take_while(serves).map(|_| 1).sum(),
+        serving_count: sources.iter().take_while(|source| serves(source, view)).map(|_| 1).sum(),
         sources,
         cuts,
     }

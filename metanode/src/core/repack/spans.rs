@@ -61,19 +61,22 @@ pub(super) fn spans_of(table: &Table, chunk: ChunkId, mut references: Vec<Remnan
         return references.into_iter().map(Span::from).collect();
     }
     let fill = table.fill(chunk).filter(|fill| fill.live_bytes <= named_bytes && references.len() == count);
-    fill.map(|fill| merge(references, capped(fill, distinct_bytes))).unwrap_or_default()
+    fill.map(|fill| merge(references, Some(capped(fill, distinct_bytes)))).unwrap_or_default()
 }
 
-fn merge(sorted: Vec<Remnant>, fill: Fill) -> Vec<Span> {
+/// The references must be sorted by their chunks, and their places in those.
+pub(super) fn merge(sorted: Vec<Remnant>, fill: Option<Fill>) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
     for reference in sorted {
-        let Run { chunk_offset, length_bytes, .. } = reference.run;
+        let Run { chunk, chunk_offset, length_bytes } = reference.run;
         match spans.last_mut() {
-            Some(Span { run, references, .. }) if chunk_offset < run.chunk_offset + run.length_bytes => {
+            Some(Span { run, references, .. })
+                if chunk == run.chunk && chunk_offset < run.chunk_offset + run.length_bytes =>
+            {
                 run.length_bytes = run.length_bytes.max(chunk_offset + length_bytes - run.chunk_offset);
                 references.push(reference);
             }
-            _ => spans.push(Span { fill: Some(fill), ..Span::from(reference) }),
+            _ => spans.push(Span { fill, ..Span::from(reference) }),
         }
     }
     for span in &mut spans {

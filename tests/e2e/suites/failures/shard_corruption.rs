@@ -9,7 +9,7 @@ use holdfast_tests::workload::blocks_of;
 use holdfast_tests::{Claim, Cluster, Room, claims, tree, wait};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
@@ -233,6 +233,21 @@ fn damage_in_more_shards_than_the_parity_costs_only_the_pages_that_are_bad_in_al
     };
     assert_eq!([19, 21, 20, 277].map(is_readable), [true, true, false, true]);
     drop(file);
+    cold.unmount();
+
+    // This copy shares its data, which lies in a damaged shard.
+    let (mut original, part) = (File::open(&path).unwrap(), cluster.mount().join("part"));
+    original.seek(SeekFrom::Start(64 * 4096)).unwrap();
+    io::copy(&mut original.take(128 * 4096), &mut File::create(&part).unwrap()).unwrap();
+    let counts = |options: &[&str]| {
+        let found = cluster.admin(&[&["fsck", "demo", "--json"], options].concat()).json();
+        ["lost_files", "files_to_rewrite"].map(|list| found[list].as_array().map(Vec::len))
+    };
+    assert_eq!(counts(&["--verify-data"]), [Some(1), Some(1)]);
+    cluster.admin_ok(&["resume-healing"]);
+    wait::for_state("the intact file is copied", Duration::from_secs(120), || counts(&[]) == [Some(1), Some(0)]);
+    let cold = cluster.mount_again("demo");
+    assert!(fs::read(cold.point().join("part")).unwrap() == content[64 * 4096..192 * 4096]);
     cold.unmount();
     room.drop_cluster();
 }

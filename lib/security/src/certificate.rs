@@ -3,7 +3,7 @@
 use holdfast_proto::security::Claims;
 use prost::Message as _;
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{self, cipher_suite};
+use rustls::crypto::ring::{self, cipher_suite, kx_group};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::sync::{Arc, LazyLock};
 use webpki::{EndEntityCert, KeyUsage};
@@ -14,15 +14,17 @@ use crate::time::{show_time, since_epoch};
 const SCHEME: &str = "holdfast:";
 
 /// AES-128-GCM comes first, because it is the fastest where the processor has AES instructions.
+/// X25519 comes first, because the default P-384 takes most of a handshake's time and is stronger than the certificates.
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let cipher_suites = vec![
         cipher_suite::TLS13_AES_128_GCM_SHA256,
         cipher_suite::TLS13_AES_256_GCM_SHA384,
         cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
     ];
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     #[expect(deprecated, reason = "ring has no post-quantum key exchange; docs/protect/security.md says so")]
     let defaults = ring::default_provider();
-    Arc::new(CryptoProvider { cipher_suites, ..defaults })
+    Arc::new(CryptoProvider { cipher_suites, kx_groups, ..defaults })
 });
 
 pub(crate) fn uri_of(claims: &Claims) -> String {

@@ -21,6 +21,7 @@ pub(crate) use settings::BUCKET_TAGS_MAX;
 pub(crate) use version_order::VersionOrder;
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -102,6 +103,8 @@ impl Context<'_> {
     }
 }
 
+type Reply<'a, T> = Pin<Box<dyn Future<Output = S3Result<S3Response<T>>> + Send + 'a>>;
+
 macro_rules! operations {
     ($($method:ident($input:ident) -> $output:ident = $module:ident::$handler:ident($($field:ident)?), $action:literal;)*) => {
         /// The policy actions of the supported operations.
@@ -112,16 +115,22 @@ macro_rules! operations {
             all.into_iter().find(|(input, _)| input.strip_suffix("Input") == Some(operation)).map(|(_, action)| action)
         }
 
-        #[async_trait]
+        // With `async_trait`, each method has bounds of its own, and rustc proves anew in each that the whole gateway is `Sync`.
+        // That takes most of this crate's compile time. Functions without bounds share one proof.
         impl S3 for Api {$(
-            async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                let _measuring = Stopwatch::start(Layer::S3, stringify!($method));
-                let admitted = request.extensions.remove().ok_or_else(|| s3_error!(AccessDenied))?;
-                let (headers, trailers, delivery) = (request.headers, request.extensions.remove(), request.extensions.remove());
-                let (uri, access) = (request.uri, request.extensions.remove());
-                let context = Context { gateway: &self.0, admitted, uri, headers, trailers, delivery, access, reply_headers: Mutex::default() };
-                let output = Box::pin($module::$handler(&context $(, request.$field)?)).await?;
-                Ok(S3Response::with_headers(output, context.into_reply_headers()))
+            fn $method<'a: 'b, 'b>(&'a self, request: S3Request<dto::$input>) -> Reply<'b, dto::$output> where Self: 'b {
+                fn run(gateway: &Arc<Gateway>, mut request: S3Request<dto::$input>) -> Reply<'_, dto::$output> {
+                    Box::pin(async move {
+                        let _measuring = Stopwatch::start(Layer::S3, stringify!($method));
+                        let admitted = request.extensions.remove().ok_or_else(|| s3_error!(AccessDenied))?;
+                        let (headers, trailers, delivery) = (request.headers, request.extensions.remove(), request.extensions.remove());
+                        let (uri, access) = (request.uri, request.extensions.remove());
+                        let context = Context { gateway, admitted, uri, headers, trailers, delivery, access, reply_headers: Mutex::default() };
+                        let output = Box::pin($module::$handler(&context $(, request.$field)?)).await?;
+                        Ok(S3Response::with_headers(output, context.into_reply_headers()))
+                    })
+                }
+                run(&self.0, request)
             }
         )*}
     };

@@ -50,6 +50,7 @@ impl Bucket {
         let mut fixture = Fixture::new();
         let (parent, store) =
             (fixture.create(ROOT, b"d", Kind::Directory), fixture.create(ROOT, b".s3", Kind::Directory));
+        fixture.ok(Op::SetAttr(meta::SetAttr { inode: parent, mode: Some(0o755), ..Default::default() }));
         let index = fixture.create(store, b"versions", Kind::Directory);
         let history = fixture.create(index, HISTORY.as_bytes(), Kind::Directory);
         let (file, id) = (fixture.create(parent, b"k", Kind::File), fixture.reserve_chunk());
@@ -78,7 +79,8 @@ impl Bucket {
         let entry = table.view().key_entry(id).unwrap();
         assert!(!entry.is_modified);
         let record = Record { lock: None, moved_ns: 0, ..Record::read(entry.record) };
-        (Attr { ctime_ns: 0, ..attr }, map.extents, record, table.namespace.xattrs_of(id).count())
+        let flags = attr.flags & !holdfast_common::InodeFlags::OLDER_VERSION.bits();
+        (Attr { ctime_ns: 0, flags, ..attr }, map.extents, record, table.namespace.xattrs_of(id).count())
     }
 
     fn random_place(&self, random: &mut Random) -> (u64, Bytes) {
@@ -159,6 +161,17 @@ impl Bucket {
             (_, op) => op,
         }
     }
+}
+
+#[test]
+fn a_retained_version_is_as_private_as_its_directory_was() {
+    let mut bucket = Bucket::new();
+    let [_, parent, .., new_parent] = bucket.directories;
+    bucket.lock(retention(LockMode::Compliance, 10));
+    bucket.fixture.ok(Op::SetAttr(meta::SetAttr { inode: parent, mode: Some(0o700), ..Default::default() }));
+    let op = meta::Rename { parent, name: "k".into(), new_parent, new_name: "1".into(), ..Default::default() };
+    bucket.fixture.ok(transact(Change::Rename(op), Some(Locking::default())));
+    assert_eq!((bucket.fixture.attr(bucket.file).mode, bucket.tick(1, 1)), (0o600, true));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The access log: a JSON line for each request. Requests never wait for it; lines that find no space are counted as a gap.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_control::{Duties, Outcome, Periodic};
@@ -75,12 +76,13 @@ struct Pending {
 pub(crate) struct AccessLog {
     sink: Sink,
     pending: Mutex<Pending>,
+    sending: tokio::sync::Mutex<()>,
 }
 
 impl AccessLog {
     /// A `start` that follows no `stop` tells a reader that the last lines before it may be lost.
     pub(crate) fn new(sink: Sink) -> Self {
-        let log = Self { sink, pending: Mutex::default() };
+        let log = Self { sink, pending: Mutex::default(), sending: tokio::sync::Mutex::default() };
         log.mark("start");
         log
     }
@@ -107,8 +109,14 @@ impl AccessLog {
         }
     }
 
-    /// Lines stay until the sink has accepted them. Only one call may run at a time.
-    pub(crate) async fn flush(&self) -> Result<Outcome, StdError> {
+    /// Lines stay until the sink has accepted them. A cancelled call continues, or the next one would repeat its lines.
+    pub(crate) async fn flush(self: &Arc<Self>) -> Result<Outcome, StdError> {
+        let log = Arc::clone(self);
+        tokio::spawn(async move { log.send().await }).await?
+    }
+
+    async fn send(&self) -> Result<Outcome, StdError> {
+        let _only = self.sending.lock().await;
         let lines = self.pending.lock().lines.clone();
         let sent_bytes = lines.len();
         if sent_bytes == 0 {
@@ -123,7 +131,7 @@ impl AccessLog {
         Ok(Outcome::Done)
     }
 
-    pub(crate) async fn follow(&self, duties: &Duties) {
+    pub(crate) async fn follow(self: &Arc<Self>, duties: &Duties) {
         let mut periodic = Periodic::new(duties, INTERVAL);
         while periodic.next_round().await {
             periodic.run(ACCESS_LOG, REMEDY, Box::pin(self.flush())).await;
@@ -136,10 +144,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn a_cancelled_flush_repeats_no_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let log = Arc::new(AccessLog::new(Sink::File(file.path().to_owned())));
+        drop(futures::FutureExt::now_or_never(log.flush()));
+        log.flush().await.unwrap();
+        assert_eq!(std::fs::read_to_string(file).unwrap().lines().count(), 1);
+    }
+
+    #[tokio::test]
     async fn lines_wait_for_a_sink_that_fails_and_those_without_space_become_one_gap() {
         let root = tempfile::tempdir().unwrap();
         let (path, uri) = (root.path().join("later/log"), format!("/{}?secret", "a".repeat(50_000)).parse().unwrap());
-        let log = AccessLog::new(Sink::File(path.clone()));
+        let log = Arc::new(AccessLog::new(Sink::File(path.clone())));
         let record =
             || log.record(("id", ([127, 0, 0, 1], 1).into()), (&Method::GET, &uri), StatusCode::OK, Access::default());
         (0..200).for_each(|_| record());

@@ -15,7 +15,8 @@ const OLD_FILES: u64 = 24;
 const OLD_BLOCKS: u64 = 40;
 
 /// The pause of each writer and of the reader between two steps. Without one they take all cores while a test waits for timeouts.
-fn pause() -> Duration {
+#[must_use]
+pub fn pause() -> Duration {
     short_or_long(Duration::from_millis(80), Duration::ZERO)
 }
 

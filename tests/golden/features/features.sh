@@ -1,7 +1,8 @@
 #!/bin/bash
 # A secure cluster that uses every stored format, in ./golden. Its keys protect only this test data.
 #   features.sh fill     creates it, prints its description, and kills it
-#   features.sh check    starts it, compares it with ./expected, and uses it
+#   features.sh compare  starts it, and compares it with ./expected
+#   features.sh check    also restarts and uses it
 # The description has one fact a line. A later release may add facts, but not lose or change one.
 set -euo pipefail
 shopt -s inherit_errexit

@@ -1,6 +1,7 @@
 //! Data directories that former builds wrote (`tests/golden/`): each opens and reads back equal.
 
 use holdfast_tests::hosts::Hosts;
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::{Claim, Cluster, Room, claims, golden};
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -16,14 +17,20 @@ const CLAIMS: &[Claim] = &claims![
 
 /// More would not be one sentence.
 const SENTENCE_BYTES_MAX: usize = 400;
+/// Builds that only the long form writes to. The short form reads their archives in `features/`, and uses earlier and later ones.
+const LONG_BUILDS: [&str; 3] = ["b5365c1", "0a5a01f", "08d2674"];
 
 pub(crate) fn claims() -> Vec<Claim> {
     CLAIMS.to_vec()
 }
 
+fn is_used(manifest: &Path) -> bool {
+    !LONG_BUILDS.iter().any(|build| manifest.file_stem().unwrap() == *build) || short_or_long(false, true)
+}
+
 fn what_former_builds_wrote_reads_back_equal(room: &mut Room) {
     room.drop_cluster();
-    for manifest in manifests(&golden::directory()) {
+    for manifest in manifests(&golden::directory()).into_iter().filter(|it| is_used(it)) {
         eprintln!("{}", manifest.display());
         let mut cluster = Cluster::prepare(&[]);
         golden::unpack(&manifest.with_extension("tar.xz"), &cluster.data());
@@ -38,7 +45,7 @@ fn every_feature_of_a_released_cluster_is_unchanged_and_usable(_: &mut Room) {
         let host = hosts.host(1);
         golden::unpack(&manifest.with_extension("tar.xz"), &host.path(golden::HOST_DATA));
         fs::copy(&manifest, host.path("/srv/home/expected")).unwrap();
-        golden::run_script(host, &golden::features_directory(), "check");
+        golden::run_script(host, &golden::features_directory(), if is_used(&manifest) { "check" } else { "compare" });
     }
 }
 

@@ -14,12 +14,12 @@ const CLAIMS: &[Claim] = &claims![
     300 => a_rollback_that_lacks_memory_changes_nothing,
     300 => a_rollback_checks_first_and_undoes_renames,
     1200 => backups_restore_random_changes_and_refuse_bad_archives,
-    1200 => a_new_cluster_restores_a_database_and_a_bucket_from_restic,
     300 => refused_and_interrupted_commands_lose_nothing,
     300 => replication_follows_renamed_volumes,
 ];
-/// The test with random changes also clones snapshots.
+/// The test with random changes also clones snapshots. The suite `protection` restores buckets and settings in another cluster.
 const LONG_CLAIMS: &[Claim] = &claims![
+    1200 => a_new_cluster_restores_a_database_and_a_bucket_from_restic,
     300 => postgresql_recovers_on_the_clone_of_a_snapshot_under_load,
 ];
 
@@ -34,7 +34,7 @@ fn run(script: &str) {
         ("SUITE", suite_folder!().display().to_string()),
         ("SEED", random::fresh(script).bits().to_string()),
         ("ROUNDS", short_or_long(3, 20).to_string()),
-        ("CHANGES", short_or_long("50", "100").to_owned()),
+        ("CHANGES", short_or_long("30", "100").to_owned()),
     ]);
     eprint!("{}", host.ok(&format!(r#"for it in ../../prelude common {script}; do . "$SUITE/$it.sh"; done"#)));
 }

@@ -8,6 +8,7 @@ mod encryption;
 mod mixed;
 
 use holdfast_tests::Claim;
+use holdfast_tests::variables::short_or_long;
 
 pub(crate) fn claims() -> Vec<Claim> {
     let mut claims = Vec::new();
@@ -16,6 +17,6 @@ pub(crate) fn claims() -> Vec<Claim> {
     claims.extend(dedupe::CLAIMS);
     claims.extend(compression::CLAIMS);
     claims.extend(encryption::CLAIMS);
-    claims.extend(mixed::CLAIMS);
+    claims.extend(short_or_long(&[][..], mixed::LONG_CLAIMS));
     claims
 }

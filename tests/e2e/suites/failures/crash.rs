@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 const POWER_FAILURES_MAX: u32 = 18;
 
 const CLAIMS: &[Claim] = &claims![
-    420 => crashes_while_writing_lose_nothing_that_was_promised,
     420 => power_failures_while_writing_lose_nothing_that_was_promised,
     180 => a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later,
     180 => a_page_that_is_synced_again_is_whole_whatever_changed_it_meanwhile,
@@ -26,9 +25,13 @@ const CLAIMS: &[Claim] = &claims![
     300 => a_restarted_metanode_needs_no_memory_for_a_second_log,
     90 => a_crash_right_after_the_first_start_is_survived,
 ];
+/// The test of crashes while coming up also has two during writes.
+const LONG_CLAIMS: &[Claim] = &claims![
+    420 => crashes_while_writing_lose_nothing_that_was_promised,
+];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [variables::short_or_long(&[][..], LONG_CLAIMS), CLAIMS].concat()
 }
 
 /// Lets the crew write for a random time, kills everything, and brings it up again.
@@ -69,7 +72,7 @@ fn crashes_while_writing_lose_nothing_that_was_promised(room: &mut Room) {
     let mut random = random::fresh("moments of the crashes");
     let mut crew = Crew::of_all_kinds(random.bits() >> 8);
     let cluster = room.cluster();
-    for round in 1..=variables::short_or_long(2, 10) {
+    for round in 1..=10 {
         eprintln!("crash {round}");
         crash_while_writing(cluster, &mut crew, &mut random);
         crew.verify(&cluster.mount().join("crash"));

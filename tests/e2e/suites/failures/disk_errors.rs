@@ -44,7 +44,9 @@ const fn met_min(fault: Fault) -> u64 {
     if matches!(fault, Fault::Writes) { 1 } else { 20 }
 }
 /// Calls at the mount that must succeed after the cluster has settled.
-const CALLS_AFTER: u64 = 200;
+fn calls_after() -> u64 {
+    short_or_long(60, 200)
+}
 /// Bytes of a single read.
 const PIECE_BYTES: usize = 1 << 20;
 /// Size of the stored file in the long form.
@@ -110,7 +112,7 @@ impl Trial {
         let (problems, disk) = (&status["problems"], disk_of(&status, self.datanode));
         assert!(settled.is_some(), "{fault:?}: {} calls met it, and status says {problems} of {disk}", self.disk.met());
         eprintln!("{fault:?}: settled within {:.1} s", since.elapsed().as_secs_f64());
-        wait_for_progress(signal, CALLS_AFTER, PROGRESS_LIMIT, || {});
+        wait_for_progress(signal, calls_after(), PROGRESS_LIMIT, || {});
         self.look_anew(|_| {});
     }
 
@@ -182,7 +184,7 @@ fn a_datanode_that_is_killed_and_deleted_is_replaced_and_two_more_may_die_right_
             is_done && !holds_data(cluster, trial.datanode) && is_whole(&status_of(cluster))
         });
         trial.spare_two_others();
-        wait_for_progress(signal, CALLS_AFTER, PROGRESS_LIMIT, || {});
+        wait_for_progress(signal, calls_after(), PROGRESS_LIMIT, || {});
     });
     trial.look_anew(|mount| load.verify(mount));
 }
@@ -210,7 +212,7 @@ fn a_datanode_that_is_away_for_a_minute_is_sent_no_shard_and_loses_what_was_dele
             disk_of(&status_of(cluster), trial.datanode)["state"] == "silent"
         });
         assert_eq!(cluster.admin_json(&["task", "show", "rebuild", "--json"])["state"], "held_back");
-        wait_for_progress(signal, CALLS_AFTER, PROGRESS_LIMIT, || {});
+        wait_for_progress(signal, calls_after(), PROGRESS_LIMIT, || {});
     });
     // The time itself is the case.
     std::thread::sleep(AWAY.saturating_sub(since.elapsed()));

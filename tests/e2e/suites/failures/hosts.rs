@@ -26,13 +26,13 @@ const CLAIMS: &[Claim] = &claims![
     300 => a_host_is_replaced_as_the_manual_says_while_its_volume_is_used,
     300 => hosts_are_upgraded_one_by_one_and_then_made_secure,
     400 => in_every_partition_a_minority_answers_nothing_old_and_it_heals,
-    200 => a_mount_that_is_cut_off_gives_way_shows_nothing_old_and_is_told_its_losses,
     200 => a_volume_that_lost_two_logs_is_recovered_as_the_manual_says,
     200 => a_disk_moves_to_another_host_with_its_data,
     300 => a_host_that_is_broken_for_good_is_removed_without_a_drain,
 ];
-/// The suite `node_failures` does the same on one host.
+/// The suites `recalls` and `node_failures` do the same on one host, and `outages` also cuts off mounts.
 const LONG_CLAIMS: &[Claim] = &claims![
+    200 => a_mount_that_is_cut_off_gives_way_shows_nothing_old_and_is_told_its_losses,
     300 => a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed,
 ];
 
@@ -54,9 +54,11 @@ fn three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab(_: &mut R
 
     let client = hosts.host(4);
     assert!(client.ok("findmnt -no SOURCE /mnt/photos").starts_with("10.0.0.1,10.0.0.2,10.0.0.3/photos"));
-    client.ok("cp -r /usr/include/linux /mnt/photos && diff -r /usr/include/linux /mnt/photos/linux");
+    let headers = short_or_long("/usr/include/linux/netfilter", "/usr/include/linux");
+    client.ok(&format!("cp -r {headers} tree; head -c 1M holdfast > tree/large"));
+    client.ok("cp -r tree /mnt/photos && diff -r tree /mnt/photos/tree");
     client.ok("mkdir /mnt/measured && mount -t fuse.holdfast 10.0.0.2/photos /mnt/measured -o metrics=10.0.0.4:7409");
-    client.ok("diff -r /usr/include/linux /mnt/measured/linux && cp -r /usr/include/linux /mnt/measured/again");
+    client.ok("diff -r tree /mnt/measured/tree && cp -r tree /mnt/measured/again");
     every_metric_of_the_dashboard_and_the_alerts_is_there(client);
     let profile =
         client.ok("holdfast profile /mnt/measured --seconds 1 --json & while kill -0 $!; do test ! -e /mnt/measured/$RANDOM; done; wait");
@@ -70,7 +72,7 @@ fn three_hosts_come_up_as_the_manual_says_and_a_fourth_mounts_by_fstab(_: &mut R
     let again = client.run("umount.fuse.holdfast /mnt/photos");
     assert!(again.stderr.contains("no volume is mounted at /mnt/photos"), "{}", again.describe());
     assert_eq!(again.status.unwrap().code(), Some(32));
-    client.ok("mount /mnt/photos && diff -r /usr/include/linux /mnt/photos/linux && test -e /mnt/photos/new");
+    client.ok("mount /mnt/photos && diff -r tree /mnt/photos/tree && test -e /mnt/photos/new");
 }
 
 fn every_metric_of_the_dashboard_and_the_alerts_is_there(host: &Host) {

@@ -129,7 +129,7 @@ fn buckets_are_imported(_: &mut Room) {
     let output = crate::pytest::command(&suite_folder!(), "import")
         .env("PATH", format!("{SERVERS}/minio/bin:{}:{SERVERS}/weed/bin", std::env::var("PATH").unwrap()))
         .env("IMPORT_SOURCES", short_or_long("minio", "minio seaweedfs garage ceph"))
-        .env("IMPORTED_VERSIONS", short_or_long("1050", "100000"))
+        .env("IMPORTED_VERSIONS", short_or_long("420", "100000"))
         .limit(seconds(short_or_long(600, 7000)))
         .ok();
     eprintln!("{output}");

@@ -14,7 +14,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const CLAIMS: &[Claim] = &claims![
-    460 => pjdfstest_finds_no_fault,
     120 => tar_is_batched_and_another_mount_sees_the_same_tree,
     120 => cp_is_batched_and_another_mount_sees_the_same_tree,
     120 => removing_a_tree_from_before_the_mount_is_batched,
@@ -23,6 +22,8 @@ const CLAIMS: &[Claim] = &claims![
     120 => batching_is_off_until_the_mount_or_the_volume_turns_it_on,
     240 => up_turns_the_setting_on_for_an_existing_volume_which_keeps_it,
 ];
+/// The tests of the suite `posix` also run here, and the suite `torture` runs pjdfstest.
+const LONG_CLAIMS: &[Claim] = &claims![460 => pjdfstest_finds_no_fault];
 
 const FILES: u64 = 600;
 /// 0.05 for each file.
@@ -32,7 +33,8 @@ pub(crate) fn claims() -> Vec<Claim> {
     let compared = claims![60 => random_calls_end_as_on_ext4, 60 => random_calls_on_two_mounts_end_as_on_ext4];
     let compared = compared.map(|claim| Claim { limit: claim.limit + seconds(2 * sequences()), ..claim });
     let last = claims![180 => a_leader_that_is_killed_during_an_untar_loses_nothing];
-    [CLAIMS, &posix::claims(), &compared, &[coherence::histories::claim()], crashes::CLAIMS, &last].concat()
+    let long = short_or_long(&[][..], LONG_CLAIMS);
+    [long, CLAIMS, &posix::claims(), &compared, &[coherence::histories::claim()], crashes::CLAIMS, &last].concat()
 }
 
 fn sequences() -> u64 {

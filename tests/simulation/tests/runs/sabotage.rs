@@ -1,5 +1,6 @@
 //! The simulation's checks find each injected bug.
 
+use holdfast_common::test_size::short_or_long;
 use holdfast_simulation::bugs::{self, FOUND, NOT_FOUND};
 use holdfast_simulation::{Sabotage, in_parallel};
 
@@ -15,11 +16,12 @@ fn every_injected_bug_is_in_the_catalog_once() {
     assert_eq!(listed, all);
 }
 
+/// This tests the checks, not the product, so the short form takes a sample.
 #[test]
 fn each_injected_bug_is_found_by_its_cached_seed_or_a_bounded_search() {
     let text = std::fs::read_to_string(bugs::CACHE_PATH).unwrap_or_default();
     let cache = bugs::parse_cache(&text);
-    let outcomes = in_parallel(JOBS, FOUND.iter(), |bug| {
+    let outcomes = in_parallel(JOBS, FOUND.iter().step_by(short_or_long(10, 1)), |bug| {
         let cached = cache.get(bug.name).copied();
         // Standard error is full of the expected panics.
         bug.find(cached, 0).inspect_err(|error| println!("{error}")).map(|seed| Some(seed) != cached)
@@ -27,7 +29,7 @@ fn each_injected_bug_is_found_by_its_cached_seed_or_a_bounded_search() {
     let stale_count = outcomes.iter().filter(|outcome| **outcome == Ok(true)).count();
     println!(
         "{stale_count} of {} cached seeds are stale; `cargo xtask sim --find-bugs --write-cache` renews them",
-        FOUND.len()
+        outcomes.len()
     );
     let errors: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
     assert!(errors.is_empty(), "{}", errors.join("\n"));

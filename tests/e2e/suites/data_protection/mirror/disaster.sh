@@ -3,8 +3,7 @@
 programs=(/usr/lib/postgresql/*/bin)
 export PATH=${programs[-1]}:$PATH PGHOST=127.0.0.1 PGUSER=nobody PGDATABASE=postgres
 export RESTIC_REPOSITORY=/srv/restic RESTIC_PASSWORD=test RESTIC_CACHE_DIR=/srv/restic-cache
-scale=1 objects=2
-if [ -v HOLDFAST_TEST_WHOLE ]; then scale=20 objects=100; fi
+scale=20 objects=100
 cd /srv || exit
 
 unprivileged() { setpriv --reuid nobody --regid nogroup --clear-groups "$@" > /dev/null; }

@@ -3,7 +3,7 @@
 use holdfast_tests::health::{disk_of, number_in_role, number_of, status_of, wait_until_well};
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::workload::{Crew, wait_for_progress};
-use holdfast_tests::{Claim, Cluster, Room, claims};
+use holdfast_tests::{Claim, Cluster, Room, claims, load};
 
 use crate::site::Site;
 
@@ -33,7 +33,7 @@ fn a_mounted_volume_changes_from_2_1_to_8_4_and_back_and_then_needs_fewer_disks(
     let (cluster, site) = start(&["--datanodes", "12"]);
     site.ok("mkdir m/work; cp data m/file; sync m/file");
     site.fails("holdfast volume set demo --code 10+4", "code 10+4 needs 14 disks, the cluster has 12");
-    let mut crew = Crew::of_all_kinds(52);
+    let mut crew = Crew::of_all_kinds(52).with_pause(load::pause());
     let (_, outcomes) = crew.work(&cluster.mount().join("work"), |signal| {
         wait_for_progress(signal, 10, seconds(60), || ());
         assert_eq!(site.query("volume set demo --code 8+4", ".code"), "8+4");

@@ -9,7 +9,8 @@ use holdfast_tests::{Claim, Room, claims};
 use super::encryption::{mount, start_encrypted};
 use crate::site::Site;
 
-pub(super) const CLAIMS: &[Claim] =
+/// The other modules test each of these alone.
+pub(super) const LONG_CLAIMS: &[Claim] =
     &claims![400 => fsx_and_fio_pass_on_a_compressed_encrypted_volume_that_is_recoded_and_deduplicated];
 
 /// The blocks differ, and compress to about half.

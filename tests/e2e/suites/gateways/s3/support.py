@@ -27,6 +27,10 @@ for name in [name for name in os.environ if name.startswith("AWS_") or name.lowe
 os.environ.update(AWS_EC2_METADATA_DISABLED="true", AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull)
 
 
+def short_or_long(short, long):
+    return long if "HOLDFAST_TEST_WHOLE" in os.environ else short
+
+
 def until(condition):
     deadline = time.monotonic() + 90
     while not (result := condition()):

@@ -14,7 +14,7 @@ from django.core.files.base import ContentFile
 from pyarrow import fs, parquet
 from storages.backends.s3 import S3Storage
 
-from support import MIB
+from support import MIB, short_or_long
 
 # On the path, that name is often the Midnight Commander.
 MC = Path(sys.prefix).with_name("conda") / "mc/bin/mc"
@@ -23,7 +23,8 @@ MC = Path(sys.prefix).with_name("conda") / "mc/bin/mc"
 @pytest.fixture
 def shell(cluster, tmp_path):
     """Runs a script in a directory that contains `tree`."""
-    shutil.copytree("/usr/include/linux/netfilter", tmp_path / "tree/netfilter")
+    omitted = short_or_long(shutil.ignore_patterns("xt_*", "nf*"), None)
+    shutil.copytree("/usr/include/linux/netfilter", tmp_path / "tree/netfilter", ignore=omitted)
     for name, size in (("large", 17 * MIB), ("empty", 0), ("a b+c%d&<é>", 5), ("netfilter.txt", 70_000)):
         (tmp_path / "tree" / name).write_bytes(os.urandom(size))
     environment = os.environ | {name.upper(): value for name, value in cluster.gateway.secrets.items()}

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
-from support import MIB, Bucket, Cluster, refused, until
+from support import MIB, Bucket, Cluster, refused, short_or_long, until
 from test_replication import replicate, state
 from test_settings import set_versioning, versions
 
@@ -64,7 +64,7 @@ def check_listing(bucket: Bucket, keys: list[str], pool: list[str], draw: random
 def test_keys_follow_a_sorted_map(bucket: Bucket, seed: int) -> None:
     draw, model = random.Random(seed), dict[str, bytes]()
     pool = ["/".join(draw.choices(NAMES, k=draw.randint(1, 3))) or "/" for _ in range(25)] + ["a", "a/", "a/b", "a/b/"]
-    for step in range(120):
+    for step in range(short_or_long(50, 120)):
         key = draw.choice(pool)
         if key in model:
             assert bucket.get(key) == model[key]
@@ -147,7 +147,7 @@ def test_racing_gateways_store_each_key_once(cluster: Cluster, bucket: Bucket) -
 
     other, keys = Bucket(cluster.serve().client(), bucket.name), ["a", "a", "a/b", "a/b"]
     with ThreadPoolExecutor(4) as pool:
-        for _ in range(20):
+        for _ in range(short_or_long(6, 20)):
             keys.reverse()
             statuses = pool.map(create, [bucket, other] * 2, keys)
             assert sorted(zip(keys, statuses)) == [("a", 200), ("a", 412), ("a/b", 200), ("a/b", 412)]

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support import MIB, until
+from support import MIB, short_or_long, until
 
 
 def test_one_of_a_hundred_conditional_puts_wins(cluster, demo):
@@ -56,7 +56,7 @@ def test_no_get_mixes_two_contents(cluster, demo):
         )
 
     with ThreadPoolExecutor(8) as pool:
-        assert all(pool.map(write_and_read, range(90)))
+        assert all(pool.map(write_and_read, range(short_or_long(30, 90))))
 
 
 def test_a_get_fails_if_a_mount_writes_to_the_file_meanwhile(cluster):

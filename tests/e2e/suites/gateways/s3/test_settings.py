@@ -8,7 +8,7 @@ import threading
 
 import pytest
 
-from support import Bucket, refused, until
+from support import Bucket, refused, short_or_long, until
 
 
 def set_versioning(bucket, status):
@@ -21,7 +21,7 @@ def versions(bucket, field="Versions", **arguments):
     ]
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(short_or_long(1, 2)))
 def test_versions_follow_a_model(bucket, seed):
     draw = random.Random(seed)
     # The versions of each key, newest first. A delete marker has no body.

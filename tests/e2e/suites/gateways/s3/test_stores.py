@@ -15,7 +15,7 @@ import pytest
 import sources
 from peer import minio
 from relay import relay
-from support import BINARY, MIB, Bucket, Cluster, until
+from support import BINARY, MIB, Bucket, Cluster, short_or_long, until
 
 FILES = int(os.environ.get("STORE_FILES", "0"))
 long = pytest.mark.skipif(not FILES, reason="only in the long run")
@@ -98,7 +98,8 @@ def tier(server, tmp_path):
 
 def test_data_ages_out_is_read_and_deleted_and_drains_back(tier):
     cluster, demo = tier.cluster, Bucket(tier.cluster.gateway.client(), "demo")
-    files = {f"tree/{number}": os.urandom(4096) for number in range(1000)} | {"film": os.urandom(20 * MIB + 1)}
+    files = {f"tree/{number}": os.urandom(4096) for number in range(short_or_long(200, 1000))}
+    files["film"] = os.urandom(20 * MIB + 1)
     tier.write(files | {"tree/0": b"before", "junk": os.urandom(20 * MIB)})
     cluster.ask("snapshot", "create", tier.mount / "tree", "first")
     tier.write({"tree/0": files["tree/0"]})

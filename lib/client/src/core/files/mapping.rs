@@ -8,6 +8,26 @@ use crate::core::{Core, Key, Note};
 use crate::{Error, FileHandle};
 use holdfast_common::InodeId;
 use holdfast_proto::JOINED_APPENDS_LEVEL;
+use holdfast_proto::meta::Attr;
+
+/// The attributes by which a change of a file's content is recognized.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ContentMark {
+    mtime_ns: i64,
+    ctime_ns: i64,
+    data_version: u64,
+}
+
+impl ContentMark {
+    fn of(attr: Attr) -> Self {
+        Self { mtime_ns: attr.mtime_ns, ctime_ns: attr.ctime_ns, data_version: attr.data_version }
+    }
+
+    /// A writer can set the modification time back. Repacking alone changes only the version, and chmod(2) only the change time.
+    fn holds_for(self, attr: Attr) -> bool {
+        self.mtime_ns == attr.mtime_ns && (self.ctime_ns == attr.ctime_ns || self.data_version == attr.data_version)
+    }
+}
 
 impl Files {
     /// Follows the close of a handle.
@@ -20,13 +40,13 @@ impl Files {
     /// The session has ended, and other mounts may have taken the rights.
     pub(crate) fn lose_mapping_rights(&mut self) {
         // With `sharedmaps`, a file is mapped without the right too.
-        self.inodes.values_mut().for_each(|inode| inode.interrupted_at_ns = Some(inode.attributes().mtime_ns));
+        self.inodes.values_mut().for_each(|inode| inode.interrupted_at = Some(ContentMark::of(inode.attributes())));
         self.mappable.clear();
         // A mapping that has outlived an earlier session takes the right back only with its next write-back.
         for id in self.writable() {
-            self.inodes
-                .entry(id)
-                .and_modify(|inode| inode.unmapped_at_ns = inode.unmapped_at_ns.or(Some(inode.attributes().mtime_ns)));
+            self.inodes.entry(id).and_modify(|inode| {
+                inode.unmapped_at = inode.unmapped_at.or(Some(ContentMark::of(inode.attributes())))
+            });
             self.touched.push(Key::Inode(id));
         }
     }
@@ -57,7 +77,7 @@ impl Files {
     /// Takes the key of an invalidation that has ended. Only those of pages that no recall asked for have the number 0.
     pub(crate) fn note_dropped_pages(&mut self, (id, number): (InodeId, u64)) {
         let Some(inode) = self.inode(id) else { return };
-        let was_unmapped = inode.unmapped_at_ns.take_if(|_| number == 0).is_some();
+        let was_unmapped = inode.unmapped_at.take_if(|_| number == 0).is_some();
         if inode.outdated_until.take_if(|awaited| *awaited == number).is_some() || was_unmapped {
             self.touched.push(Key::Inode(id));
         }
@@ -66,7 +86,7 @@ impl Files {
     /// Whether the kernel may have pages that would undo what others have written since.
     fn has_outdated_pages(&self, id: InodeId) -> bool {
         self.get(id).is_some_and(|inode| {
-            inode.outdated_until.is_some() || inode.unmapped_at_ns.is_some_and(|ns| ns != inode.attributes().mtime_ns)
+            inode.outdated_until.is_some() || inode.unmapped_at.is_some_and(|mark| !mark.holds_for(inode.attributes()))
         })
     }
 
@@ -94,8 +114,8 @@ impl Core {
             // The first page that is written again moves the time, so this decides for all of them.
             if let Some(file) = self.files.inode(inode) {
                 file.may_share_right = false;
-                let mtime_ns = file.attributes().mtime_ns;
-                file.interrupted_at_ns.take_if(|ns| *ns == mtime_ns);
+                let attributes = file.attributes();
+                file.interrupted_at.take_if(|mark| mark.holds_for(attributes));
             }
         }
         self.files.mappable.contains(&inode)
@@ -103,7 +123,7 @@ impl Core {
 
     /// Whether no other mount has changed the file since the session was lost, or has it open for writing.
     pub(crate) fn may_resend_pages(&mut self, handle: FileHandle) -> bool {
-        self.take_mapping_right(handle) && self.files.of_handle(handle).is_some_and(|it| it.interrupted_at_ns.is_none())
+        self.take_mapping_right(handle) && self.files.of_handle(handle).is_some_and(|it| it.interrupted_at.is_none())
     }
 
     /// Records a failed write-back as a lost write (R22). One mapping may fail thousands of them, so only the first is logged.
@@ -201,6 +221,21 @@ mod tests {
             (attributes.data_version, attributes.mtime_ns) = (10, attributes.mtime_ns + 1);
             bench.core.files.see(attributes);
             assert_eq!(bench.core.may_resend_pages(handle), change_ns == 0, "the first check decides for all pages");
+        }
+    }
+
+    #[test]
+    fn a_write_is_noticed_although_its_time_was_set_back_and_a_chmod_or_repack_is_none() {
+        for (versions, change_ns, is_unchanged) in [(1, 1, false), (0, 1, true), (1, 0, true)] {
+            let (mut bench, handle) = attached(Sabotage::None);
+            grant(&mut bench, 1, false);
+            assert!(bench.core.take_mapping_right(handle));
+            bench.core.files.lose_mapping_rights();
+            let mut attributes = *bench.attributes(FILE.0);
+            attributes.data_version += versions;
+            attributes.ctime_ns += change_ns;
+            bench.core.files.see(attributes);
+            assert_eq!(bench.core.may_resend_pages(handle), is_unchanged);
         }
     }
 

@@ -58,6 +58,13 @@ def text(cluster, *words):
 
 
 @pytest.fixture
+def bucket(cluster, bucket):
+    """Open buckets take CPU time, and this file has dozens. One with locks stays."""
+    yield bucket
+    cluster.run("volume", "delete", bucket.name, "--yes", "--force")
+
+
+@pytest.fixture
 def filled(cluster, bucket):
     fill(bucket)
     cluster.ask("snapshot", "create", bucket.name, "monday")

@@ -19,7 +19,7 @@ use crate::{check, ownership, securing};
 /// Longest wait for the other volume managers of a configuration, to see which cluster they belong to.
 pub(crate) const SURVEY_LIMIT: Duration = Duration::from_secs(2);
 
-/// What the command line says about security.
+/// The security options of the command line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
     /// A new cluster is secure, unless the configuration says otherwise. A node that joins without a token gets no certificate.

@@ -73,7 +73,7 @@ pub struct Survival {
 }
 
 impl Survival {
-    /// What it survives now. `None` unless it is active, and its volume manager reports it.
+    /// Its current fault tolerance. `None` unless it is active, and its volume manager reports it.
     pub fn of(volume: &Volume) -> Option<Self> {
         let control::Survival { data, metadata, .. } = volume.survival?;
         Some(Self { data: Tolerance::reported(data?), metadata: Tolerance::reported(metadata?) })
@@ -99,7 +99,7 @@ pub fn of_uses(volume: &Volume) -> Option<[(&'static str, Tolerance); 2]> {
     Some([("writes", limited(writes)), ("new mounts", limited(volmgrs))])
 }
 
-/// What a volume survives now, in the words of every page. Remarks follow after semicolons.
+/// A volume's current fault tolerance, as every page words it. Remarks follow after semicolons.
 pub fn summary(volume: &Volume) -> Option<String> {
     let (overall, reported) = (Survival::of(volume)?.overall().in_hosts_and_disks(), volume.survival?);
     if reported.is_exceeded {

@@ -22,7 +22,7 @@ use crate::token::Token;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the clients in this process have last learned from a cluster, for [`Keyring::catch_up`].
+/// The credential that the clients in this process last found, with its file, for [`Keyring::catch_up`].
 static FOUND: Mutex<Option<(PathBuf, Credential)>> = Mutex::new(None);
 static REVOKED: Mutex<Vec<u64>> = Mutex::new(Vec::new());
 

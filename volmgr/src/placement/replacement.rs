@@ -53,7 +53,7 @@ impl OpenSlot<'_> {
         self.spread.excess_with(&self.staying(), disk)
     }
 
-    /// What a disk must not share with the other members, if they are `kept` so far apart. It may share a node to keep the limit of hosts.
+    /// The domain that a disk must not share with the other members, if they are `kept` so far apart. It may share a node to keep the limit of hosts.
     pub(super) fn apart_for(&self, kept: Apart, disk: Member) -> Apart {
         let keeps_limit = self.spread.host_limit.is_some() && self.excess(disk) == 0;
         if kept == Apart::Nodes && keeps_limit { Apart::Disks } else { kept }

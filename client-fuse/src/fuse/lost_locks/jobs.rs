@@ -22,7 +22,7 @@ pub(super) trait Processes {
     fn origin(&self, process: u32) -> Option<Origin>;
 }
 
-/// What a process keeps when another adopts it.
+/// The properties that a process keeps when another adopts it.
 pub(super) struct Origin {
     pub(super) session: u32,
     pub(super) cgroup: Vec<u8>,

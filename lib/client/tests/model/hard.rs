@@ -1,4 +1,4 @@
-//! What ends on a hard mount during an outage, and what waits.
+//! The calls that end on a hard mount during an outage, and those that wait.
 
 use crate::cluster::{Cluster, in_virtual_time};
 use crate::scenarios::{READ, config, create, mount, read, write};

@@ -9,7 +9,7 @@ use holdfast_proto::lease::{Attach, ByteRange, RecallKind, Unsettled};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Extent, FileCommit, MutateResponse, ReadMap};
 
-/// What an operation does to the content of a file that another session has open for writing.
+/// An operation's effect on the content of a file that another session has open for writing.
 #[derive(Debug)]
 pub(super) enum Change {
     /// The file at this index of a commit writes these bytes, or appends as many.

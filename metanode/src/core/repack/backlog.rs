@@ -30,7 +30,7 @@ pub(super) struct Backlog {
     /// Also of the chunks that no queue has.
     pub(super) pending_bytes: u64,
     pub(super) exposed_bytes: u64,
-    /// Whose destination has more parity, or zones that they lack.
+    /// Bytes whose destination has more parity, or zones that they lack.
     pub(super) weaker_bytes: u64,
     /// When more data becomes due by its age.
     pub(super) due_ns: Option<i64>,

@@ -26,7 +26,7 @@ const VISITED_MAX: usize = 16_384;
 /// The versions that one change keeps.
 const KEPT_MAX: usize = 1024;
 
-/// What a change does to the object under a key.
+/// A change's effect on the object under a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
     /// Changes it behind its end, or continues an edit whose first overwrite has kept it.
@@ -81,7 +81,7 @@ impl Table {
         let is_versioned = match store.versioning {
             Versioning::Unversioned => false,
             Versioning::Enabled => true,
-            // What was written since the settings last changed is like a null version.
+            // Data written since the settings last changed is like a null version.
             Versioning::Suspended if entry.is_modified => {
                 self.view().inode(store.directory).is_ok_and(|it| written_ns <= it.ctime_ns)
             }

@@ -1,4 +1,4 @@
-//! What a mount can do to a bucket: nothing to `.s3`, and nothing that loses a version.
+//! Changes of a bucket through a mount: none touches `.s3`, and none loses a version.
 
 mod ids;
 mod permissions;

@@ -1,4 +1,4 @@
-//! What a volume survives now: its block groups and metadata replicas, and the volume managers, with the domains and devices that they are in.
+//! A volume's current fault tolerance: its block groups and metadata replicas, and the volume managers, with the domains and devices that they are in.
 
 use holdfast_common::{DiskId, NodeId, OrderedMap, VolumeId};
 use holdfast_proto::control::{Disk, Role, Survival, TableReport, VolumeState};
@@ -11,7 +11,7 @@ use crate::survival::{Domains, Weakest, device_numbers, spare_shards};
 /// The disk of a Raft log.
 const LOG_DISK: DiskId = DiskId(0);
 
-/// What identifies a drive on its host.
+/// The identity of a drive on its host.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Drive {
     Serial(String),

@@ -130,7 +130,7 @@ impl Core {
         (is_plain && self.feature_level >= BATCHED_ATTRIBUTES_LEVEL && !self.asyncdirs.is_on()).then_some(set)
     }
 
-    /// What the reply to a change that is sent now must be applied with.
+    /// The state that is needed to apply the reply to a change that is sent now.
     pub(in crate::core) fn describe_change(&self, op: OpId, inode: InodeId, change: &mutation::Op) -> Change {
         let sets_mtime = matches!(change, mutation::Op::SetAttr(set) if set.mtime_ns.is_some() || set.mtime_now);
         let overrules_ns = self.files.get(inode).filter(|_| sets_mtime).map(|state| state.mtime_ns);

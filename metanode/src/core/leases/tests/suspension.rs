@@ -135,7 +135,7 @@ fn buffered_data_and_locks_go_to_whoever_needs_them_after_11_s_or_at_once_if_tha
     }
 }
 
-/// What `ls -l`, `du` and an S3 listing ask about the root's file `f`. `None` while one has to wait; else whether `f` may be outdated.
+/// The requests of `ls -l`, `du` and an S3 listing for the root's file `f`. `None` while one has to wait; else whether `f` may be outdated.
 fn list(rig: &mut Rig, session: u64, inode: u64) -> Option<bool> {
     use holdfast_proto::volume::{Query, Requester, TreePosition, query::Subject};
     use read_request::Op;

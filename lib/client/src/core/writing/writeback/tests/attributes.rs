@@ -10,7 +10,7 @@ fn times() -> SetAttr {
     SetAttr { inode: FILE.0, mtime_ns: Some(7), ..SetAttr::default() }
 }
 
-/// What tar(1) does with a small file before it closes it.
+/// The calls that tar(1) makes on a small file before it closes it.
 fn unpacking(takes_attributes: bool) -> (Bench, FileHandle, OpId) {
     let mut bench = Bench::mounted();
     let handle = held(&mut bench);

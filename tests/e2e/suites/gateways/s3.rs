@@ -32,13 +32,16 @@ const CLAIMS: &[Claim] = &claims![
     820 => secure_clusters_and_blobs_are_served,
     820 => metadata_and_versions_are_replicated_and_rolled_back,
 ];
+/// The short form tests the memory budget with one bucket.
+const LONG_CLAIMS: &[Claim] = &claims![820 => buckets_share_the_memory_of_a_gateway];
 
 pub(crate) fn claims() -> Vec<Claim> {
     let import = short_or_long(
         claims![620 => buckets_are_imported, 820 => cold_data_moves_to_a_store_and_back],
         claims![7200 => buckets_are_imported, 5100 => cold_data_moves_to_a_store_and_back],
     );
-    [CLAIMS, &needing("MinIO", std::path::Path::new(SERVERS).join("minio").exists(), &import)].concat()
+    let import = needing("MinIO", std::path::Path::new(SERVERS).join("minio").exists(), &import);
+    [CLAIMS, &import, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 fn pytest(name: &str) {
@@ -83,6 +86,10 @@ fn the_record_says_who_did_what(_: &mut Room) {
 
 fn unsafe_and_oversized_requests_are_refused(_: &mut Room) {
     pytest("guards");
+}
+
+fn buckets_share_the_memory_of_a_gateway(_: &mut Room) {
+    pytest("sharing");
 }
 
 fn requests_destroy_and_expose_only_what_they_name(_: &mut Room) {

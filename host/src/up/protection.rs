@@ -77,11 +77,12 @@ impl Protection {
 /// Changes nothing if the cluster has a node that is not among them: that node would be locked out.
 pub(super) async fn secure(admin: &Admin, roles: &[RoleInfo], progress: &Progress) -> Result<LocalAuthority> {
     progress.say("securing the cluster".to_owned());
-    let nodes = admin.cluster().await?.nodes;
-    if let Some(other) = nodes.iter().find(|it| !it.removed && roles.iter().all(|role| role.address != it.address)) {
+    let dirs = Vec::from_iter(roles.iter().map(|role| role.directory.clone()));
+    // Ports change at each start, and a volume manager's new address may not be recorded yet.
+    let own = dirs.iter().map(|dir| Ok(enrollment::node_in(dir)?.node)).collect::<Result<Vec<_>>>()?;
+    if let Some(other) = admin.cluster().await?.nodes.iter().find(|it| !it.removed && !own.contains(&it.node)) {
         bail!("'up' does not run the node at {}; see 'holdfast security enable --help'", other.address);
     }
-    let dirs = Vec::from_iter(roles.iter().map(|role| role.directory.clone()));
     let local = match LocalAuthority::among(&dirs) {
         Some(local) => local,
         None => {

@@ -89,9 +89,23 @@ recovery() {
     answer destroy --dir small --yes
 }
 
+# Makes the mount $1, whose metrics are on port $2, invalidate a name that the mount $3 removes. Its kernel keeps a name for under a second.
+invalidate_name() {
+    local attempt=0
+    until scrape probe "$2" | grep 'operation="invalidate_name"' > /dev/null; do
+        local directory=$1-$((attempt += 1))
+        mkdir "/mnt/$1/$directory"
+        touch "/mnt/$1/$directory/name"
+        rm "/mnt/$3/$directory/name"
+        rmdir "/mnt/$1/$directory"
+    done
+}
+
 mounts() {
     mkdir /mnt/second
     answer mount 127.0.0.1/demo /mnt/second -o metrics=127.0.0.1:7410
+    invalidate_name second 7410 demo
+    invalidate_name demo 7409 second
     head -c 9M /dev/urandom > /mnt/second/file
     answer sync /mnt/second
     # The writer's kernel may still have the pages, and a read from them is in no metric.

@@ -14,6 +14,9 @@ use crate::cluster::{member_volmgrs, name_of, nodes_of};
 use crate::error::Result;
 use crate::volume::spare_shards;
 
+/// The protocol level from which metanodes report moving slots, and volume managers count them.
+const MOVES_PROTOCOL_LEVEL: u32 = 8;
+
 /// A reason not to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Obstacle {
@@ -104,6 +107,8 @@ struct Stop<'a> {
     stopping: BTreeSet<u64>,
     /// Another datanode, of which some data is out of service.
     impaired: Option<&'a Node>,
+    /// A datanode with data stops during a drain or rebalance, and servers that await their upgrade do not say which slots move.
+    meets_unknown_moves: bool,
 }
 
 impl<'a> Stop<'a> {
@@ -111,12 +116,18 @@ impl<'a> Stop<'a> {
         let nodes: BTreeMap<u64, &Node> = cluster.nodes.iter().map(|node| (node.node, node)).collect();
         let stopping: BTreeSet<u64> =
             ids.iter().copied().filter(|id| nodes.get(id).is_some_and(|it| it.alive)).collect();
-        let holders = nodes_of(cluster, Role::Datanode).filter(|node| !node.member_disks.is_empty());
-        let impaired = holders.filter(|node| !stopping.contains(&node.node)).filter(|node| {
+        let holders = || nodes_of(cluster, Role::Datanode).filter(|node| !node.member_disks.is_empty());
+        let impaired = holders().filter(|node| !stopping.contains(&node.node)).filter(|node| {
             !is_ready(node) || node.disks.iter().any(|disk| !disk.healthy && node.member_disks.contains(&disk.disk))
         });
         let impaired = impaired.min_by_key(|node| (is_unreported(node), node.alive));
-        Self { nodes, stopping, impaired }
+        let is_moving = cluster.healing.as_ref().is_some_and(|healing| healing.balancing)
+            || holders().any(|node| node.leaving_disks.iter().any(|disk| node.member_disks.contains(disk)));
+        let mut reporters = nodes_of(cluster, Role::Metanode).chain(member_volmgrs(cluster));
+        let meets_unknown_moves = is_moving
+            && holders().any(|node| stopping.contains(&node.node))
+            && reporters.any(|node| node.protocol_level.is_some_and(|level| level < MOVES_PROTOCOL_LEVEL));
+        Self { nodes, stopping, impaired, meets_unknown_moves }
     }
 
     /// `current` are the members that have caught up.
@@ -174,9 +185,11 @@ impl<'a> Stop<'a> {
     /// Chunks can have fewer shards than their block groups suggest. Their counts do not say where they are, so the worst is assumed.
     fn of_chunks(&self, volume: &Volume, remainder: &Remainder) -> Option<Obstacle> {
         let is_exposed = volume.conversion.as_ref().is_some_and(|conversion| conversion.exposed_bytes > 0);
-        let counts = if volume.open_slots > 0 || is_exposed { &volume.chunks } else { &volume.damaged };
-        let is_at_risk =
-            counts.iter().filter_map(|count| spare_shards(volume, count)).any(|spare| spare < remainder.lost_shards);
+        // An unreported slot that moves is recorded on its new disk while the old one still serves it.
+        let hides_slots = self.meets_unknown_moves && self.impaired.is_some();
+        let counts = if volume.open_slots > 0 || is_exposed || hides_slots { &volume.chunks } else { &volume.damaged };
+        let lost_shards = remainder.lost_shards.max(self.meets_unknown_moves.into());
+        let is_at_risk = counts.iter().filter_map(|count| spare_shards(volume, count)).any(|spare| spare < lost_shards);
         is_at_risk.then(|| Obstacle::passing("degraded", "some data has too little redundancy until it is rebuilt"))
     }
 }

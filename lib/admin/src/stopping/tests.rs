@@ -86,6 +86,20 @@ fn a_stop_waits_for_a_slot_that_is_moving() {
 }
 
 #[test]
+fn a_draining_disk_may_have_any_shard_until_the_servers_are_upgraded() {
+    for (older, expected) in [(None, ""), (Some(2), "degraded"), (Some(12), "degraded"), (Some(22), "")] {
+        let draining = |it: &mut World| {
+            for node in &mut it.cluster.nodes {
+                node.protocol_level = Some(MOVES_PROTOCOL_LEVEL - u32::from(older == Some(node.node)));
+            }
+            it.node(21).leaving_disks = vec![21];
+            (it.remainders[0].lost_shards, it.volume.damaged) = (0, chunks(2));
+        };
+        assert_eq!(verdict("1", draining), expected, "{older:?}");
+    }
+}
+
+#[test]
 fn chunks_that_await_a_rebuild_hold_the_stop_back_and_lost_ones_do_not() {
     assert_eq!(verdict("1", |it| it.volume.damaged = chunks(2)), "degraded");
     assert_eq!(verdict("1", |it| (it.volume.open_slots, it.volume.chunks) = (1, chunks(2))), "degraded");

@@ -10,7 +10,7 @@ use super::resent::Label;
 use super::resizing::Resize;
 use bytes::Bytes;
 use holdfast_client::kernel::Paging;
-use holdfast_client::{Attributes, Error, FileHandle, OpenMode, WriteAt};
+use holdfast_client::{Attributes, FileHandle, OpenMode, WriteAt};
 use holdfast_common::InodeFlags;
 use holdfast_fuse::answer::{OpenFlags, Opened};
 use holdfast_fuse::request::{Allocate, CopyRange, Read, Write};
@@ -187,12 +187,7 @@ impl Adapter {
         } else {
             self.caches.pages.note_cached_write(node, end);
             let _extending = self.extend(&known, end);
-            match self.file_system.write(file, at, write.data.clone(), kills).await {
-                Err(Error::SessionLost) if write.is_cached => {
-                    Box::pin(self.resend_pages(file, known.inode, offset, write.data)).await?;
-                }
-                written => written.map_err(errno)?,
-            }
+            self.file_system.write(file, at, write.data, kills).await.map_err(errno)?;
         }
         self.finish_change(call, file, kills).await?;
         Ok(length_bytes as u64)

@@ -4,7 +4,7 @@
 use super::Adapter;
 use super::convert::errno;
 use bytes::Bytes;
-use holdfast_client::{Error, FileHandle, FileSystem, WriteAt};
+use holdfast_client::{Error, FileHandle, FileSystem};
 use holdfast_common::InodeId;
 use holdfast_fuse::{Errno, Result};
 use std::ops::Range;
@@ -46,15 +46,6 @@ impl Adapter {
         WriteBack { file_system: &self.file_system, file, failure: Some(Errno::ETIMEDOUT) }
     }
 
-    /// Repeats a write-back that was waiting when the session ended, unless it would undo what another mount has written since.
-    pub(super) async fn resend_pages(&self, file: FileHandle, inode: InodeId, offset: u64, data: Bytes) -> Result<()> {
-        self.ask_for_mapping_right(file, inode).await?;
-        if !self.file_system.may_resend_pages(file) {
-            return Err(self.refuse_taken_over(file));
-        }
-        self.file_system.write(file, WriteAt::Mapped(offset), data, false).await.map_err(errno)
-    }
-
     /// Follows the open of a handle that could be mapped. A kernel reports the last close only after close(2) has returned, so the
     /// other writer that the leader knows may be gone.
     pub(super) async fn await_mapping_right(&self, file: FileHandle, inode: InodeId) {
@@ -77,17 +68,15 @@ impl Adapter {
     pub(super) async fn check_mapping_right(&self, file: FileHandle, inode: InodeId) -> Result<()> {
         if self.maps_direct_handles()
             || self.file_system.take_mapping_right(file)
+            // The write itself refuses those.
+            || self.file_system.has_outdated_pages(file)
             || self.ask_for_mapping_right(file, inode).await?
         {
             return Ok(());
         }
-        Err(self.refuse_taken_over(file))
-    }
-
-    /// Records the loss with its cause, which an errno cannot carry.
-    fn refuse_taken_over(&self, file: FileHandle) -> Errno {
+        // An errno cannot carry the cause.
         self.file_system.lose_pages(file, Error::WriteLost("another mount has taken the file over".to_owned()));
-        Errno::EIO
+        Err(Errno::EIO)
     }
 
     /// An append that the kernel has copied to its pages, at the end of the file that it `believed`.

@@ -169,12 +169,11 @@ impl Core {
         if watched.term > self.recalls.term {
             return self.enter_term(watched.term);
         }
-        self.recalls.attach.pop_front();
         if watched.lacks_predecessor {
-            for inode in self.files.writable() {
-                self.files.outdate_pages((inode, 0));
-                self.cache.drop_pages(inode, &mut self.out);
-            }
+            self.files.outdate_all_pages();
+        }
+        if self.recalls.attach.pop_front().is_some_and(|page| page.is_last) {
+            self.drop_outdated_pages();
         }
         self.locks.watched(self.now);
         self.out.census = self.recalls.hear_census(watched.census);
@@ -411,8 +410,9 @@ impl Core {
         }
         // The leader would forget the outdated bytes of mapped pages. In a deadlock, the mounts that do not map the file yield.
         let may_yield = !self.files.maps_alone(inode) && sabotage != Sabotage::BlockedDropsAwaited;
-        let may_lapse = it.recall.kind() != RecallKind::Pages || (may_yield && self.recalls.is_blocking(inode));
-        let is_dropped = it.kernel_until.is_none_or(|until| may_lapse && self.now >= until);
+        let is_blocked = || self.recalls.is_blocking(inode) && !self.is_writing_back(inode);
+        let may_lapse = || it.recall.kind() != RecallKind::Pages || (may_yield && is_blocked());
+        let is_dropped = it.kernel_until.is_none_or(|until| self.now >= until && may_lapse());
         let is_flushed = self.files.has_ended(inode, it.flushed_through);
         (is_dropped || sabotage == Sabotage::KernelNotAwaited) && (is_flushed || sabotage == Sabotage::CommitNotAwaited)
     }
@@ -424,16 +424,13 @@ impl Core {
 
     /// Continues an operation once no other mount has pages from before this mount's changes of the file.
     pub(super) fn settle(&mut self, op: OpId, inode: InodeId, then: Then) {
-        let keys = (inode, 0)..=(inode, u64::MAX);
         let is_first = !self.recalls.is_blocking(inode);
-        let last = self.recalls.settling.range_mut(keys.clone()).next_back();
+        let last = self.recalls.settling.range_mut((inode, 0)..=(inode, u64::MAX)).next_back();
         let Some((_, last)) = last else { return self.go_on(op, then) };
         last.waiting.push(op);
         // The time for which an invalidation has already been slow does not count as blocked.
-        for (_, it) in self.recalls.pending.range_mut(keys) {
-            if is_first && it.recall.kind() == RecallKind::Pages {
-                it.kernel_until = it.kernel_until.and(Some(self.now + BLOCKED_AFTER));
-            }
+        if is_first {
+            self.recalls.restart_blocked_timers(inode, self.now);
         }
         self.operations.set(op, State::Settling(inode, then));
     }

@@ -51,10 +51,10 @@ impl FileSystem {
         self.mounted.shell.put_in(Input::PagesLost(handle, error));
     }
 
-    /// Whether a write-back that the end of a session has interrupted may be repeated, as of the last request for attributes.
+    /// Whether the write-backs of a file are refused, because they might undo a change of another client.
     #[must_use]
-    pub fn may_resend_pages(&self, handle: FileHandle) -> bool {
-        self.mounted.shell.with(|core, _| core.may_resend_pages(handle))
+    pub fn has_outdated_pages(&self, handle: FileHandle) -> bool {
+        self.mounted.shell.with(|core, _| core.files.has_outdated_pages(handle))
     }
 
     /// The name by which an open file was opened, if that is known.

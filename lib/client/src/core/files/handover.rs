@@ -41,7 +41,7 @@ impl Files {
         let Some(inode) = self.get(id) else { return Flags::empty() };
         let is_omitted = self.sabotage == Sabotage::ClosedFilesUnrecorded && inode.handles.is_empty();
         Flags::DIRTY.when(!inode.is_clean() && !is_omitted)
-            | Flags::OUTDATED.when(inode.outdated_until.is_some() || inode.unmapped_at.is_some())
+            | Flags::OUTDATED.when(inode.outdated_until.is_some())
             | Flags::of_loss(inode.loss.as_ref().map(|loss| &loss.error))
             | Flags::WRITE_LOSS_HEARD.when(inode.loss.as_ref().is_some_and(|loss| loss.was_heard))
             | inode.loss.as_ref().map_or(Flags::empty(), |loss| Flags::of_guard(loss.guard))

@@ -14,7 +14,6 @@ pub(crate) use generations::{Dropped, Freeze, Frozen, Waiter, Written};
 use super::charges::{Charges, Payer};
 use super::edit::Edit;
 use super::loss::Loss;
-use super::mapping::ContentMark;
 use super::questions::{has_older_content, newest};
 use super::rhythm::Rhythm;
 use crate::core::ranges::dirty::DirtyMap;
@@ -57,10 +56,6 @@ pub(crate) struct Inode {
     pub(super) may_share_right: bool,
     /// The kernel may have pages whose outdated bytes no leader knows, until the invalidation with this number has ended.
     pub(super) outdated_until: Option<u64>,
-    /// Its content when a session was lost while it was open for writing, until the kernel has dropped its pages.
-    pub(super) unmapped_at: Option<ContentMark>,
-    /// The same for the write-backs that the end of the session has interrupted, until the file is found unchanged.
-    pub(super) interrupted_at: Option<ContentMark>,
     /// The dirty data has no lease or a sync waits for it. It is flushed as soon as the earlier generations have ended.
     pub(crate) is_dirty_due: bool,
     /// Dirty data keeps the target for which its space was reserved.

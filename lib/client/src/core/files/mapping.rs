@@ -2,32 +2,18 @@
 //!
 //! It follows from the leases. A mount takes it when a grant shows that no other session has the right WRITE. It keeps WRITE for as
 //! long as it has a writable handle, also in later terms, so no grant shows that to another mount until then.
+//!
+//! With or without that right, a write-back is refused while the kernel may have pages whose outdated bytes no leader knows.
 
 use super::Files;
+use super::inode::Inode;
 use crate::core::{Core, Key, Note};
 use crate::{Error, FileHandle};
 use holdfast_common::InodeId;
 use holdfast_proto::JOINED_APPENDS_LEVEL;
-use holdfast_proto::meta::Attr;
 
-/// The attributes by which a change of a file's content is recognized.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ContentMark {
-    mtime_ns: i64,
-    ctime_ns: i64,
-    data_version: u64,
-}
-
-impl ContentMark {
-    fn of(attr: Attr) -> Self {
-        Self { mtime_ns: attr.mtime_ns, ctime_ns: attr.ctime_ns, data_version: attr.data_version }
-    }
-
-    /// A writer can set the modification time back. Repacking alone changes only the version, and chmod(2) only the change time.
-    fn holds_for(self, attr: Attr) -> bool {
-        self.mtime_ns == attr.mtime_ns && (self.ctime_ns == attr.ctime_ns || self.data_version == attr.data_version)
-    }
-}
+/// Stands for an invalidation that begins once the session has attached. Until then the leader does not know of new pages either.
+const AFTER_ATTACH: u64 = u64::MAX;
 
 impl Files {
     /// Follows the close of a handle.
@@ -39,21 +25,22 @@ impl Files {
 
     /// The session has ended, and other mounts may have taken the rights.
     pub(crate) fn lose_mapping_rights(&mut self) {
-        // With `sharedmaps`, a file is mapped without the right too.
-        self.inodes.values_mut().for_each(|inode| inode.interrupted_at = Some(ContentMark::of(inode.attributes())));
         self.mappable.clear();
-        // A mapping that has outlived an earlier session takes the right back only with its next write-back.
-        for id in self.writable() {
-            self.inodes.entry(id).and_modify(|inode| {
-                inode.unmapped_at = inode.unmapped_at.or(Some(ContentMark::of(inode.attributes())))
-            });
-            self.touched.push(Key::Inode(id));
-        }
     }
 
-    /// The files that may be mapped for writing.
-    pub(crate) fn writable(&self) -> Vec<InodeId> {
-        self.ids().filter(|id| self.has_writer(*id)).collect()
+    /// Others may have changed any file without regard to the kernel's pages.
+    pub(crate) fn outdate_all_pages(&mut self) {
+        Vec::from_iter(self.ids()).into_iter().for_each(|id| self.outdate_pages((id, AFTER_ATTACH)));
+    }
+
+    /// Follows an attach. Returns the files whose pages an invalidation with this number must now drop.
+    pub(crate) fn begin_dropping_outdated(&mut self, number: u64) -> Vec<InodeId> {
+        let awaiting = self.inodes.values_mut().filter(|inode| inode.outdated_until == Some(AFTER_ATTACH));
+        let begin = |inode: &mut Inode| {
+            inode.outdated_until = Some(number);
+            inode.id
+        };
+        awaiting.map(begin).collect()
     }
 
     /// Whether this mount has the right, and no other can.
@@ -61,10 +48,10 @@ impl Files {
         self.mappable.contains(&id) && self.get(id).is_some_and(|inode| !inode.may_share_right)
     }
 
-    /// Withholds the right, and so refuses write-backs, until the invalidation with this key has ended.
+    /// Refuses write-backs, and withholds the right, until the invalidation with this key has ended. A higher number begins later.
     pub(crate) fn outdate_pages(&mut self, (id, number): (InodeId, u64)) {
         if self.has_writer(id) {
-            self.inodes.entry(id).and_modify(|inode| inode.outdated_until = Some(number));
+            self.inodes.entry(id).and_modify(|inode| inode.outdated_until = inode.outdated_until.max(Some(number)));
             self.touched.push(Key::Inode(id));
         }
     }
@@ -74,20 +61,16 @@ impl Files {
         self.inodes.values().filter(|inode| inode.outdated_until.is_some()).map(|inode| inode.id)
     }
 
-    /// Takes the key of an invalidation that has ended. Only those of pages that no recall asked for have the number 0.
+    /// Takes the key of an invalidation that has ended.
     pub(crate) fn note_dropped_pages(&mut self, (id, number): (InodeId, u64)) {
-        let Some(inode) = self.inode(id) else { return };
-        let was_unmapped = inode.unmapped_at.take_if(|_| number == 0).is_some();
-        if inode.outdated_until.take_if(|awaited| *awaited == number).is_some() || was_unmapped {
+        if self.inode(id).and_then(|inode| inode.outdated_until.take_if(|awaited| *awaited == number)).is_some() {
             self.touched.push(Key::Inode(id));
         }
     }
 
-    /// Whether the kernel may have pages that would undo what others have written since.
-    fn has_outdated_pages(&self, id: InodeId) -> bool {
-        self.get(id).is_some_and(|inode| {
-            inode.outdated_until.is_some() || inode.unmapped_at.is_some_and(|mark| !mark.holds_for(inode.attributes()))
-        })
+    /// Whether the kernel may have pages of a handle's file that would undo what others have written since.
+    pub(crate) fn has_outdated_pages(&self, handle: FileHandle) -> bool {
+        self.of_handle(handle).is_some_and(|inode| inode.outdated_until.is_some())
     }
 
     /// The files whose last append may have a second part.
@@ -108,22 +91,22 @@ impl Core {
             return false;
         };
         if !self.recalls.has_leases()
-            || (self.cache.has_no_other_writer(inode) && !self.files.has_outdated_pages(inode))
+            || (self.cache.has_no_other_writer(inode) && !self.files.has_outdated_pages(handle))
         {
             self.files.mappable.insert(inode);
-            // The first page that is written again moves the time, so this decides for all of them.
-            if let Some(file) = self.files.inode(inode) {
-                file.may_share_right = false;
-                let attributes = file.attributes();
-                file.interrupted_at.take_if(|mark| mark.holds_for(attributes));
-            }
+            self.files.inode(inode).into_iter().for_each(|file| file.may_share_right = false);
         }
         self.files.mappable.contains(&inode)
     }
 
-    /// Whether no other mount has changed the file since the session was lost, or has it open for writing.
-    pub(crate) fn may_resend_pages(&mut self, handle: FileHandle) -> bool {
-        self.take_mapping_right(handle) && self.files.of_handle(handle).is_some_and(|it| it.interrupted_at.is_none())
+    /// Fails a write-back that might undo a change of another client, and records the loss with that cause.
+    pub(in crate::core) fn check_write_back(&mut self, handle: FileHandle) -> Result<(), Error> {
+        if !self.files.has_outdated_pages(handle) {
+            return Ok(());
+        }
+        let error = Error::WriteLost("a mapped page might undo the change of another client".to_owned());
+        self.lose_pages(handle, error.clone());
+        Err(error)
     }
 
     /// Records a failed write-back as a lost write (R22). One mapping may fail thousands of them, so only the first is logged.
@@ -203,40 +186,6 @@ mod tests {
         assert!(bench.core.take_mapping_right(handle));
         bench.core.session_lost(bench.core.session_id());
         assert!(!bench.core.take_mapping_right(handle));
-    }
-
-    #[test]
-    fn pages_of_a_lost_session_get_the_right_back_only_if_the_file_is_unchanged() {
-        for change_ns in [0, 1] {
-            let (mut bench, handle) = attached(Sabotage::None);
-            grant(&mut bench, 1, false);
-            assert!(bench.core.take_mapping_right(handle));
-            bench.core.files.lose_mapping_rights();
-            let mut attributes = *bench.attributes(FILE.0);
-            (attributes.data_version, attributes.mtime_ns) = (9, attributes.mtime_ns + change_ns);
-            bench.core.files.see(attributes);
-            assert_eq!(bench.core.take_mapping_right(handle), change_ns == 0);
-            bench.step(Input::Invalidated((FILE, 0)));
-            assert!(bench.core.take_mapping_right(handle));
-            (attributes.data_version, attributes.mtime_ns) = (10, attributes.mtime_ns + 1);
-            bench.core.files.see(attributes);
-            assert_eq!(bench.core.may_resend_pages(handle), change_ns == 0, "the first check decides for all pages");
-        }
-    }
-
-    #[test]
-    fn a_write_is_noticed_although_its_time_was_set_back_and_a_chmod_or_repack_is_none() {
-        for (versions, change_ns, is_unchanged) in [(1, 1, false), (0, 1, true), (1, 0, true)] {
-            let (mut bench, handle) = attached(Sabotage::None);
-            grant(&mut bench, 1, false);
-            assert!(bench.core.take_mapping_right(handle));
-            bench.core.files.lose_mapping_rights();
-            let mut attributes = *bench.attributes(FILE.0);
-            attributes.data_version += versions;
-            attributes.ctime_ns += change_ns;
-            bench.core.files.see(attributes);
-            assert_eq!(bench.core.may_resend_pages(handle), is_unchanged);
-        }
     }
 
     #[test]

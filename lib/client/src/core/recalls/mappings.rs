@@ -4,9 +4,11 @@
 //! That write recalls this mount's pages. A page from before it is then either still being committed, or written back for the recall.
 //! The kernel does not say which bytes were stored, nor the recall which were written, so a conflict does not prove a loss.
 
-use super::{CHANGE_YIELDS_AFTER, Recalls};
-use crate::Error;
+use super::{BLOCKED_AFTER, CHANGE_YIELDS_AFTER, Recalls};
+use crate::core::files::inode::Inode;
 use crate::core::{Core, Effects, Files, Moment, Note, State, Then};
+use crate::kernel::Invalidation;
+use crate::{Error, WriteAt};
 use holdfast_common::{InodeId, OrderedSet, Rights};
 use holdfast_proto::lease::{ByteRange, Kept, Recall, RecallKind, Unsettled};
 use holdfast_proto::meta::FileCommit;
@@ -54,9 +56,17 @@ impl Recalls {
     }
 
     /// The files whose recalled pages the kernel has not dropped yet, each with the time from which that counts as blocked.
-    pub(crate) fn undropped(&self) -> impl Iterator<Item = (InodeId, Moment)> {
+    fn undropped(&self) -> impl Iterator<Item = (InodeId, Moment)> {
         let of_pages = self.pending.iter().filter(|(_, it)| it.recall.kind() == RecallKind::Pages);
         of_pages.filter_map(|((inode, _), it)| Some((*inode, it.kernel_until?)))
+    }
+
+    /// The invalidations of a file's pages count as blocked only if they last from now on.
+    pub(super) fn restart_blocked_timers(&mut self, id: InodeId, now: Moment) {
+        let of_file = self.pending.range_mut((id, 0)..=(id, u64::MAX)).map(|(_, it)| it);
+        for it in of_file.filter(|it| it.recall.kind() == RecallKind::Pages) {
+            it.kernel_until = it.kernel_until.and(Some(now + BLOCKED_AFTER));
+        }
     }
 
     fn report_conflict(&mut self, inode: InodeId, files: &Files, now: Moment, out: &mut Effects) {
@@ -82,6 +92,10 @@ impl Recalls {
 
     /// Mapped pages were written back.
     pub(crate) fn check_mapped_write(&mut self, id: InodeId, files: &Files, now: Moment, out: &mut Effects) {
+        // The kernel is making progress, and an early acknowledgement would lose the remaining stores.
+        if !files.maps_alone(id) {
+            self.restart_blocked_timers(id, now);
+        }
         if self.pending.range_mut((id, 0)..=(id, u64::MAX)).any(|(_, it)| std::mem::take(&mut it.may_conflict)) {
             self.report_conflict(id, files, now, out);
         }
@@ -89,6 +103,23 @@ impl Recalls {
 }
 
 impl Core {
+    /// Follows an attach, from which on the leader notes what others change.
+    pub(super) fn drop_outdated_pages(&mut self) {
+        let number = self.recalls.number();
+        for inode in self.files.begin_dropping_outdated(number) {
+            self.out.invalidations.push(((inode, number), Invalidation::Pages(inode)));
+        }
+    }
+
+    /// Whether mapped pages of a file have arrived, and the leader has yet to cut them.
+    pub(super) fn is_writing_back(&self, id: InodeId) -> bool {
+        let is_waiting = |state: &State| {
+            matches!(state, State::Writing(it)
+                if matches!(it.at, WriteAt::Mapped(_)) && self.files.of_handle(it.handle).is_some_and(|file| file.id == id))
+        };
+        self.files.get(id).is_some_and(Inode::has_mapped_data) || self.operations.states().any(is_waiting)
+    }
+
     /// For an attach: a former leader may have applied them, and died before other mounts had written their pages back.
     pub(super) fn unsettled_changes(&self) -> Vec<Unsettled> {
         let written = self.operations.states().filter_map(|state| match state {

@@ -133,11 +133,12 @@ impl Core {
         }
     }
 
-    /// Another mount may have mapped the files since, and a page that waits here would undo its stores.
+    /// Other clients may have changed the files unheard. A page would undo that, whether it waits here or is still in the kernel.
     fn lose_mappings(&mut self) {
         self.files.lose_mapping_rights();
-        // The modification time that is known here may include the change that a recall is for.
-        self.recalls.undropped().for_each(|(inode, _)| self.files.outdate_pages((inode, 0)));
+        if self.recalls.has_leases() {
+            self.files.outdate_all_pages();
+        }
         if self.settings.kind == SessionKind::Mount {
             let is_mapped = |state: &State| matches!(state, State::Writing(it) if matches!(it.at, WriteAt::Mapped(_)));
             self.abort_where(is_mapped, &Error::SessionLost);

@@ -135,8 +135,10 @@ impl Core {
             self.finish(op, Ok(Answer::Done));
             return Ok(());
         }
-        // A mapped page was accepted when it was stored to.
-        if self.writeback.chunk_ids.is_table_full(self.now) && !matches!(at, WriteAt::Mapped(_)) {
+        // A mapped page was accepted when it was stored to, so a full table does not refuse it.
+        if matches!(at, WriteAt::Mapped(_)) {
+            self.check_write_back(handle)?;
+        } else if self.writeback.chunk_ids.is_table_full(self.now) {
             return Err(Error::NoSpace);
         }
 

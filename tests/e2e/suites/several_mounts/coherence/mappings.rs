@@ -70,6 +70,7 @@ fn a_mapping_that_outlives_its_session_gives_way_to_another_mounts(room: &mut Ro
     let mut heir = Mapping::new(&open(&there.join("taken")), 4096, true).unwrap();
     processes.iter().for_each(|pid| assert!(processes::signal(*pid, Signal::SIGCONT)));
     wait::for_state("it has a new session", seconds(60), || File::create(here.join("new")).is_ok());
+    wait::for_state("its pages are dropped", seconds(60), || try_mapping(&open(&here.join("kept"))).is_ok());
     (heir.bytes()[0], taken.bytes()[1], kept.bytes()[0]) = (1, 2, 3);
     assert_eq!(errno(taken.sync()), libc::EIO);
     heir.sync().and_then(|()| kept.sync()).unwrap();

@@ -71,11 +71,18 @@ fn successor_of(crashed: &Bench, lacks_predecessor: bool) -> (Bench, Vec<u64>) {
     (bench, predecessors)
 }
 
-/// The stores are refused until the kernel has dropped its pages.
+/// Writes a page back without asking for the right, as a mount with `sharedmaps` does.
+fn refuses_page(bench: &mut Bench, handle: FileHandle) -> bool {
+    let write = bench.write_at(handle, WriteAt::Mapped(0), 4096);
+    matches!(bench.done(write), Some(Err(Error::WriteLost(_))))
+}
+
+/// The stores are refused, and reported as lost, until the kernel has dropped its pages.
 fn assert_outdated(mut bench: Bench, handle: FileHandle) {
     assert!(!maps_alone(&mut bench, handle, 10));
+    assert!(refuses_page(&mut bench, handle) && bench.core.files.untold() == [FILE]);
     end_invalidations(&mut bench);
-    assert!(maps_alone(&mut bench, handle, 11));
+    assert!(maps_alone(&mut bench, handle, 11) && !refuses_page(&mut bench, handle));
 }
 
 #[test]
@@ -102,6 +109,18 @@ fn a_mount_that_has_acknowledged_for_a_blocked_kernel_maps_only_after_the_drop()
 }
 
 #[test]
+fn a_kernel_that_writes_pages_back_is_not_taken_for_blocked() {
+    let (mut bench, handle) = attached(Sabotage::None);
+    block(&mut bench, handle);
+    assert!(!refuses_page(&mut bench, handle));
+    assert!(!acknowledges_within(&mut bench, 2), "the leader has yet to cut the page");
+    bench.store_all();
+    let commit = bench.take("Commit");
+    bench.committed(&commit);
+    assert!(acknowledges_within(&mut bench, 1));
+}
+
+#[test]
 fn a_right_from_the_previous_release_yields_because_another_mount_may_have_it_too() {
     let (mut bench, handle) = attached(Sabotage::None);
     let mut saved = bench.core.files.save();
@@ -111,6 +130,9 @@ fn a_right_from_the_previous_release_yields_because_another_mount_may_have_it_to
     let mut bench = upgraded(&mut bench);
     block(&mut bench, handle);
     assert!(acknowledges_within(&mut bench, 1) && bench.core.take_mapping_right(handle));
+    assert!(refuses_page(&mut bench, handle));
+    end_invalidations(&mut bench);
+    assert!(!refuses_page(&mut bench, handle));
 }
 
 #[test]
@@ -127,18 +149,16 @@ fn a_mapping_outlasts_a_crash_only_if_the_leader_knows_what_others_have_changed(
 }
 
 #[test]
-fn a_lost_session_outdates_pages_that_are_being_recalled_or_whose_worker_then_crashes() {
-    for is_recalled in [false, true] {
-        let (mut bench, handle) = attached(Sabotage::None);
-        if is_recalled {
-            recall_pages(&mut bench);
-        }
-        bench.core.session_lost(bench.session.into());
-        bench.step(Input::Tick);
-        assert_outdated(successor_of(&bench, false).0, handle);
-        renew(&mut bench, Vec::new());
-        assert_eq!(maps_alone(&mut bench, handle, 10), !is_recalled);
-    }
+fn a_lost_session_outdates_all_pages_although_no_recall_was_heard_and_the_attributes_stay() {
+    let (mut bench, handle) = attached(Sabotage::None);
+    assert!(maps_alone(&mut bench, handle, 1));
+    bench.core.session_lost(bench.session.into());
+    bench.step(Input::Tick);
+    assert_outdated(successor_of(&bench, false).0, handle);
+    // The kernel may fill pages again before the leader knows that the file is open.
+    end_invalidations(&mut bench);
+    (0..2).for_each(|_| _ = renew(&mut bench, Vec::new()));
+    assert_outdated(bench, handle);
 }
 
 /// The changes that an attach to a new leader reports, as offset, length, and whether they name a sequence number.

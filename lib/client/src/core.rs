@@ -381,7 +381,11 @@ impl Core {
             }
             Input::VolumeDeleted => {
                 self.cluster.end_volmgr_request(&[]);
-                self.requests.note_deletion();
+                self.requests.denials.note_deletion();
+            }
+            Input::VolmgrFailed(failed) => {
+                self.cluster.end_volmgr_request(&[]);
+                self.requests.denials.note_volmgr_failure(&failed);
             }
             Input::Granted(grants) => self.granted(&grants),
             Input::Unanswered { disk } => self.cluster.members.failed(disk, self.now),

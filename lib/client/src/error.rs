@@ -33,7 +33,11 @@ impl CallFailed {
 
     /// The message, if the credential was refused.
     pub(crate) fn denial(&self) -> Option<&str> {
-        if let Self::Rpc(error) = self { error.denial() } else { None }
+        match self {
+            Self::Rpc(error) => error.denial(),
+            Self::Volmgr(text) => (Reason::of_text(text) == Reason::Denied).then_some(text),
+            Self::VolmgrSilent => None,
+        }
     }
 }
 

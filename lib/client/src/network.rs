@@ -13,7 +13,7 @@ use holdfast_proto::control::{ShowVolumeRequest, Volume, VolumeState};
 use holdfast_proto::data::{
     PutShardRequest, PutShardResponse, ReadShardsRequest, ReadShardsResponse, ReserveSpaceRequest, ReserveSpaceResponse,
 };
-use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse, read_request};
+use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse, Reason, read_request};
 use holdfast_proto::method;
 pub use holdfast_transport::PathState;
 use holdfast_transport::{Answer, Client, RpcError};
@@ -240,13 +240,18 @@ impl Network for RealNetwork {
                     volmgrs.pass_over();
                     Ok(Volume { state: VolumeState::Deleting.into(), ..Volume::default() })
                 }
-                Ok(Err(status)) => Err(CallFailed::Volmgr(status.message().to_owned())),
+                Ok(Err(status)) => Err(failure_of(&status)),
                 Err(_) => Err(CallFailed::VolmgrSilent),
             };
             // The next question is for another one.
             answer.inspect_err(|_| volmgrs.pass_over())
         })
     }
+}
+
+fn failure_of(status: &tonic::Status) -> CallFailed {
+    let (text, is_denied) = (status.message(), status.code() == tonic::Code::Unauthenticated);
+    CallFailed::Volmgr(if is_denied { Reason::Denied.labeled(text) } else { text.to_owned() })
 }
 
 fn untimed<T: 'static>(call: Call<Timed<T>>) -> Call<T> {
@@ -290,6 +295,13 @@ mod tests {
         assert_eq!(volmgrs.all(), ["a:7400"]);
         accept(&volmgrs, own, answer(own)).unwrap();
         assert_eq!(volmgrs.all(), ["b:7400", "a:7400"]);
+    }
+
+    #[test]
+    fn only_a_refused_credential_is_a_denial() {
+        let statuses = [tonic::Status::unauthenticated("revoked"), tonic::Status::unavailable("no leader")];
+        let denials = statuses.map(|status| failure_of(&status).denial().map(str::to_owned));
+        assert_eq!(denials, [Some("access denied: revoked".to_owned()), None]);
     }
 
     #[tokio::test]

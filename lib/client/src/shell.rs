@@ -244,9 +244,11 @@ impl Shell {
         if effects.ask_volmgr {
             let shell = Arc::clone(self);
             self.spawn(Box::pin(async move {
-                let volume = shell.network.volume().await.unwrap_or_default();
-                let is_deleted = volume.state() == VolumeState::Deleting;
-                shell.put_in(if is_deleted { Input::VolumeDeleted } else { Input::Endpoints(volume.metanodes) });
+                shell.put_in(match shell.network.volume().await {
+                    Ok(volume) if volume.state() == VolumeState::Deleting => Input::VolumeDeleted,
+                    Ok(volume) => Input::Endpoints(volume.metanodes),
+                    Err(failed) => Input::VolmgrFailed(failed),
+                });
             }));
         }
         works

@@ -194,10 +194,12 @@ pub(crate) enum Input {
     Packed { write: WriteId, packed: Packed },
     /// A shard was put, or not within its time.
     Put { write: WriteId, chunk: ChunkId, shard: u8, elapsed: Duration, answer: Result<PutShardResponse, CallFailed> },
-    /// Addresses from the volume manager; none if it did not answer.
+    /// Addresses from the volume manager.
     Endpoints(Vec<Endpoint>),
     /// Instead of addresses: the volume manager does not know the volume, or is deleting it.
     VolumeDeleted,
+    /// Instead of addresses: the volume manager did not answer, or refused.
+    VolmgrFailed(CallFailed),
     /// Promises of disks, by the addresses of their hosts.
     Granted(Vec<(IpAddr, DiskGrant)>),
     /// A member did not answer a reader.

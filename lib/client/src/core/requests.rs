@@ -4,6 +4,7 @@
 //! executes it exactly once (R8). A number counts as acknowledged only when its answer was taken in. Questions may be
 //! dropped at any time.
 
+mod denials;
 mod mutations;
 pub(crate) mod postponing;
 mod replicas;
@@ -13,6 +14,7 @@ use super::effects::{AttemptId, Send, Wire};
 use super::namespace::Extras;
 use super::{Effects, Members, Moment, Note, RequestId, Response, Sabotage};
 use crate::{CallFailed, Error};
+use denials::Denials;
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
 use holdfast_common::{Incarnation, NodeId, OrderedMap, OrderedSet, Pauses, SessionId, VolumeId};
 use holdfast_proto::meta::{Code, MutateRequest, Mutation, ReadRequest, mutation, read_request};
@@ -96,10 +98,7 @@ pub(crate) struct Requests<A> {
     waiting: VecDeque<RequestId>,
     /// The mount takes leases.
     caches: bool,
-    /// The volume manager's last word. Alone it proves nothing: after a restore, it may not know a volume that is served.
-    is_deleted: bool,
-    /// Metanodes that have refused the credential, or lack a deleted volume, since the last other response of any.
-    deniers: OrderedSet<SocketAddr>,
+    pub(crate) denials: Denials,
     sabotage: Sabotage,
 }
 
@@ -136,8 +135,7 @@ impl<A> Requests<A> {
             retries: OrderedSet::default(),
             waiting: VecDeque::new(),
             caches: false,
-            is_deleted: false,
-            deniers: OrderedSet::new(),
+            denials: Denials::default(),
             sabotage,
         }
     }
@@ -357,8 +355,10 @@ impl<A> Requests<A> {
         let id = attempt.request;
         let request = self.requests.get_mut(&id).filter(|request| request.attempts == attempt.attempt);
         let Some(asked) = request.and_then(|request| request.sent_to.take()) else { return Outcome::Pending };
-        if let Some(error) = self.denial(asked, &answer) {
+        if let Some(error) = self.denials.judge(asked, &answer, self.replicas.len()) {
             self.turn_from(asked, members);
+            // The metanode may have moved, and access may return.
+            out.ask_volmgr |= answer.is_err_and(|failed| !failed.is_refusal());
             self.retry_at(id, now + DENIED_PAUSE);
             return Outcome::Denied(error);
         }
@@ -428,22 +428,6 @@ impl<A> Requests<A> {
         Outcome::Pending
     }
 
-    /// The error, once a majority of the replicas refuse the credential, or confirm a deletion. One alone may have a wrong clock.
-    fn denial(&mut self, from: SocketAddr, answer: &Result<Response, CallFailed>) -> Option<Error> {
-        let (code, detail) = match answer {
-            Err(failed) => (Code::NotPermitted, failed.denial()?.to_owned()),
-            Ok(response) if self.is_deleted && response.code() == Ok(Code::NoSuchVolume) => {
-                (Code::Stale, "the volume was deleted".to_owned())
-            }
-            Ok(_) => {
-                self.deniers.clear();
-                return None;
-            }
-        };
-        self.deniers.insert(from);
-        (2 * self.deniers.len() > self.replicas.len()).then_some(Error::Refused { code, detail })
-    }
-
     fn expired(&mut self, id: RequestId, now: Moment, members: &Members, out: &mut Effects) -> Outcome<A> {
         let Some(request) = self.requests.get(&id) else { return Outcome::Pending };
         let under = request.session;
@@ -465,7 +449,8 @@ impl<A> Requests<A> {
     /// Takes note of the metanodes that have the table now.
     pub(crate) fn learn_replicas(&mut self, replicas: Vec<NodeId>) {
         if !replicas.is_empty() {
-            (self.replicas, self.is_deleted) = (replicas, false);
+            self.replicas = replicas;
+            self.denials.note_volume();
         }
     }
 
@@ -475,10 +460,6 @@ impl<A> Requests<A> {
 
     pub(crate) fn ask_for_leases(&mut self, caches: bool) {
         self.caches = caches;
-    }
-
-    pub(crate) fn note_deletion(&mut self) {
-        self.is_deleted = true;
     }
 
     pub(crate) fn next_sequence(&self) -> u64 {

@@ -117,7 +117,7 @@ impl Adapter {
         Self {
             allows_id_mapping: policy.id_mapping.unwrap_or(!file_system.squashes_root()),
             longest_call: file_system.longest_call(),
-            lost_locks: lost_locks::LostLocks::new(file_system.clone(), root, point),
+            lost_locks: lost_locks::LostLocks::new(file_system.clone(), root, point, runtime.clone()),
             file_system,
             root,
             runtime,

@@ -18,16 +18,18 @@ use holdfast_fuse::{Call, Errno, Result, Work};
 use jobs::{LockedFile, Opener, Origin, Processes as _};
 use parking_lot::Mutex;
 use processes::Proc;
-use record::{Record, Records, Standing};
+use record::{LockState, Record, Records, Standing};
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle as Runtime;
 
 /// A thread that belongs to no job is not examined again for this long.
 const CLEARANCE: Duration = Duration::from_secs(1);
-/// The record follows the session's lease at this interval.
+/// The record follows the session's lease at this interval, while it lists a lock.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(SESSION_KEEPALIVE_MS as u64);
 /// A former mount that has not renewed its lease, while this one has had its own for so long, is taken to have lost its locks.
 const DOUBT_MAX: Duration = Duration::from_millis(SESSION_LEASE_MS as u64);
@@ -65,6 +67,7 @@ struct Findings {
 
 pub(crate) struct LostLocks {
     file_system: FileSystem,
+    runtime: Runtime,
     /// The bits of an inode's number that stat(2) shows.
     shown_bits: u64,
     /// Set as soon as it is mounted.
@@ -73,9 +76,13 @@ pub(crate) struct LostLocks {
     findings: Mutex<Findings>,
     /// The same for the locks of former mounts whose leases have run out.
     doubts: Mutex<Findings>,
+    /// The last check found a lock that is not held. The next one must then update both findings, even if it finds none.
+    has_findings: AtomicBool,
     former: Mutex<FormerMounts>,
     /// Exists while this process serves the mount.
     record: Mutex<Option<Record>>,
+    /// A task renews the record. It changes only while `record` is locked.
+    is_renewing: AtomicBool,
 }
 
 impl Adapter {
@@ -83,33 +90,64 @@ impl Adapter {
     pub(crate) fn begin_lock_record(&self, device: Device) {
         self.lost_locks.begin(device);
         let locks = Arc::downgrade(&self.lost_locks);
-        self.runtime.spawn(keep_renewing(locks.clone()));
         self.file_system.on_session_loss(move || locks.upgrade().iter().for_each(|it| it.renew()));
     }
 }
 
 async fn keep_renewing(locks: Weak<LostLocks>) {
-    while locks.upgrade().map(|it| it.renew()).is_some() {
+    loop {
         tokio::time::sleep(RENEWAL_INTERVAL).await;
+        let Some(locks) = locks.upgrade().filter(|it| it.continues_renewing()) else { return };
+        locks.renew();
     }
 }
 
 impl LostLocks {
-    pub(super) fn new(file_system: FileSystem, root: InodeId, point: &Path) -> Arc<Self> {
-        let (device, openers, findings, doubts, record) = Default::default();
+    pub(super) fn new(file_system: FileSystem, root: InodeId, point: &Path, runtime: Runtime) -> Arc<Self> {
+        let (device, openers, findings, doubts, has_findings, record, is_renewing) = Default::default();
         let records = Records::new(crate::run_directory(nix::unistd::geteuid()), file_system.identity(), point);
         let (former, shown_bits) = (Mutex::new(FormerMounts::new(records)), crate::snapshot::shown_bits(root));
-        Arc::new(Self { file_system, shown_bits, device, openers, findings, doubts, former, record })
+        Arc::new(Self {
+            file_system,
+            runtime,
+            shown_bits,
+            device,
+            openers,
+            findings,
+            doubts,
+            has_findings,
+            former,
+            record,
+            is_renewing,
+        })
     }
 
-    fn begin(&self, device: Device) {
+    fn begin(self: &Arc<Self>, device: Device) {
         self.device.get_or_init(|| device);
         let (records, fs) = (self.former.lock().records.clone(), &self.file_system);
         let (mut record, lease_end_ns) = (self.record.lock(), self.lease_end_ns());
         let open = fs.handles().into_iter().filter_map(|(handle, _)| Some(fs.open_file(handle).ok()?.1.inode));
         let inodes = open.chain(fs.lost_locks().into_iter().map(|(_, inode)| inode));
-        let locked = inodes.filter_map(|inode| Some((inode.0 & self.shown_bits, self.standing(inode)?)));
-        *record = Some(records.begin(device, lease_end_ns, locked));
+        let locked = inodes.filter_map(|inode| Some((inode.0 & self.shown_bits, self.state_of(inode)?)));
+        if !record.insert(records.begin(device, lease_end_ns, locked)).is_empty() {
+            self.begin_renewing();
+        }
+    }
+
+    /// Returns false if a task renews the record already.
+    fn begin_renewing(self: &Arc<Self>) -> bool {
+        let is_idle = !self.is_renewing.swap(true, Ordering::Relaxed);
+        if is_idle {
+            self.runtime.spawn(keep_renewing(Arc::downgrade(self)));
+        }
+        is_idle
+    }
+
+    fn continues_renewing(&self) -> bool {
+        let record = self.record.lock();
+        let has_locks = record.as_ref().is_some_and(|it| !it.is_empty());
+        self.is_renewing.store(has_locks, Ordering::Relaxed);
+        has_locks
     }
 
     fn lease_end_ns(&self) -> u64 {
@@ -118,9 +156,9 @@ impl LostLocks {
         left.and_then(|left| now_ns.checked_add(left.try_into().ok()?)).unwrap_or(0)
     }
 
-    fn standing(&self, inode: InodeId) -> Option<Standing> {
+    fn state_of(&self, inode: InodeId) -> Option<LockState> {
         let is_lost = || self.file_system.lost_locks().iter().any(|(_, it)| *it == inode);
-        self.file_system.is_locked(inode).then(|| if is_lost() { Standing::Lost } else { Standing::Held })
+        self.file_system.is_locked(inode).then(|| if is_lost() { LockState::Lost } else { LockState::Held })
     }
 
     /// The lease is read first and written last, so that a new session's never covers the locks of the previous one.
@@ -128,7 +166,7 @@ impl LostLocks {
         let Some(record) = &mut *self.record.lock() else { return };
         let lease_end_ns = self.lease_end_ns();
         for (_, inode) in self.file_system.lost_locks() {
-            record.set(inode.0 & self.shown_bits, Some(Standing::Lost));
+            record.set(inode.0 & self.shown_bits, Some(LockState::Lost));
         }
         record.renew(lease_end_ns);
     }
@@ -139,14 +177,18 @@ impl LostLocks {
     }
 
     /// Must follow a request for a lock or an unlock, before its answer.
-    pub(super) fn note_locking(&self, inode: InodeId) {
+    pub(super) fn note_locking(self: &Arc<Self>, inode: InodeId) {
         if let Some(record) = &mut *self.record.lock() {
-            record.set(inode.0 & self.shown_bits, self.standing(inode));
+            // The record is empty, and its lease is old. A reader would doubt the new lock.
+            if self.begin_renewing() {
+                record.renew(self.lease_end_ns());
+            }
+            record.set(inode.0 & self.shown_bits, self.state_of(inode));
         }
     }
 
     /// Must follow a close, which may have ended locks.
-    pub(super) fn note_close(&self, inode: InodeId) {
+    pub(super) fn note_close(self: &Arc<Self>, inode: InodeId) {
         let is_listed = self.record.lock().as_ref().is_some_and(|record| record.lists(inode.0 & self.shown_bits));
         if is_listed {
             self.note_locking(inode);
@@ -209,7 +251,13 @@ impl LostLocks {
     /// The worst standing of the locks that a thread may depend on.
     fn standing_of_job(&self, thread: u32) -> Standing {
         let former = self.former.lock().locks(self.device.get().copied());
-        if self.concerns(thread, Standing::Lost, self.file_system.lost_locks(), former.lost) {
+        let lost = self.file_system.lost_locks();
+        if !(lost.is_empty() && former.lost.is_empty() && former.doubted.is_empty()) {
+            self.has_findings.store(true, Ordering::Relaxed);
+        } else if !(self.has_findings.load(Ordering::Relaxed) && self.has_findings.swap(false, Ordering::Relaxed)) {
+            return Standing::Held;
+        }
+        if self.concerns(thread, Standing::Lost, lost, former.lost) {
             Standing::Lost
         } else if self.concerns(thread, Standing::Doubted, Vec::new(), former.doubted) {
             Standing::Doubted

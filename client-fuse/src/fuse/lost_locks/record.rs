@@ -20,11 +20,18 @@ use std::path::{Path, PathBuf};
 
 const SLOT_BYTES: usize = 2 * size_of::<u64>();
 
-/// The state of a lock.
+/// The state of a lock, as its mount records it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LockState {
+    Held,
+    Lost,
+}
+
+/// The state of a lock, as a reader judges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     Held,
-    /// Its mount's lease has run out, so another client may have it. A reader concludes this, because the writer may be stopped.
+    /// Its mount's lease has run out, so another client may have it. The writer may be stopped.
     Doubted,
     Lost,
 }
@@ -81,13 +88,13 @@ impl Records {
         &self,
         device: Device,
         lease_end_ns: u64,
-        locked: impl Iterator<Item = (u64, Standing)>,
+        locked: impl Iterator<Item = (u64, LockState)>,
     ) -> Record {
         let obsolete = Vec::from_iter(self.all().filter(|(_, of, _)| *of == device));
         let (directory, prefix) = (self.directory.clone(), format!("locks-{device}-{}-", self.place));
         let (file, slots, free_slots, lost, has_warned) = Default::default();
         let mut record = Record { directory, prefix, file, lease_end_ns, slots, free_slots, lost, has_warned };
-        locked.for_each(|(inode, standing)| record.set(inode, Some(standing)));
+        locked.for_each(|(inode, state)| record.set(inode, Some(state)));
         obsolete.into_iter().for_each(|(path, ..)| _ = fs::remove_file(path));
         record
     }
@@ -149,11 +156,15 @@ impl Record {
         self.slots.contains_key(&inode)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
     /// `None`: the inode is not locked.
-    pub(super) fn set(&mut self, inode: u64, standing: Option<Standing>) {
-        let (is_lost, is_new) = (standing == Some(Standing::Lost), self.file.is_none());
+    pub(super) fn set(&mut self, inode: u64, state: Option<LockState>) {
+        let (is_lost, is_new) = (state == Some(LockState::Lost), self.file.is_none());
         let alters_losses = if is_lost { self.lost.insert(inode) } else { self.lost.remove(&inode) };
-        match (self.slots.get(&inode).copied(), standing) {
+        match (self.slots.get(&inode).copied(), state) {
             (None, Some(_)) => {
                 let slot = self.free_slots.pop().unwrap_or(self.slots.len() + 1);
                 self.slots.insert(inode, slot);
@@ -225,7 +236,7 @@ mod tests {
 
     /// Its lease ends at 100 ns.
     fn begin(records: &Records, held: &[u64]) -> Record {
-        records.begin(DEVICE, 100, held.iter().map(|inode| (*inode, Standing::Held)))
+        records.begin(DEVICE, 100, held.iter().map(|inode| (*inode, LockState::Held)))
     }
 
     /// Unlocks it first, because a process that another test forks would keep the lock for a moment.
@@ -243,7 +254,7 @@ mod tests {
         let here = records(&directory, 1, "/a");
         let mut record = begin(&here, &[5, 6, 7]);
         for (inode, is_locked) in [(5, false), (6, false), (8, true), (7, true), (9, false)] {
-            record.set(inode, is_locked.then_some(Standing::Held));
+            record.set(inode, is_locked.then_some(LockState::Held));
         }
         assert_eq!(abandoned(&here), []);
         abandon(record);
@@ -254,20 +265,20 @@ mod tests {
 
     #[test]
     fn the_locks_of_a_living_mount_hold_during_its_lease_unless_it_has_lost_them() {
-        use Standing::{Doubted, Held, Lost};
+        use Standing::{Doubted, Lost};
         let directory = tempfile::tempdir().unwrap();
         let here = records(&directory, 1, "/a");
         let mut record = begin(&here, &[5, 6]);
         let follower = here.written().next().unwrap();
         assert_eq!([99, 100].map(|now| follower.not_held(now)), [vec![], vec![(5, Doubted), (6, Doubted)]]);
-        record.set(5, Some(Lost));
+        record.set(5, Some(LockState::Lost));
         assert_eq!([99, 100].map(|now| follower.not_held(now)), [vec![(5, Lost)], vec![(5, Lost), (6, Doubted)]]);
         record.renew(200);
         assert_eq!(follower.not_held(100), [(5, Lost)]);
         // The next job has locked it, and the former one has closed it.
-        record.set(5, Some(Held));
+        record.set(5, Some(LockState::Held));
         assert_eq!(follower.not_held(100), []);
-        record.set(6, Some(Lost));
+        record.set(6, Some(LockState::Lost));
         record.set(6, None);
         assert_eq!([100, 200].map(|now| follower.not_held(now)), [vec![], vec![(5, Doubted)]]);
         assert!(follower.has_writer() && records(&directory, 1, "/b").written().next().is_none());

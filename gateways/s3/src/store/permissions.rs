@@ -15,11 +15,12 @@ fn has_acl(attr: &Attr) -> bool {
 }
 
 impl Entry {
-    /// The attributes for a copy to its own key. An older version that is still a file elsewhere has not been narrowed yet.
+    /// The attributes for a copy to its own key. An older version has not been narrowed if it is still a file elsewhere, or
+    /// left its key below feature level 25.
     pub(crate) fn restored_attr(&self) -> Attr {
-        let is_shared =
-            !self.name.is_empty() && self.attr.nlink > 1 && self.attr.flags & InodeFlags::OLDER_VERSION.bits() == 0;
-        Attr { mode: if is_shared { self.attr.mode & !0o077 } else { self.attr.mode }, ..self.attr }
+        let is_whole = !self.name.is_empty() && self.attr.flags & InodeFlags::OLDER_VERSION.bits() == 0;
+        let may_be_private = is_whole && (self.attr.nlink > 1 || self.key.contains('/'));
+        Attr { mode: if may_be_private { self.attr.mode & !0o077 } else { self.attr.mode }, ..self.attr }
     }
 }
 
@@ -53,5 +54,24 @@ impl Bucket {
         let Some(former) = current.filter(|it| it.attr.kind() == Kind::File) else { return Ok(()) };
         transaction.guard_state(&former.attr);
         Box::pin(self.copy_permissions(&former.attr, heir)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_version_that_was_never_narrowed_is_private() {
+        let mode = |key: &str, name: &str, flags: InodeFlags| {
+            let attr = Attr { mode: 0o644, nlink: 1, flags: flags.bits(), ..Attr::default() };
+            Entry { key: key.into(), name: name.into(), attr, ..Entry::default() }.restored_attr().mode
+        };
+        let none = InodeFlags::empty();
+        assert_eq!(mode("d/k", "f", none), 0o600);
+        assert_eq!(
+            [mode("d/k", "f", InodeFlags::OLDER_VERSION), mode("d/k", "", none), mode("k", "f", none)],
+            [0o644; 3]
+        );
     }
 }

@@ -133,6 +133,8 @@ impl Table {
         drop(inode);
         if attr.nlink > 1 {
             self.note_link(id, now_ns);
+        } else {
+            self.withhold_imported(id, parent_id, &op.name)?;
         }
         self.namespace.clear_orphan(id);
         self.add_name(parent_id, probe.to_key(), id, kind, now_ns)?;

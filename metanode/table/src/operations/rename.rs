@@ -73,6 +73,7 @@ impl Table {
 
     fn rename_to_new_name(&mut self, from: &Place, to: &Place, source: Dentry, now_ns: i64) -> Outcome<MutateResponse> {
         self.keep_names(|| vec![from.leaving(None, Some(to))], now_ns)?;
+        self.before_version_return(source.inode, from.parent, to.parent)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
         assert!(!self.breaks(Sabotage::RenamePanics), "injected bug");
         self.add_name(to.parent, to.probe.to_key(), source.inode, source.kind, now_ns)?;

@@ -4,6 +4,8 @@ use super::KEPT_MAX;
 use crate::records::Inode;
 use crate::{Outcome, Table};
 use holdfast_common::{AclKind, InodeFlags, InodeId};
+use holdfast_proto::bucket::Role;
+use holdfast_proto::meta::Kind;
 
 const WITHHELD_SHIFT: u32 = InodeFlags::WITHHELD.bits().trailing_zeros();
 
@@ -29,6 +31,30 @@ impl Table {
         let ancestry = self.namespace.ancestry();
         let mut parents = ancestry.parents_of(id).take(KEPT_MAX).filter(|it| !ancestry.is_within(*it, store));
         parents.try_fold(0, |all, parent| Ok(all | self.withheld_in(parent, id)?))
+    }
+
+    /// Whether a directory above a key is younger than its history, and so may have replaced a private one.
+    pub(super) fn is_newer_place(&self, parent: InodeId, history: InodeId) -> Outcome<bool> {
+        let begun_ns = self.namespace.known(history)?.btime_ns;
+        let mut above = self.namespace.ancestry().upward(parent).filter(|it| *it != InodeId::ROOT);
+        Ok(above.any(|it| self.view().inode(it).is_ok_and(|it| it.btime_ns > begun_ns)))
+    }
+
+    /// For a file whose first name is among the versions, as after an import. It is treated as if it had left its key.
+    pub(crate) fn withhold_imported(&mut self, id: InodeId, history: InodeId, name: &[u8]) -> Outcome<()> {
+        if self.scratch.locking.is_none() || !self.holds_versions(history) {
+            return Ok(());
+        }
+        let role = self.view().recorded_path_in(history.0, name).map(|path| Role::of(&path, false));
+        let Some(Role::Version(key)) = role else { return Ok(()) };
+        let mut parent = InodeId::ROOT;
+        for name in key.rsplit_once('/').into_iter().flat_map(|(above, _)| above.split('/')) {
+            match self.view().dentry(parent, name.as_bytes()) {
+                Some(dentry) if dentry.kind == Kind::Directory => parent = dentry.inode,
+                _ => break,
+            }
+        }
+        self.withhold(id, parent)
     }
 
     /// Clears these permission bits. Returns those that the file had.

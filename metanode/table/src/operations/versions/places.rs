@@ -71,18 +71,29 @@ impl Table {
         if (is_older || is_deleted_object) && !self.scratch.is_mirroring { self.withhold(id, parent) } else { Ok(()) }
     }
 
+    /// Must precede a rename. A version without the flag still has all its permissions, and loses them when it returns to its key.
+    pub(crate) fn before_version_return(&mut self, id: InodeId, from: InodeId, to: InodeId) -> Outcome<()> {
+        let Some(store) = self.scratch.any_store.filter(|_| self.scratch.locking.is_some()) else { return Ok(()) };
+        let returns = self.kind_of(id) == Some(Kind::File) && self.holds_versions(from) && !self.holds_versions(to);
+        if !returns || self.has_flag(id, InodeFlags::OLDER_VERSION) {
+            return Ok(());
+        }
+        // Without another name, it left its key below feature level 25, and its directories at that time are unknown.
+        let is_unknown = self.is_only_version(id) && self.is_newer_place(to, from)?;
+        let withheld = if is_unknown { 0o077 } else { self.withheld_from_names(store, id)? };
+        self.narrow(id, withheld & !self.withheld_in(to, id)?).map(drop)
+    }
+
     /// After a rename. Only a transaction that knows Object Lock moves versions between the places of their keys.
     pub(crate) fn note_version_move(&mut self, id: InodeId, from: InodeId, to: InodeId) -> Outcome<()> {
-        let Some(store) = self.scratch.any_store.filter(|_| self.scratch.locking.is_some()) else { return Ok(()) };
+        if self.scratch.locking.is_none() {
+            return Ok(());
+        }
         match (self.holds_versions(from), self.holds_versions(to), self.kind_of(id)) {
             (false, true, Some(Kind::File)) if self.has_flag(id, InodeFlags::OLDER_VERSION) => self.withhold(id, from),
             (false, true, Some(Kind::Directory)) => {
                 let versions = Vec::from_iter(self.versions_in(id).take(VISITED_MAX));
                 versions.into_iter().try_for_each(|(_, it)| Ok(self.note_place(it, id)?))
-            }
-            // It has kept its permissions for the sake of its other names.
-            (true, false, Some(Kind::File)) => {
-                self.narrow(id, self.withheld_from_names(store, id)? & !self.withheld_in(to, id)?).map(drop)
             }
             _ => Ok(()),
         }

@@ -91,3 +91,34 @@ fn the_trash_returns_the_whole_mode_except_into_a_public_directory_that_was_made
         }
     }
 }
+
+#[test]
+fn a_version_from_before_the_upgrade_is_private_if_it_returns_into_a_new_directory() {
+    for (is_replaced, mode) in [(false, 0o644), (true, 0o600)] {
+        let mut bucket = Bucket::new(24, Versioning::Enabled);
+        let (history, mut parent) = (bucket.supersede(), bucket.directory);
+        bucket.fixture.lead(Op::RaiseFeatureLevel(meta::RaiseFeatureLevel { level: FEATURE_LEVEL }));
+        if is_replaced {
+            bucket.ok(Op::Rename(moving(ROOT, "d", ROOT, "former")));
+            parent = bucket.fixture.create(ROOT, b"d", Kind::Directory);
+            bucket.ok(chmod(parent, 0o755));
+        }
+        bucket.fixture.ok(by_gateway(step::Change::Rename(moving(history, "f", parent, "k"))));
+        assert_eq!(bucket.fixture.attr(bucket.file).mode, mode);
+    }
+}
+
+#[test]
+fn an_imported_version_is_as_private_as_the_directory_of_its_key() {
+    for (directory_mode, mode) in [(0o755, 0o644), (0o750, 0o640), (0o700, 0o600)] {
+        let mut bucket = Bucket::versioned();
+        bucket.ok(chmod(bucket.directory, directory_mode));
+        let (history, inode) = (bucket.supersede(), bucket.fixture.table.next_inode().0);
+        let (parent, kind) = (bucket.directory, Kind::File.into());
+        let gid = bucket.fixture.attr(parent).gid;
+        let staged = meta::CreateNode { parent, kind, gid, mode: 0o644, unnamed: true, ..Default::default() };
+        bucket.fixture.ok(Op::Create(staged));
+        bucket.fixture.ok(by_gateway(step::Change::Link(meta::Link { inode, parent: history, name: "e".into() })));
+        assert_eq!(bucket.fixture.attr(inode).mode, mode);
+    }
+}

@@ -5,12 +5,12 @@ use holdfast_admin::text::counted;
 use holdfast_client::NodeKind;
 use holdfast_common::InodeId;
 use holdfast_mirror::{
-    Cloning, Diff, Excess, Job, Rollback, Scope, Shortage, begin_work, delete_unless_held, end_work, hold, holds,
-    require_writable, snapshots, take_snapshot,
+    Cloning, Diff, Excess, Job, Rollback, Scope, Shortage, begin_work, bucket, delete_unless_held, end_work, hold,
+    holds, require_writable, snapshots, take_snapshot,
 };
 use holdfast_proto::Origin;
 use holdfast_proto::snapshots::ROLLBACK_HOLD;
-use holdfast_proto::volume::{AccountKind, Snapshot};
+use holdfast_proto::volume::{AccountKind, Snapshot, SnapshotHold};
 use holdfast_volume::find;
 use serde_json::json;
 
@@ -32,6 +32,8 @@ struct Command<'a> {
     job: Job,
     /// The snapshot from before an interrupted rollback.
     original: Option<String>,
+    /// Some rollback in the volume is unfinished. This one may take its place.
+    follows_unfinished: bool,
 }
 
 pub(super) async fn run(
@@ -51,8 +53,11 @@ pub(super) async fn run(
         !(place.path.starts_with(".s3") && target.path == place.path),
         "{place} belongs to the S3 gateway; roll the whole volume back"
     );
-    let original = Box::pin(original(place)).await.with_context(failed)?;
-    let command = Command { place, target, has_bucket_settings, json, job: job::unlimited(), original };
+    let mut unfinished = holds(&place.fs).await.with_context(failed)?;
+    unfinished.retain(|it| it.directory != 0 && it.name == ROLLBACK_HOLD);
+    let original = Box::pin(original(place, &unfinished)).await.with_context(failed)?;
+    let (job, follows_unfinished) = (job::unlimited(), !unfinished.is_empty());
+    let command = Command { place, target, has_bucket_settings, json, job, original, follows_unfinished };
     if place.found.is_none() {
         return Box::pin(command.recreate()).await.with_context(failed);
     }
@@ -61,7 +66,7 @@ pub(super) async fn run(
     }
     // The target has them too, if it is of the root.
     if command.target.snapshot.directory == InodeId::ROOT.0 {
-        Box::pin(holdfast_mirror::bucket::gather(&place.fs, place.name())).await.with_context(failed)?;
+        Box::pin(bucket::gather(&place.fs, place.name())).await.with_context(failed)?;
     }
     let saved = save(place, if command.original.is_some() { Origin::PartialRollback } else { Origin::User })
         .await
@@ -161,7 +166,12 @@ impl Command<'_> {
     }
 
     async fn end(&self) -> Result<()> {
-        Ok(end_work(&self.place.fs, &self.target.snapshot, ROLLBACK_HOLD, self.place.directory()?).await?)
+        let (fs, name) = (&self.place.fs, self.place.name());
+        // A plan repairs the version IDs of its own changes last, and a later plan does not have those changes.
+        if self.follows_unfinished && !name.is_empty() && bucket::is_versioned(fs, InodeId::ROOT).await? {
+            Box::pin(bucket::check(fs, name, Some(&self.job), drop)).await?;
+        }
+        Ok(end_work(fs, &self.target.snapshot, ROLLBACK_HOLD, self.place.directory()?).await?)
     }
 
     fn print(&self, saved: Option<&str>, notes: &[String], text: String) -> Result<()> {
@@ -188,9 +198,9 @@ async fn describe(place: &Place, Excess { account, bytes, inodes }: Excess) -> R
 }
 
 /// The name of the last complete state that was saved, if the directory is partly rolled back.
-async fn original(place: &Place) -> Result<Option<String>> {
+async fn original(place: &Place, unfinished: &[SnapshotHold]) -> Result<Option<String>> {
     let Some(InodeId(directory)) = place.found.map(|it| it.inode) else { return Ok(None) };
-    let is_partial = holds(&place.fs).await?.iter().any(|it| it.directory == directory && it.name == ROLLBACK_HOLD);
+    let is_partial = unfinished.iter().any(|it| it.directory == directory);
     let is_saved =
         |it: &Snapshot| it.directory == directory && it.name.starts_with(SAVED_PREFIX) && it.origin() == Origin::User;
     Ok(snapshots(&place.fs).await?.into_iter().rfind(is_saved).filter(|_| is_partial).map(|it| it.name))

@@ -1,6 +1,7 @@
 """Commands that take a path treat the versions and escaped keys of that prefix as part of it."""
 
 import datetime
+import fcntl
 import os
 import shlex
 import subprocess
@@ -378,6 +379,34 @@ def test_listings_end_in_spite_of_duplicate_ids_and_fsck_repairs_them(cluster, d
         "c": [b"last", b"damaged/c", None, b"second"],
     }
     assert "the histories of 2 S3 keys are intact" in text(cluster, "fsck", "demo")
+
+
+def test_a_repeated_rollback_repairs_the_ids_that_its_own_plan_does_not_touch(cluster, bucket):
+    name = bucket.name
+    cluster.ask("volume", "set", name, "--trash", "1d")
+    for key in ["dir/a", "b"]:
+        bucket.put(key, key.encode())
+    bucket.delete_object(Key="b")
+    enable_versioning(bucket)
+    bucket.put("dir/a", b"last")
+    cluster.ask("snapshot", "create", f"{name}/dir", "monday")
+    bucket.put("dir/new")
+    # A full pipe blocks the first attempt at its first message, after it has marked the directory.
+    words = ["snapshot", "rollback", f"{name}/dir", "monday", "--yes"]
+    reader, writer = os.pipe()
+    os.write(writer, bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
+    with subprocess.Popen([BINARY, *words], env=cluster.environment, stderr=writer) as first:
+        try:
+            mark = {"tag": "rollback", "session": None}
+            until(lambda: any(mark in it["holds"] for it in cluster.ask("snapshot", "list", name)))
+        finally:
+            first.kill()
+    for descriptor in [reader, writer]:
+        os.close(descriptor)
+    cluster.ask("trash", "restore", f"{name}/b", "--to", f"{name}/.s3/versions/{b'dir/a'.hex()}-/{9:016x}")
+    assert cluster.run("fsck", name).returncode == 3
+    assert cluster.ask(*words)["original"]
+    assert histories(bucket) == {"a": [b"last", b"b", b"dir/a"], "new": [None, b""]}
 
 
 def test_the_remedy_for_a_stopped_restore_runs_as_printed(cluster, bucket, tmp_path):

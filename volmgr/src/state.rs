@@ -41,6 +41,7 @@ pub(crate) use storage::{code_of, domain_number};
 pub(crate) use tasks::{Task, Tasks};
 pub(crate) use volmgrs::Volmgrs;
 use volume_map::Volumes;
+pub(crate) use volumes::add_former_name;
 pub use volumes::check_volume_name;
 
 use holdfast_common::{

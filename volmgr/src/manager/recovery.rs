@@ -20,7 +20,7 @@ use prost::Message;
 
 use super::levels::abridged;
 use super::{Denial, Manager, Now, VolmgrRequest};
-use crate::state::{ClusterState, HISTORY_LEVEL, Refusal, check_volume_name};
+use crate::state::{ClusterState, HISTORY_LEVEL, Refusal, add_former_name, check_volume_name};
 
 /// Why a volume manager of a replaced group stops.
 pub(crate) const FENCED: &str = "this volume manager was fenced, because the cluster state was restored or recovered elsewhere. If that was a test copy, or is lost, stop it and run 'holdfast volmgr recover' here. If it now serves the cluster, delete this one's directory, and run 'holdfast format --join' and 'holdfast volmgr add'";
@@ -258,9 +258,7 @@ impl Manager {
         if !request.name.is_empty() {
             check_volume_name(&request.name)?;
             let former = std::mem::replace(&mut record.name, request.name);
-            if former != record.name && !record.first_names.contains(&former) {
-                record.first_names.push(former);
-            }
+            add_former_name(&mut record.first_names, &record.name, former, state.security().services());
         }
         Ok(entry(Step::Adopt(AdoptVolume {
             saved: Some(saved),

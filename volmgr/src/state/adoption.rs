@@ -130,12 +130,18 @@ impl ClusterState {
 
     /// An unconfirmed volume that has the name was renamed or deleted in the lost branch, and gives it up.
     fn recover_name(&mut self, id: VolumeId, name: String) {
+        let remembers = self.history.has_level_8();
         match self.volume_named(&name).map(|(holder, _)| holder) {
-            Some(holder) if holder == id || !self.is_unconfirmed(holder) => return self.remember_name(id, name),
-            Some(holder) => self.rename(holder, format!("{name:.40}.{holder}")),
+            Some(holder) if holder == id || !self.is_unconfirmed(holder) => {
+                if remembers {
+                    self.remember_name(id, name);
+                }
+                return;
+            }
+            Some(holder) => self.rename(holder, format!("{name:.40}.{holder}"), remembers),
             None => {}
         }
-        self.rename(id, name);
+        self.rename(id, name, remembers);
     }
 
     fn merge_groups(&mut self, id: VolumeId, records: &[GroupRecord]) {

@@ -84,6 +84,11 @@ impl History {
         self.record.position.is_some()
     }
 
+    /// Whether all members have protocol level 8, so that apply may follow its rules. No earlier member sees either field set.
+    pub(super) fn has_level_8(&self) -> bool {
+        !self.record.homes.is_empty() || self.record.store_owner != 0
+    }
+
     pub(crate) fn position(&self) -> Position {
         self.record.position.unwrap_or_default()
     }

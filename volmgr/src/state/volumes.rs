@@ -38,6 +38,22 @@ pub(super) fn check_logged_name(name: &str) -> Result<(), Refusal> {
 /// The handle of a CSI volume has its second name.
 const FIRST_NAMES_MAX: usize = 4;
 
+/// Keeps the first former names of a volume, and one for each pattern of these services that it has left.
+pub(crate) fn add_former_name<'a>(
+    names: &mut Vec<String>,
+    name: &str,
+    former: String,
+    mut services: impl Iterator<Item = (u64, &'a str)>,
+) {
+    let is_needed = |(_, pattern)| {
+        let covers = |name: &str| pattern_covers(pattern, name);
+        covers(&former) && !covers(name) && !names.iter().any(|it| covers(it))
+    };
+    if former != name && !names.contains(&former) && (names.len() < FIRST_NAMES_MAX || services.any(is_needed)) {
+        names.push(former);
+    }
+}
+
 impl ClusterState {
     pub(super) fn create_volume(&mut self, command: CreateVolume, time_ns: i64) -> Result<ClusterReply, Refusal> {
         check_logged_name(&command.name)?;
@@ -152,30 +168,25 @@ impl ClusterState {
             info.failure_domains[standard] = domain_of(domain);
         }
         if let Some(name) = command.name {
-            self.rename(volume, name);
+            // Members below protocol level 5 keep no former names.
+            self.rename(volume, name, self.history.is_kept());
         }
         Ok(ClusterReply { volume: volume.0, ..ClusterReply::default() })
     }
 
-    pub(super) fn rename(&mut self, volume: VolumeId, name: String) {
+    pub(super) fn rename(&mut self, volume: VolumeId, name: String, remembers: bool) {
         let Some(info) = self.volumes.get_mut(&volume) else { return };
         let former = std::mem::replace(&mut info.name, name);
-        self.remember_name(volume, former);
+        if remembers {
+            self.remember_name(volume, former);
+        }
     }
 
-    /// Keeps the first former names, and one for each pattern of a service that the volume has left. Members below protocol level 8 keep
-    /// only the first ones, and those below level 5 none. No later entry depends on them.
+    /// Below protocol level 8, it keeps only the first names.
     pub(super) fn remember_name(&mut self, volume: VolumeId, former: String) {
-        let Some(info) = self.volumes.get_mut(&volume).filter(|_| self.history.is_kept()) else { return };
-        let is_needed = |pattern| {
-            pattern_covers(pattern, &former)
-                && !info.first_names.iter().chain([&info.name]).any(|name| pattern_covers(pattern, name))
-        };
-        let is_new = former != info.name && !info.first_names.contains(&former);
-        let mut patterns = self.security.services().map(|(_, pattern)| pattern);
-        if is_new && (info.first_names.len() < FIRST_NAMES_MAX || patterns.any(is_needed)) {
-            info.first_names.push(former);
-        }
+        let Some(info) = self.volumes.get_mut(&volume) else { return };
+        let services = self.security.services().filter(|_| self.history.has_level_8());
+        add_former_name(&mut info.first_names, &info.name, former, services);
     }
 
     /// A volume that is being deleted, or was, stays so: the report that it is ready may be older, and is no fault of the node that

@@ -77,6 +77,7 @@ fn create_service(rig: &mut Rig, pattern: &str, number: u8) -> Claims {
 #[test]
 fn a_service_loses_a_volume_while_its_name_is_outside_the_pattern() {
     let mut scene = Scene::new();
+    scene.rig.volmgr.manager.recovery.home = Some(Default::default());
     let [wide, late] = [("*", 2), ("late", 3)].map(|(pattern, key)| create_service(&mut scene.rig, pattern, key).id);
     let services = [scene.service.id, wide, late];
     for (name, expected) in [
@@ -97,6 +98,15 @@ fn a_service_loses_a_volume_while_its_name_is_outside_the_pattern() {
     scene.enforced = Withdrawals::default();
     scene.exchange(&Witness::default());
     assert_eq!(services.map(|id| scene.refuses(id)), [false, false, true]);
+}
+
+#[test]
+fn only_the_first_names_are_kept_until_all_members_are_known_to_keep_more() {
+    let mut scene = Scene::new();
+    create_service(&mut scene.rig, "late", 2);
+    ["a", "b", "c", "late", "d"].into_iter().for_each(|name| scene.rename(name));
+    let names = &scene.rig.volmgr.cluster_state().volumes()[&VolumeId(scene.volume)].first_names;
+    assert_eq!(names, &["demo", "a", "b", "c"]);
 }
 
 #[test]

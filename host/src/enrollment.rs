@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::security::enroll;
-use holdfast_admin::{Admin, Error};
+use holdfast_admin::{Admin, Error, former_admins};
 use holdfast_control::{Volmgrs, retry_while};
 use holdfast_node::security::{self, CREDENTIAL_FILE};
 use holdfast_node::superblock::SuperblockError;
@@ -101,10 +101,23 @@ pub(crate) async fn revoke_if_issued(admin: &Admin, name: &str) -> Result<()> {
 }
 
 /// Creates an admin credential in a volume manager's directory, and revokes an earlier one of that name.
-pub(crate) async fn replace_admin(admin: &Admin, name: &str, dir: &Path) -> Result<()> {
+async fn replace_admin(admin: &Admin, name: &str, dir: &Path) -> Result<()> {
     revoke_if_issued(admin, name).await?;
     let credential = admin.create_credential(name, Grant::Admin(AdminGrant {}), CERTIFICATE_LIFETIME).await?;
     Ok(security::store_credential(dir, ADMIN_FILE, &credential)?)
+}
+
+/// Gives the volume manager in `dir` a new admin credential, if it has none or a removal has revoked that. Returns whether it did.
+pub(crate) async fn ensure_admin(admin: &Admin, name: &str, dir: &Path) -> Result<bool> {
+    let file = dir.join(ADMIN_FILE);
+    let is_lost = match Credential::read(&file) {
+        Ok(own) => former_admins::has_lost(&admin.credentials().await?, node_in(dir)?.node, own.claims().id),
+        Err(_) => !file.exists(),
+    };
+    if is_lost {
+        replace_admin(admin, name, dir).await?;
+    }
+    Ok(is_lost)
 }
 
 async fn enroll_all(dirs: &[&PathBuf], volmgrs: &str, token: &Token) -> Result<Vec<String>> {
@@ -170,10 +183,7 @@ impl LocalAuthority {
 
     /// Gives this volume manager's host an admin credential of its own, `admin-NODE`, unless it has one.
     pub async fn ensure_admin(&self, admin: &Admin) -> Result<()> {
-        if !self.admin_file().exists() {
-            replace_admin(admin, &admin_name_of(node_in(&self.dir)?.node), &self.dir).await?;
-        }
-        Ok(())
+        ensure_admin(admin, &admin_name_of(node_in(&self.dir)?.node), &self.dir).await.map(drop)
     }
 
     /// Creates the first CA, unless an earlier attempt has. The policy has version 0 until the cluster knows it.

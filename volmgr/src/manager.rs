@@ -151,6 +151,8 @@ pub(crate) struct Manager {
     leaders: Leaders,
     /// Plans of volume managers that these know to be carried out.
     volmgr_plans: OrderedMap<NodeId, u64>,
+    /// When it takes over from a command that has marked a volume manager as leaving.
+    takeover_ms: Option<u64>,
     paces: Paces,
     stores: stores::StoreReports,
     pub(crate) recovery: recovery::Recovery,

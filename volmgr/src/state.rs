@@ -109,7 +109,7 @@ pub struct NodeState {
     pub format_nonce: FormatNonce,
     /// Declared gone for good, and not started since.
     pub removed: bool,
-    /// Of a metanode that is to have no tables.
+    /// Of a metanode that is to have no tables, or a volume manager whose host is to lose its admin credential with its removal.
     pub leaving: bool,
     /// Where it stands, as people said.
     pub labels: Labels,

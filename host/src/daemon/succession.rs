@@ -60,27 +60,26 @@ impl Successor {
         // A spare one has no CA key until it becomes a member.
         let (own, node, Some(authority)) = spawn_blocking(read).await? else { return Ok(Outcome::Unchanged) };
         if own.is_none_or(|id| fresh.contains(&id)) {
-            self.succeed(&authority, &admin_name_of(node?.node), &fresh, own).await?;
+            self.succeed(&authority, &admin_name_of(node?.node), &fresh).await?;
         }
         (self.handled, self.has_begun) = (Some(policy.revoked), false);
         Ok(Outcome::Idle)
     }
 
-    /// `own` is the credential in the directory. It is replaced only if it is a copy of a removed volume manager's.
-    async fn succeed(&mut self, authority: &LocalAuthority, name: &str, fresh: &[u64], own: Option<u64>) -> Result<()> {
+    async fn succeed(&mut self, authority: &LocalAuthority, name: &str, fresh: &[u64]) -> Result<()> {
         let admin = authority.admin(&self.address).await?;
         let records = admin.credentials().await?;
-        let is_due = former_admins::find(&records, true)
-            .any(|(_, former)| fresh.contains(&former.id) && own.is_none_or(|id| id == former.id));
+        let is_due = former_admins::find(&records, true).any(|(_, former)| fresh.contains(&former.id));
         // Its file may have been moved.
         let exists = records.iter().any(|it| !it.revoked && it.claims.as_ref().is_some_and(|it| it.name == name));
         if is_due && (self.has_begun || !exists) {
             self.has_begun = true;
-            enrollment::replace_admin(&admin, name, &self.dir).await?;
-            tracing::warn!(
-                "created the credential '{name}' in {}, because that of a removed volume manager was revoked",
-                self.dir.display()
-            );
+            if enrollment::ensure_admin(&admin, name, &self.dir).await? {
+                let dir = self.dir.display();
+                tracing::warn!(
+                    "created the credential '{name}' in {dir}, because that of a removed volume manager was revoked"
+                );
+            }
         }
         Ok(())
     }

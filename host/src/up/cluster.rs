@@ -4,7 +4,7 @@ use holdfast_common::{ClusterId, Order};
 use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -14,7 +14,7 @@ use holdfast_node::security;
 use holdfast_proto::control::{
     ChangeVolmgrsRequest, CreateVolumeRequest, Role, SetVolumeRequest, Volume, VolumeOptions, VolumeState,
 };
-use holdfast_security::{ADMIN_FILE, Announcement, Credential, Keyring, admin_name_of};
+use holdfast_security::{Announcement, Keyring};
 use tokio::sync::mpsc;
 use tonic::Code;
 
@@ -111,7 +111,8 @@ impl Cluster {
         let (nodes, absent) = self.start(nodes, progress).await?;
         wait_for_nodes(&admin, &nodes, progress).await?;
         if authority.is_some() {
-            Box::pin(ensure_admin(&admin, &plan.layout.volmgr(0))).await?;
+            // The mount and the gateways need it, and `security reset-admin` needs a running cluster.
+            Box::pin(enrollment::ensure_admin(&admin, SPARE_ADMIN, &plan.layout.volmgr(0))).await?;
         }
         let roles: Vec<_> = volmgrs.into_iter().chain(nodes).collect();
         if plan.is_to_be_secured {
@@ -278,20 +279,6 @@ async fn members_first(admin: &Admin, volmgrs: &[RoleInfo]) -> Result<Option<Vec
     }
     order.order();
     Ok((order[0].1 != 0).then(|| order.into_iter().map(|(_, index)| index).collect()))
-}
-
-/// The mount and the gateways need the credential in `dir`, and `security reset-admin` needs a running cluster.
-async fn ensure_admin(admin: &Admin, dir: &Path) -> Result<()> {
-    let file = dir.join(ADMIN_FILE);
-    // Earlier releases named it after the volume manager, whose removal revokes it.
-    let is_lost = match Credential::read(&file) {
-        Ok(own) if own.claims().name == admin_name_of(holdfast_volmgr::node_in(dir)?.0) => {
-            let mut records = admin.credentials().await?.into_iter();
-            records.any(|it| it.revoked && it.claims.is_some_and(|it| it.id == own.claims().id))
-        }
-        _ => !file.exists(),
-    };
-    if is_lost { enrollment::replace_admin(admin, SPARE_ADMIN, dir).await } else { Ok(()) }
 }
 
 /// The settings of roles, by index. In a secure cluster, formats and enrolls those that are new.

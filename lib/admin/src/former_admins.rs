@@ -1,11 +1,11 @@
 //! The admin credentials of the hosts whose volume managers were removed.
 
-use holdfast_proto::control::{Cluster, Role};
+use holdfast_proto::control::{Cluster, LabelNodeRequest, Role};
 use holdfast_proto::security::{Claims, CredentialRecord, Mode};
 use holdfast_security::admin_name_of;
 
 use crate::client::Admin;
-use crate::cluster::volmgr_list;
+use crate::cluster::{member_volmgrs, volmgr_list};
 use crate::error::Result;
 
 fn claims_of(records: &[CredentialRecord], is_revoked: bool) -> impl Iterator<Item = &Claims> {
@@ -25,6 +25,13 @@ pub fn find(records: &[CredentialRecord], is_revoked: bool) -> impl Iterator<Ite
     })
 }
 
+/// Whether a volume manager's copy of a credential is a revoked `admin-NODE`: of a removed one, or its own from before a removal.
+#[must_use]
+pub fn has_lost(records: &[CredentialRecord], node: u64, id: u64) -> bool {
+    find(records, true).any(|(_, it)| it.id == id)
+        || claims_of(records, true).any(|it| it.id == id && it.name == admin_name_of(node))
+}
+
 /// The names to revoke. The caller's own comes last, because it needs that for the others.
 fn plan(records: &[CredentialRecord], removed: &[u64], own: Option<u64>) -> Vec<String> {
     let due = find(records, false).filter(|(node, _)| removed.contains(node)).map(|(_, claims)| claims);
@@ -34,12 +41,30 @@ fn plan(records: &[CredentialRecord], removed: &[u64], own: Option<u64>) -> Vec<
     due.into_iter().map(|(_, name)| name).collect()
 }
 
+fn is_open(cluster: &Cluster) -> bool {
+    cluster.security.as_ref().is_none_or(|it| it.mode() == Mode::Open)
+}
+
 impl Admin {
+    /// Must precede the removal of these volume managers. The cluster then revokes their admin credentials if the caller does not.
+    pub async fn announce_removal(&self, leaving: &[u64]) -> Result<()> {
+        let cluster = self.cluster().await?;
+        if is_open(&cluster) {
+            return Ok(());
+        }
+        let records = self.credentials().await?;
+        let has_admin = |node: &u64| claims_of(&records, false).any(|it| it.name == admin_name_of(*node));
+        for node in member_volmgrs(&cluster).map(|it| it.node).filter(|it| leaving.contains(it) && has_admin(it)) {
+            self.label_node(LabelNodeRequest { node, leaving: Some(true), ..Default::default() }).await?;
+        }
+        Ok(())
+    }
+
     /// Revokes the admin credentials of the volume managers that were `removed` from `cluster`, and returns their names.
     ///
     /// It must be a command's last step, because the command may be using one of them.
     pub async fn revoke_former_admins(&self, cluster: &Cluster, removed: &[u64]) -> Result<Vec<String>> {
-        if cluster.security.as_ref().is_none_or(|it| it.mode() == Mode::Open) {
+        if is_open(cluster) {
             return Ok(Vec::new());
         }
         // The one that has answered so far may be stopping.
@@ -76,5 +101,6 @@ mod tests {
         assert_eq!(plan(&records, &removed, Some(1)), ["admin-3", "admin-4"]);
         assert_eq!(plan(&records, &removed, Some(3)), ["admin-4", "admin-3"]);
         assert_eq!(Vec::from_iter(find(&records, true).map(|(node, _)| node)), [5]);
+        assert_eq!([5, 3, 1].map(|id| has_lost(&records, 1, id)), [true, false, false]);
     }
 }

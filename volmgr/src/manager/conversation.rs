@@ -402,6 +402,7 @@ impl Conversation {
             .or_else(|| world.manager.due_renewal(now, state).map(Op::RenewReplica))
             .or_else(|| world.manager.due_move(now, state, heard.node).map(Op::MoveTable))
             .or_else(|| world.manager.due_recoding(now, state).map(Op::ChangeStorage))
+            .or_else(|| world.manager.abandoned_removal(now, state))
             .or_else(|| world.manager.ended_volmgr_change(now, state));
         if let Some(op) = due {
             self.stage = Stage::NotingHeartbeat(heard);

@@ -3,14 +3,18 @@
 use holdfast_common::{NodeId, OrderedSet, Term};
 
 use holdfast_proto::cluster::cluster_command::Op;
-use holdfast_proto::cluster::{ChooseVolmgrs, EndVolmgrChange};
+use holdfast_proto::cluster::{ChooseVolmgrs, EndVolmgrChange, LabelNode};
 use holdfast_proto::control::{ChangeVolmgrsRequest, Role, VolmgrPart};
 use holdfast_proto::security::command::Change;
 use holdfast_proto::security::{Command, NodeGrant};
 use holdfast_proto::stores::OWNERS_PROTOCOL_LEVEL;
+use holdfast_security::admin_name_of;
 
 use super::{Denial, Manager, Now};
 use crate::state::{ClusterState, HISTORY_LEVEL, Refusal};
+
+/// The time that a command has to begin or finish a removal; it retries for 30 s. It may be using the credential that is to be revoked.
+const TAKEOVER_MS: u64 = 45_000;
 
 impl Manager {
     /// Takes note that it leads in a term. What it heard as the leader of an earlier one is old: others have led since.
@@ -92,8 +96,18 @@ impl Manager {
             return Some(Op::EndVolmgrChange(EndVolmgrChange { plan: state.volmgrs().plan().number }));
         };
         // The heartbeats of a dismissed one are refused, so it counts as offline soon even if it never confirms.
-        (!self.liveness.is_alive(now.ms(), node))
-            .then(|| Op::Security(Command { change: Some(Change::Revoke(id)), ..Command::default() }))
+        (!self.liveness.is_alive(now.ms(), node)).then(|| revocation(id))
+    }
+
+    /// The next entry for a volume manager that is marked as leaving. If it was removed, `admin-NODE` is revoked. Then the mark goes.
+    pub(super) fn abandoned_removal(&mut self, now: Now, state: &ClusterState) -> Option<Op> {
+        let marked = state.nodes_of(Role::Volmgr).find(|(_, it)| it.leaving).filter(|_| !state.volmgrs().is_changing());
+        self.takeover_ms = marked.map(|_| self.takeover_ms.unwrap_or(now.ms() + TAKEOVER_MS));
+        let (id, node) = marked.filter(|_| self.takeover_ms <= Some(now.ms()))?;
+        Some(match state.security().named(&admin_name_of(id.0)).filter(|_| node.removed) {
+            Some(admin) => revocation(admin.id),
+            None => Op::LabelNode(LabelNode { node: id.0, leaving: Some(false), ..LabelNode::default() }),
+        })
     }
 
     /// Whether a change is over, for those too that had to go.
@@ -109,6 +123,10 @@ impl Manager {
             false => VolmgrPart::Waiting,
         }
     }
+}
+
+fn revocation(id: u64) -> Op {
+    Op::Security(Command { change: Some(Change::Revoke(id)), ..Command::default() })
 }
 
 pub(super) fn credential_name(node: NodeId) -> String {

@@ -150,7 +150,8 @@ impl ClusterState {
         let texts = [&command.zone, &command.rack, &command.host];
         texts.into_iter().flatten().try_for_each(|label| check_label(label))?;
         let node = self.nodes.get_mut(&id).ok_or(Refusal::UnknownNode(id))?;
-        node.leaving = command.leaving.unwrap_or(node.leaving) && node.role == Role::Metanode;
+        let may_leave = node.role == Role::Metanode || (node.role == Role::Volmgr && self.history.has_level_8());
+        node.leaving = command.leaving.unwrap_or(node.leaving) && may_leave;
         node.disk_locations.extend(command.disk_locations.into_iter().map(|it| (DiskId(it.disk), it)));
         let labels = &mut node.labels;
         labels.zone = command.zone.unwrap_or_else(|| std::mem::take(&mut labels.zone));

@@ -76,6 +76,9 @@ pub(crate) async fn change(change: VolmgrChange) -> Result<()> {
             "no spare volume manager to add; on another host, run 'holdfast volmgr format --join' and 'holdfast volmgr serve'"
         );
     }
+    if removes {
+        admin.announce_removal(&remove).await?;
+    }
     let cluster = admin.change_volmgrs(ChangeVolmgrsRequest { add, remove: remove.clone() }).await?;
     show(&cluster, args.json)?;
     if removes {

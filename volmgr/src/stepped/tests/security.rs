@@ -1,5 +1,6 @@
 //! Enabling security, join tokens, revocation and the audit log.
 
+mod removal;
 mod withdrawals;
 
 use holdfast_common::limits::PROTOCOL_LEVEL;

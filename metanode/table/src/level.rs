@@ -4,11 +4,11 @@
 //! raises it with an entry once all replicas support the level. A build that does not support it stops its replica.
 
 use crate::{Outcome, Table, broken};
-use holdfast_proto::leader_only;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Batch, Code, Commit, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Policy, SessionPolicy};
+use holdfast_proto::{BATCHED_ATTRIBUTES_LEVEL, leader_only};
 
 pub use holdfast_common::limits::FEATURE_LEVEL;
 
@@ -87,8 +87,6 @@ pub(crate) const SESSION_POLICY_LEVEL: u32 = 21;
 /// Inline commits have several extents. A batch may have links, truncations, copies and extended attributes, and end with a rename.
 /// A quota's first limit on inodes raises a barrier.
 pub(crate) const ORDERED_LEVEL: u32 = 22;
-/// A batch may end with a change of attributes.
-const BATCHED_ATTRIBUTES_LEVEL: u32 = holdfast_proto::BATCHED_ATTRIBUTES_LEVEL;
 /// Suspensions of sessions outlast their leader.
 pub(crate) const SUSPENSIONS_LEVEL: u32 = 25;
 /// The right to lock a file locally. A metanode that relays a watch must know the field that returns it.

@@ -46,8 +46,7 @@ impl Table {
         let (ignores_quotas, effects) = (self.volume.is_rolling_back(session), op.effects());
         let before = (self.is_limited(&effects) && !ignores_quotas).then(|| self.clone());
         self.scratch.ignores_quotas = ignores_quotas;
-        self.scratch.store = self.store_hidden_from(session, InodeId::ROOT);
-        self.scratch.any_store = self.store_known_to(session);
+        (self.scratch.store, self.scratch.any_store) = self.stores_for(session);
         self.scratch.is_mirroring =
             self.scratch.any_store.is_some() && (self.volume.is_receiver(session) || self.volume.is_rewriting(session));
         let outcome = self.dispatch(op, &effects, session, now_ns);

@@ -49,7 +49,7 @@ impl Salvager {
         let page = table.chunks().chunks_of(slot, self.after, PASS_MAX);
         self.slots.pop_if(|_| page.after.is_none());
         self.after = page.after.unwrap_or_default();
-        page.chunks.iter().filter(|record| has_lost_disks(table, record)).map(|record| ChunkId(record.chunk)).collect()
+        page.chunks.iter().filter(|it| is_broken(table, it, &Wanting::new())).map(|it| ChunkId(it.chunk)).collect()
     }
 
     /// A chunk waits for one look first, because shards that are damaged in different pages can be rebuilt.
@@ -94,12 +94,6 @@ impl Salvager {
     }
 }
 
-/// Whether more of a chunk's slots are vacant than it has parity shards.
-fn has_lost_disks(table: &Table, record: &ChunkRecord) -> bool {
-    let vacant = (0..record.slots.len()).filter(|shard| !table.chunks().groups().has_member(record, *shard));
-    vacant.count() > record.parity_shards as usize
-}
-
 /// Whether more shards of a chunk on disks are vacant or wanting than it has parity shards.
 fn is_broken(table: &Table, record: &ChunkRecord, wanting: &Wanting) -> bool {
     let groups = table.chunks().groups();
@@ -113,7 +107,7 @@ fn is_broken(table: &Table, record: &ChunkRecord, wanting: &Wanting) -> bool {
 /// False if a run needs a shard that has no disk and cannot be reconstructed. A compressed or encrypted frame is read whole.
 pub(super) fn may_survive(table: &Table, record: &ChunkRecord, run: Run) -> bool {
     let stored = holdfast_chunk::stored_range(record, run.chunk_offset..run.chunk_offset + run.length_bytes);
-    !has_lost_disks(table, record)
+    !is_broken(table, record, &Wanting::new())
         || holdfast_chunk::locate(record, stored, ENCODED_BYTES_MAX)
             .is_some_and(|mut pieces| pieces.all(|it| table.chunks().groups().has_member(record, it.shard.into())))
 }

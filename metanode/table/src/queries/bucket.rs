@@ -2,6 +2,7 @@
 
 use crate::Table;
 use crate::level::BUCKET_LEVEL;
+use crate::records::Dentry;
 use crate::state::DirectoryPage;
 use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
@@ -21,8 +22,11 @@ impl Table {
     /// `None` unless the directory is the root, live or in a snapshot.
     pub(crate) fn store_in(&self, directory: InodeId) -> Option<Store> {
         let root = Some(directory).filter(|it| live(*it) == InodeId::ROOT && self.feature_level() >= BUCKET_LEVEL)?;
-        let dentry = self.view().dentry(root, STORE.as_bytes())?;
-        let versioning = self.view().directory_record(&dentry).ok()?.settings?.versioning();
+        self.store_of(&self.view().dentry(root, STORE.as_bytes())?)
+    }
+
+    fn store_of(&self, dentry: &Dentry) -> Option<Store> {
+        let versioning = self.view().directory_record(dentry).ok()?.settings?.versioning();
         Some(Store { directory: dentry.inode, versioning })
     }
 
@@ -31,10 +35,15 @@ impl Table {
         self.store_in(directory).filter(|_| self.knows_only_files(session))
     }
 
-    /// The directory `.s3`. Replicas and restores fill it before it gets its settings.
-    pub(crate) fn store_known_to(&self, session: SessionId) -> Option<InodeId> {
-        let store = self.view().store_directory().filter(|_| self.feature_level() >= BUCKET_LEVEL)?;
-        (!self.knows_only_files(session) || self.store_in(InodeId::ROOT).is_some()).then_some(store)
+    /// The live `.s3` if it is hidden from the session, and its directory for any session. Replicas and restores fill that before
+    /// it gets its settings.
+    pub(crate) fn stores_for(&self, session: SessionId) -> (Option<Store>, Option<InodeId>) {
+        match self.view().dentry(InodeId::ROOT, STORE.as_bytes()).filter(|_| self.feature_level() >= BUCKET_LEVEL) {
+            Some(dentry) if self.knows_only_files(session) => {
+                self.store_of(&dentry).map(|it| (it, it.directory)).unzip()
+            }
+            dentry => (None, dentry.map(|it| it.inode)),
+        }
     }
 
     pub(crate) fn knows_only_files(&self, session: SessionId) -> bool {

@@ -67,7 +67,7 @@ impl Table {
     fn demand(&self, op: &Op, session: SessionId) -> Option<Demand> {
         let mut trial = self.clone();
         trial.scratch.is_trial = true;
-        trial.scratch.any_store = self.store_known_to(session);
+        (_, trial.scratch.any_store) = self.stores_for(session);
         trial.dispatch(op, &op.effects(), session, self.last_time_ns()).ok()?;
         let footprints = std::mem::take(&mut trial.scratch).footprints;
         let touched: OrderedSet<u64> = footprints.keys().flat_map(|id| trial.footprint(*id).accounts).collect();

@@ -22,8 +22,6 @@ pub(crate) enum Part {
     Sim,
     /// All end-to-end suites, on mounted clusters
     E2e,
-    /// The end-to-end suite `soak` alone
-    Soak,
 }
 
 /// Options of `cargo xtask test`.
@@ -65,11 +63,8 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         if arguments.wants(Part::Unit) {
             stages.run("unit", || Run::new("unit").tests(&arguments.filters).results());
         }
-        let suites = Run::new("e2e").jobs(arguments.jobs);
         if arguments.wants(Part::E2e) {
-            stages.run("end to end", || suites.suite_tests(&arguments.filters).results());
-        } else if arguments.wants(Part::Soak) {
-            stages.run("soak", || suites.suites(&["soak"]).results());
+            stages.run("end to end", || Run::new("e2e").jobs(arguments.jobs).suite_tests(&arguments.filters).results());
         }
     });
     stages.close()

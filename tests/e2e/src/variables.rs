@@ -24,7 +24,7 @@ pub(crate) const FILTER: &str = "HOLDFAST_TEST_FILTER";
 /// Seed of all random choices, instead of the fixed one.
 pub(crate) const SEED: &str = "HOLDFAST_TEST_SEED";
 
-/// Damages that the suite `file_corruption` does, instead of a few.
+/// Damages that the suite `file_corruption` does, instead of its default.
 pub const DAMAGES: &str = "HOLDFAST_TEST_DAMAGES";
 
 /// Not empty: a suite's shared cluster is one process with one metanode, for machines as slow as an emulated guest.

@@ -3,6 +3,7 @@
 use super::World;
 use super::scenario::Scenario;
 use crate::Sabotage;
+use holdfast_common::test_size::short_or_long;
 
 #[derive(Default, Debug)]
 pub(super) struct Summary {
@@ -32,7 +33,7 @@ pub(super) fn number(name: &str) -> Option<u64> {
 fn replicas_agree_whatever_happens_to_disks_network_and_clocks() {
     let (first, count) = match number("HOLDFAST_SEED") {
         Some(seed) => (seed, 1),
-        None => (number("HOLDFAST_FIRST").unwrap_or(1), number("HOLDFAST_SEEDS").unwrap_or(200)),
+        None => (number("HOLDFAST_FIRST").unwrap_or(1), number("HOLDFAST_SEEDS").unwrap_or(short_or_long(40, 200))),
     };
     let mut total = Summary::default();
     for seed in first..first + count {

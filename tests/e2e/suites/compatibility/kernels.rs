@@ -5,10 +5,9 @@ use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, Run, claims, needing};
 
-const DISABLED: &[Claim] = &claims![
-    900 => the_mount_works_without_the_capabilities_that_linux_5_14_lacks,
-    60 => an_unsupported_kernel_is_named_at_mount_time,
-];
+const CLAIMS: &[Claim] = &claims![60 => an_unsupported_kernel_is_named_at_mount_time];
+/// The short form runs the same tests with all capabilities.
+const LONG_CLAIMS: &[Claim] = &claims![900 => the_mount_works_without_the_capabilities_that_linux_5_14_lacks];
 const GUESTS: &[Claim] = &claims![
     960 => the_page_cache_is_right_on_linux_6_1_without_avx2,
     7260 => posix_two_mounts_and_fsx_pass_on_linux_6_1,
@@ -34,7 +33,7 @@ const NEED_LINUX_6_6: [&str; 2] = [
 const CAN_BOOT: bool = cfg!(target_arch = "x86_64");
 
 pub(crate) fn claims() -> Vec<Claim> {
-    [DISABLED, &needing("x86-64", CAN_BOOT, short_or_long(&[], GUESTS))].concat()
+    [short_or_long(&[][..], LONG_CLAIMS), CLAIMS, &needing("x86-64", CAN_BOOT, short_or_long(&[], GUESTS))].concat()
 }
 
 /// Downloads the kernels. A test whose kernel is missing fails.
@@ -102,5 +101,9 @@ fn posix_two_mounts_and_fsx_pass_on_linux_6_12(room: &mut Room) {
 }
 
 fn mounts_share_efficiently_on_linux_6_1(room: &mut Room) {
-    Guest { series: "6.1", processor: "max" }.run(&["e2e sharing"], &room.local_directory(), seconds(3600));
+    Guest { series: "6.1", processor: "max" }.run(
+        &["HOLDFAST_TEST_WHOLE=1 e2e sharing"],
+        &room.local_directory(),
+        seconds(3600),
+    );
 }

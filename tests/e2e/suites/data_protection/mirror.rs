@@ -6,19 +6,20 @@ use holdfast_tests::{Claim, Room, claims, random, suite_folder};
 
 const CLAIMS: &[Claim] = &claims![
     1200 => random_changes_are_cloned_replicated_and_rolled_back,
-    600 => a_replica_stays_whole_while_sender_receiver_and_link_fail,
     300 => an_interrupted_first_round_or_promotion_can_be_repeated,
-    300 => interrupted_jobs_continue_where_they_were,
     300 => a_replica_is_a_site_to_work_from,
-    300 => only_changed_data_crosses_the_link,
-    300 => a_rollback_that_lacks_memory_changes_nothing,
     300 => a_rollback_checks_first_and_undoes_renames,
     1200 => backups_restore_random_changes_and_refuse_bad_archives,
-    300 => refused_and_interrupted_commands_lose_nothing,
-    300 => replication_follows_renamed_volumes,
 ];
-/// The test with random changes also clones snapshots. The suite `protection` restores buckets and settings in another cluster.
+/// The short form also interrupts rounds and promotions, and clones snapshots. The suite `protection` restores buckets and settings
+/// in another cluster.
 const LONG_CLAIMS: &[Claim] = &claims![
+    300 => refused_and_interrupted_commands_lose_nothing,
+    600 => a_replica_stays_whole_while_sender_receiver_and_link_fail,
+    300 => interrupted_jobs_continue_where_they_were,
+    300 => only_changed_data_crosses_the_link,
+    300 => a_rollback_that_lacks_memory_changes_nothing,
+    300 => replication_follows_renamed_volumes,
     1200 => a_new_cluster_restores_a_database_and_a_bucket_from_restic,
     300 => postgresql_recovers_on_the_clone_of_a_snapshot_under_load,
 ];

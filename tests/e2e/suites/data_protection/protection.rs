@@ -1,10 +1,15 @@
 //! Quotas, the trash, snapshots, replication and backups together, against the model in `protection/`.
 
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, claims, random, suite_folder};
 
+const CLAIMS: &[Claim] = &claims![1520 => random_commands_agree_with_the_model];
+/// The suite `s3` has examples of these commands.
+const LONG_CLAIMS: &[Claim] = &claims![1520 => commands_on_prefixes_agree_with_the_model];
+
 pub(crate) fn claims() -> Vec<Claim> {
-    claims![1520 => random_commands_agree_with_the_model, 1520 => commands_on_prefixes_agree_with_the_model].to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 fn random_commands_agree_with_the_model(_: &mut Room) {

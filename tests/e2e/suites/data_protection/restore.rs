@@ -1,18 +1,22 @@
 //! Volume managers that are removed, or restored from a backup, from a survivor, or by copying their directories back.
 
 use holdfast_tests::hosts::Hosts;
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::{Claim, Room, claims, manual, suite_folder};
 use nix::sys::signal::Signal;
 
 const CLAIMS: &[Claim] = &claims![
     300 => a_directory_that_is_copied_back_recovers_later_changes,
-    200 => a_member_from_another_backup_is_named,
     120 => a_removed_member_loses_its_credential_and_the_ca_key,
     400 => a_secure_cluster_continues_from_a_survivor_and_then_from_a_backup,
 ];
+/// The short form also restores from a backup.
+const LONG_CLAIMS: &[Claim] = &claims![
+    200 => a_member_from_another_backup_is_named,
+];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 /// Runs commands on host 1, with the functions of `restore/common.sh`.

@@ -17,6 +17,7 @@ pub(crate) fn claims() -> Vec<Claim> {
     claims.extend(dedupe::CLAIMS);
     claims.extend(compression::CLAIMS);
     claims.extend(encryption::CLAIMS);
-    claims.extend(short_or_long(&[][..], mixed::LONG_CLAIMS));
+    claims
+        .extend(short_or_long(Vec::new(), [cache::LONG_CLAIMS, encryption::LONG_CLAIMS, mixed::LONG_CLAIMS].concat()));
     claims
 }

@@ -6,6 +6,7 @@ use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::health::{info_of, is_whole, number_of, status_of};
 use holdfast_tests::posix::write_synced;
 use holdfast_tests::shards::Disk;
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Cluster, Room, Run, claims};
 use holds::a_held_export_restores_repacked_files_and_one_without_a_hold_is_refused;
@@ -16,13 +17,16 @@ use std::fs;
 const CLAIMS: &[Claim] = &claims![
     240 => an_import_brings_back_all_but_the_files_that_were_freed_since_and_fsck_names_these,
     300 => a_held_export_restores_repacked_files_and_one_without_a_hold_is_refused,
-    180 => an_import_brings_a_volume_back_whose_metanodes_are_all_gone,
     90 => an_import_that_cannot_work_is_refused_and_changes_nothing,
     300 => volumes_sleep_wake_for_a_mount_or_a_loss_and_spread_their_leaders,
 ];
+/// The short form imports into a volume that has its metanodes.
+const LONG_CLAIMS: &[Claim] = &claims![
+    180 => an_import_brings_a_volume_back_whose_metanodes_are_all_gone,
+];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 /// A whole stripe, which is never packed anew.

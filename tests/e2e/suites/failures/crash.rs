@@ -22,11 +22,11 @@ const CLAIMS: &[Claim] = &claims![
     180 => a_log_is_synced_without_datanodes_survives_a_power_failure_and_reaches_them_later,
     180 => a_page_that_is_synced_again_is_whole_whatever_changed_it_meanwhile,
     150 => crashes_while_coming_up_lose_nothing,
-    300 => a_restarted_metanode_needs_no_memory_for_a_second_log,
     90 => a_crash_right_after_the_first_start_is_survived,
 ];
-/// The test of crashes while coming up also has two during writes.
+/// The first needs a large log. The test of crashes while coming up also has two during writes.
 const LONG_CLAIMS: &[Claim] = &claims![
+    300 => a_restarted_metanode_needs_no_memory_for_a_second_log,
     420 => crashes_while_writing_lose_nothing_that_was_promised,
 ];
 

@@ -21,13 +21,14 @@ use std::time::{Duration, Instant};
 
 const CLAIMS: &[Claim] = &claims![
     300 => a_disk_that_cannot_be_read_is_replaced_and_nobody_notices,
-    300 => a_disk_that_cannot_be_written_is_replaced_and_nobody_notices,
     300 => a_slow_disk_fails_no_call_and_holds_none_up,
     300 => a_full_disk_fails_no_call_while_others_have_room,
     120 => a_cluster_that_may_not_use_io_uring_serves_random_reads,
 ];
-/// The suites `node_failures` and `soak` also lose and restart datanodes, and unit tests cover the grace period.
+/// The short form replaces a disk that cannot be read. The suite `node_failures` also loses and restarts datanodes, and unit
+/// tests cover the grace period.
 const LONG_CLAIMS: &[Claim] = &claims![
+    300 => a_disk_that_cannot_be_written_is_replaced_and_nobody_notices,
     300 => a_datanode_that_is_killed_and_deleted_is_replaced_and_two_more_may_die_right_then,
     480 => a_datanode_that_is_away_for_a_minute_is_sent_no_shard_and_loses_what_was_deleted,
 ];

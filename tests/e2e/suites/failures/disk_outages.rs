@@ -9,12 +9,15 @@ use crate::site::{Process, Site};
 
 const CLAIMS: &[Claim] = &claims![
     300 => a_bad_directory_at_boot_costs_only_itself,
-    300 => hung_disks_leave_service_and_return,
     180 => recovery_keeps_and_reports_what_it_cannot_read,
+];
+/// The suite `disk_errors` has a slow disk in its short form.
+const LONG_CLAIMS: &[Claim] = &claims![
+    300 => hung_disks_leave_service_and_return,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, variables::short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 const AS_SERVICE: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups ./holdfast";

@@ -1,5 +1,6 @@
 //! Damage of every kind of file that a node keeps, at random places, while its roles run: found by a scrub or at the next start, and
 //! healed from memory or from other nodes. `HOLDFAST_TEST_DAMAGES` says how much.
+//! Only the long form runs it, because healing waits for minutes. The suite `shard_corruption` damages shards in the short form.
 
 use holdfast_tests::block::run_of_blocks;
 use holdfast_tests::health::{disk_of, info_of, is_whole, number_of, shards_on, status_of, wait_until_counts_agree};
@@ -21,13 +22,11 @@ const CLAIMS: &[Claim] = &claims![
 ];
 /// Part of a role's files that a round damages.
 const FILES_PERCENT: u64 = 85;
-/// Damaged places that are reported, without another wish.
-const DAMAGES: usize = 8;
-/// Those of one round of the long form.
-const WHOLE_DAMAGES: usize = 250;
+/// Reported damages at which a round ends by default.
+const DAMAGES: usize = 250;
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    variables::short_or_long(Vec::new(), CLAIMS.to_vec())
 }
 
 /// Files of a role, but for the one that only says who runs it.
@@ -303,8 +302,7 @@ fn damage_of_any_file_is_found_and_healed(room: &mut Room) {
         since_start.lines().any(|line| line.contains("shards rebuilt") && line.contains(&format!(" disk={disk} ")))
     );
     assert!(cluster.role_directory("datanode", 1).join("disk/superblock").exists());
-    let usual = if std::env::var_os(variables::WHOLE).is_some() { WHOLE_DAMAGES } else { DAMAGES };
-    let wanted = std::env::var(variables::DAMAGES).map_or(usual, |text| text.parse().unwrap());
+    let wanted = std::env::var(variables::DAMAGES).map_or(DAMAGES, |text| text.parse().unwrap());
     let mut random = random::fresh("places of damage");
     // By kind of file: places that were reported, and those that held nothing which anybody needed.
     let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();

@@ -28,10 +28,10 @@ const CLAIMS: &[Claim] = &claims![
     400 => in_every_partition_a_minority_answers_nothing_old_and_it_heals,
     200 => a_volume_that_lost_two_logs_is_recovered_as_the_manual_says,
     200 => a_disk_moves_to_another_host_with_its_data,
-    300 => a_host_that_is_broken_for_good_is_removed_without_a_drain,
 ];
-/// The suites `recalls` and `node_failures` do the same on one host, and `outages` also cuts off mounts.
+/// The short form replaces a host. The suites `recalls` and `node_failures` do the rest on one host, and `outages` also cuts off mounts.
 const LONG_CLAIMS: &[Claim] = &claims![
+    300 => a_host_that_is_broken_for_good_is_removed_without_a_drain,
     200 => a_mount_that_is_cut_off_gives_way_shows_nothing_old_and_is_told_its_losses,
     300 => a_metanode_is_formatted_anew_and_each_volume_manager_that_leads_is_killed,
 ];

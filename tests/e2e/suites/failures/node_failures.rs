@@ -17,19 +17,19 @@ use std::time::{Duration, Instant, SystemTime};
 const CLAIMS: &[Claim] = &claims![
     240 => any_one_metanode_may_die_and_comes_back,
     150 => the_volume_manager_may_die_and_comes_back,
-    300 => any_two_datanodes_may_die_and_come_back,
     120 => a_metanode_and_two_datanodes_may_die_at_once,
     150 => nodes_that_hang_without_dying_hold_nobody_up,
     150 => a_metanode_that_lost_its_log_comes_back_by_itself_and_votes,
     180 => a_lost_write_is_reported_to_its_writer_although_a_reader_closed_first,
     90 => a_mount_that_cannot_flush_ends_in_time_names_the_file_and_fails,
     300 => a_datanode_that_is_gone_for_good_is_replaced_and_then_two_others_may_die,
-    240 => a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die,
     150 => a_volume_of_one_metanode_gets_two_more_and_then_the_first_may_die,
-    200 => each_volume_manager_that_leads_may_die_and_one_that_is_gone_for_good_is_replaced,
 ];
-/// The suites `drill` and `hosts` add and drain datanodes with less data.
+/// The short form kills these roles together. The suites `drill` and `hosts` add, drain and replace nodes with less data.
 const LONG_CLAIMS: &[Claim] = &claims![
+    200 => each_volume_manager_that_leads_may_die_and_one_that_is_gone_for_good_is_replaced,
+    300 => any_two_datanodes_may_die_and_come_back,
+    240 => a_metanode_that_is_gone_for_good_is_replaced_and_then_each_other_may_die,
     300 => two_datanodes_join_two_others_are_emptied_under_load_and_thrown_away_and_two_more_may_die,
 ];
 

@@ -10,13 +10,16 @@ const CLAIMS: &[Claim] = &claims![
     900 => programs_on_a_hard_mount_outlast_outages_and_changes_of_leader,
     300 => a_silent_mount_gives_way_only_where_it_is_needed,
     300 => a_new_leader_ends_only_the_silent_sessions_whose_files_are_used,
-    300 => reads_wait_for_datanodes_and_a_path_that_loses_large_packets_is_avoided,
     300 => followers_relay_to_a_leader_that_a_client_cannot_reach_and_status_names_each_broken_path,
+];
+/// The short form also has waiting programs, and a path that loses large packets.
+const LONG_CLAIMS: &[Claim] = &claims![
+    300 => reads_wait_for_datanodes_and_a_path_that_loses_large_packets_is_avoided,
 ];
 const CLIENT: usize = 4;
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 /// Runs shell code with the functions of `outages/client.sh`.

@@ -28,8 +28,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) fn claims() -> Vec<Claim> {
     let on = |name: &str, claims| needing("a kernel with Btrfs", loop_disk::is_supported(name), claims);
-    let long = [on(&filled_type(), FILLING_CLAIMS), LONG_CLAIMS.to_vec()].concat();
-    [on("btrfs", BTRFS_CLAIMS), CLAIMS.to_vec(), short_or_long(Vec::new(), long)].concat()
+    let long = [on("btrfs", BTRFS_CLAIMS), on(&filled_type(), FILLING_CLAIMS), LONG_CLAIMS.to_vec()].concat();
+    [CLAIMS.to_vec(), short_or_long(Vec::new(), long)].concat()
 }
 
 fn filled_type() -> String {

@@ -5,6 +5,7 @@ use holdfast_tests::block::{Seen, Stamp, run_of_blocks};
 use holdfast_tests::posix::data_extents;
 use holdfast_tests::posix::write_sharded;
 use holdfast_tests::random;
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::workload::blocks_of;
 use holdfast_tests::{Claim, Cluster, Room, claims, tree, wait};
 use std::collections::BTreeSet;
@@ -17,12 +18,15 @@ use std::time::Duration;
 const CLAIMS: &[Claim] = &claims![
     150 => flipped_bits_on_two_datanodes_are_read_around,
     200 => flipped_bits_are_found_by_the_scrubber_and_what_was_there_is_restored,
-    200 => the_periodic_scrub_finds_old_damage_while_a_file_is_rewritten,
     60 => fsck_checks_every_replica_of_the_metadata,
     150 => fsck_names_the_files_whose_shards_are_damaged_until_they_are_restored,
-    120 => flipped_bits_are_read_around_after_a_restart_too,
     180 => damage_in_more_shards_than_the_parity_costs_only_the_pages_that_are_bad_in_all_of_them,
     180 => damage_beyond_the_parity_is_an_error_and_never_other_bytes,
+];
+/// The suite `file_corruption` also damages segments at random, and restarts their nodes.
+const LONG_CLAIMS: &[Claim] = &claims![
+    200 => the_periodic_scrub_finds_old_damage_while_a_file_is_rewritten,
+    120 => flipped_bits_are_read_around_after_a_restart_too,
     150 => a_datanode_with_bits_flipped_all_over_its_segments_harms_nothing,
 ];
 
@@ -30,7 +34,7 @@ const CLAIMS: &[Claim] = &claims![
 const SIZES_IN_BLOCKS: [u64; 6] = [6000, 300, 40, 5, 1, 1];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 fn write_files(directory: &Path, first_id: u64) {

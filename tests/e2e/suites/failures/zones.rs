@@ -37,10 +37,10 @@ const CLAIMS: &[Claim] = &claims![
     300 => one_of_three_zones_is_cut_off_and_full_redundancy_returns,
     300 => with_two_zones_reads_and_a_rebuild_stay_in_their_zone,
     300 => writes_during_the_outage_of_one_of_two_zones_get_their_parity_afterwards,
-    300 => one_zone_goes_on_when_the_link_between_two_is_cut,
 ];
-/// The same outage with 47 disks.
+/// Variants of the outage of a zone. The widest codes need 47 disks.
 const LONG_CLAIMS: &[Claim] = &claims![
+    300 => one_zone_goes_on_when_the_link_between_two_is_cut,
     300 => the_widest_codes_are_read_back_without_a_zone,
 ];
 

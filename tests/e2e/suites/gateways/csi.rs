@@ -54,8 +54,7 @@ fn pods_outlive_the_mounter(_: &mut Room) {
 }
 
 fn claims_get_their_secret_their_group_and_one_node(_: &mut Room) {
-    let selection = ["-k", short_or_long("not silent_node", "test_")];
-    eprintln!("{}", crate::pytest::command(&suite_folder!(), "claims").args(selection).ok());
+    pytest("claims");
 }
 
 fn the_chart_renders_working_command_lines(_: &mut Room) {

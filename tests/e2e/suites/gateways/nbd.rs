@@ -22,22 +22,25 @@ const CLAIMS: &[Claim] = &claims![
     120 => qemu_img_and_nbdcopy_copy_an_image_that_the_mount_sees,
     180 => fio_verifies_random_and_large_writes,
     120 => trim_zeroes_and_block_status_follow_each_block_size,
-    120 => a_sparse_copy_includes_scattered_and_unflushed_writes,
     180 => ext4_is_clean_after_its_server_was_killed,
     120 => a_second_writer_is_refused_and_a_takeover_fences_the_first,
-    120 => a_frozen_server_changes_nothing_after_a_takeover,
     120 => invalid_requests_change_nothing,
     120 => a_full_quota_refuses_writes_until_a_trim,
     120 => modes_refuse_writes_and_a_snapshot_is_exported_for_reading,
-    120 => a_deep_queue_and_a_thousand_connections_use_bounded_memory,
     120 => a_host_with_only_a_gateway_waits_for_its_image_and_has_metrics,
     120 => a_host_flushes_its_gateway_before_its_roles_stop,
     180 => flushed_and_fua_writes_survive_a_power_failure,
     180 => a_secure_cluster_requires_client_certificates_and_applies_credentials,
 ];
+/// The short form also has block status, a takeover and random writes.
+const LONG_CLAIMS: &[Claim] = &claims![
+    120 => a_sparse_copy_includes_scattered_and_unflushed_writes,
+    120 => a_frozen_server_changes_nothing_after_a_takeover,
+    120 => a_deep_queue_and_a_thousand_connections_use_bounded_memory,
+];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    [outages::CLAIMS, CLAIMS, short_or_long(&[], outages::LONG_CLAIMS)].concat()
+    [outages::CLAIMS, short_or_long(&[], LONG_CLAIMS), CLAIMS, short_or_long(&[], outages::LONG_CLAIMS)].concat()
 }
 
 fn images_are_created_listed_resized_and_deleted(room: &mut Room) {

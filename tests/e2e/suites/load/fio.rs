@@ -5,16 +5,19 @@ use holdfast_tests::{Claim, Room, Run, claims};
 
 const CLAIMS: &[Claim] = &claims![
     120 => sequential_writes_verify,
-    120 => random_writes_verify,
     120 => random_overwrites_verify,
     120 => direct_writes_verify,
-    120 => writes_with_an_fsync_each_verify,
     120 => four_jobs_at_once_verify,
     120 => mapped_writes_verify,
 ];
+/// The short form has random overwrites, and other suites verify synced writes.
+const LONG_CLAIMS: &[Claim] = &claims![
+    120 => random_writes_verify,
+    120 => writes_with_an_fsync_each_verify,
+];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 /// The short form writes a quarter of `mebibytes`.

@@ -39,11 +39,9 @@ const SPARE: &str = "
 ";
 
 pub(crate) fn claims() -> Vec<Claim> {
-    let short = claims![
-        300 => sixteen_writers_and_readers_share_a_slow_link,
-        240 => bench_charges_a_slow_link_to_the_network,
-    ];
+    let short = claims![300 => sixteen_writers_and_readers_share_a_slow_link];
     let long = claims![
+        240 => bench_charges_a_slow_link_to_the_network,
         1200 => one_to_96_writers_and_readers_share_20_megabits,
         1200 => one_to_96_writers_and_readers_share_a_gigabit,
         300 => small_files_are_synced_beside_a_bulk_copy,

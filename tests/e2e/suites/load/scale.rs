@@ -1,6 +1,7 @@
-//! Every part of `cargo xtask scale` meets its targets at its small size.
+//! Every part of `cargo xtask scale` meets its targets at its small size. Only the long form runs it.
 
 use holdfast_tests::command::{holdfast_binary, tests_directory};
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::seconds;
 use holdfast_tests::{Claim, Room, Run, claims};
 
@@ -11,7 +12,7 @@ const CLAIMS: &[Claim] = &claims![
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    short_or_long(Vec::new(), CLAIMS.to_vec())
 }
 
 fn work_follows_change_and_not_size(room: &mut Room) {

@@ -2,6 +2,7 @@
 
 use holdfast_tests::command::holdfast_binary;
 use holdfast_tests::faulty::{Fault, FaultyDisk};
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Cluster, Room, claims, namespace, processes, sharing};
 use nix::sys::signal::Signal;
@@ -18,15 +19,18 @@ const CLAIMS: &[Claim] = &claims![
     180 => a_symbolic_link_in_place_of_its_file_is_not_followed,
     180 => other_load_is_reported,
     180 => a_test_during_an_upgrade_of_the_mount_has_no_shares,
-    240 => a_slow_disk_cache_is_charged_to_the_client,
     240 => a_slow_data_disk_is_charged_to_the_datanodes,
+];
+/// The short form tests the attribution with a slow data disk.
+const LONG_CLAIMS: &[Claim] = &claims![
+    240 => a_slow_disk_cache_is_charged_to_the_client,
     240 => a_slow_log_is_charged_to_the_metanodes,
 ];
 
 const BENCH: &str = "bench mnt --time 2s --size 8M";
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 /// A new volume at `mnt` in the directory of a site, mounted with a client credential.

@@ -13,20 +13,23 @@ const CLAIMS: &[Claim] = &claims![
     300 => the_lines_of_the_drill_do_what_they_say,
     300 => all_other_lines_of_the_manual_work_one_after_another,
     90 => the_lines_of_the_readme_work,
-    240 => the_commands_of_the_s3_pages_work,
     240 => the_commands_of_the_security_pages_work,
-    120 => the_commands_of_the_nbd_page_work,
-    120 => the_commands_of_the_console_page_work,
-    240 => the_commands_of_the_clone_and_replication_pages_work,
-    120 => the_commands_for_snapshots_trash_and_quotas_work,
     180 => a_volume_is_recovered_to_the_state_before_an_entry_that_panics,
-    600 => the_files_of_a_release_match_their_checksums_and_mount_a_volume,
-    300 => the_package_is_installed_and_removed,
-    300 => the_rpm_is_installed_upgraded_and_removed,
     300 => the_install_script_installs_only_a_verified_tarball,
     90 => mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root,
     90 => a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated,
     120 => roles_run_one_by_one_from_a_file_and_a_mounted_volume_is_taken_away_by_force,
+];
+/// Further formats of a release, and the pages of features that have suites of their own.
+const LONG_CLAIMS: &[Claim] = &claims![
+    120 => the_commands_for_snapshots_trash_and_quotas_work,
+    300 => the_package_is_installed_and_removed,
+    240 => the_commands_of_the_s3_pages_work,
+    120 => the_commands_of_the_nbd_page_work,
+    120 => the_commands_of_the_console_page_work,
+    240 => the_commands_of_the_clone_and_replication_pages_work,
+    600 => the_files_of_a_release_match_their_checksums_and_mount_a_volume,
+    300 => the_rpm_is_installed_upgraded_and_removed,
 ];
 
 // The scripts in `drill/`.
@@ -44,7 +47,7 @@ const SAFETY: &str = "safety";
 const SECURITY: &str = "security";
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 /// A machine on which the program is installed.

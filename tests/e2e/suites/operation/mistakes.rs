@@ -1,6 +1,7 @@
 //! Mistakes in setting up and running a cluster are prevented, or named with the command that fixes them.
 
 use holdfast_tests::hosts::{Host, Hosts};
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, claims};
 use serde_json::{Value, json};
@@ -9,11 +10,14 @@ const CLAIMS: &[Claim] = &claims![
     240 => forgotten_steps_of_the_setup_are_named_and_events_are_logged,
     60 => a_wrong_configuration_and_a_wrong_owner_are_named,
     120 => up_serves_other_hosts_on_request_and_a_wrong_port_is_named,
+];
+/// The suites `security` and `node_failures` also use mounts without their volume manager.
+const LONG_CLAIMS: &[Claim] = &claims![
     180 => a_mount_outlives_the_only_volume_manager_that_it_was_given,
 ];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 /// Hosts on which the program is installed, each with its example configuration and a mount point.

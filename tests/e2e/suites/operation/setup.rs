@@ -5,9 +5,9 @@ use holdfast_tests::{Claim, Room, claims, manual, suite_folder, variables};
 
 const CLAIMS: &[Claim] = &claims![
     400 => one_command_sets_up_each_host_and_a_restart_waits_until_it_is_safe,
-    120 => a_host_that_was_set_up_is_administered_after_a_restore,
 ];
 const LONG_CLAIMS: &[Claim] = &claims![
+    120 => a_host_that_was_set_up_is_administered_after_a_restore,
     600 => a_setup_that_is_killed_again_and_again_ends_in_one_cluster,
 ];
 

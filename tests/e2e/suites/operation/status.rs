@@ -10,10 +10,10 @@ use std::path::PathBuf;
 const CLAIMS: &[Claim] = &claims![
     60 => the_manual_has_every_problem_and_duty_and_each_timed_row_is_tested,
     600 => offline_nodes_are_reported_until_they_return,
-    600 => full_disks_are_reported_with_the_trash_as_their_cause,
     600 => promtool_reads_the_metrics_and_the_alerts_fire,
 ];
 const LONG_CLAIMS: &[Claim] = &claims![
+    600 => full_disks_are_reported_with_the_trash_as_their_cause,
     600 => lost_nodes_are_reported_until_they_are_replaced,
     600 => replicas_that_lag_or_lack_resources_are_reported,
     600 => damaged_checkpoints_cost_only_their_replicas,

@@ -22,7 +22,7 @@ const CLAIMS: &[Claim] = &claims![
     120 => batching_is_off_until_the_mount_or_the_volume_turns_it_on,
     240 => up_turns_the_setting_on_for_an_existing_volume_which_keeps_it,
 ];
-/// The tests of the suite `posix` also run here, and the suite `torture` runs pjdfstest.
+/// The long form also repeats the suite `posix`. Without `asyncdirs`, the short form runs both.
 const LONG_CLAIMS: &[Claim] = &claims![460 => pjdfstest_finds_no_fault];
 
 const FILES: u64 = 600;
@@ -33,8 +33,10 @@ pub(crate) fn claims() -> Vec<Claim> {
     let compared = claims![60 => random_calls_end_as_on_ext4, 60 => random_calls_on_two_mounts_end_as_on_ext4];
     let compared = compared.map(|claim| Claim { limit: claim.limit + seconds(2 * sequences()), ..claim });
     let last = claims![180 => a_leader_that_is_killed_during_an_untar_loses_nothing];
+    let last = short_or_long(&[][..], &last);
     let long = short_or_long(&[][..], LONG_CLAIMS);
-    [long, CLAIMS, &posix::claims(), &compared, &[coherence::histories::claim()], crashes::CLAIMS, &last].concat()
+    let posix = short_or_long(Vec::new(), posix::claims());
+    [long, CLAIMS, &posix, &compared, &[coherence::histories::claim()], crashes::CLAIMS, last].concat()
 }
 
 fn sequences() -> u64 {

@@ -8,14 +8,17 @@ use std::path::Path;
 const CLAIMS: &[Claim] = &claims![
     180 => git_clones_commits_repacks_and_finds_no_fault,
     120 => a_c_project_builds_and_rebuilds_only_what_changed,
-    180 => a_rust_project_builds_and_runs,
     120 => sqlite_keeps_its_integrity_with_a_rollback_journal,
     120 => sqlite_keeps_its_integrity_with_a_write_ahead_log,
     60 => two_sqlite_writers_exclude_each_other,
 ];
+/// The short form builds a C project.
+const LONG_CLAIMS: &[Claim] = &claims![
+    180 => a_rust_project_builds_and_runs,
+];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 fn git(arguments: &str, within: &Path) -> String {

@@ -20,20 +20,20 @@ use std::path::Path;
 
 const CLAIMS: &[Claim] = &claims![
     120 => a_full_quota_is_said_at_write_and_removing_files_makes_room,
-    180 => a_hundred_small_writers_and_a_large_one_fill_a_quota_and_lose_nothing,
     90 => a_changed_quota_applies_to_a_running_mount_when_the_command_returns,
     90 => overwriting_within_a_full_quota_is_possible,
     60 => statfs_of_a_volume_with_a_quota_shows_the_quota,
     60 => fallocate_beyond_the_quota_is_refused_and_one_within_it_is_not,
     60 => fallocate_beyond_what_is_free_is_refused_and_changes_nothing,
-    300 => a_file_that_was_written_once_in_random_order_is_put_in_order,
     400 => a_file_that_was_overwritten_at_random_takes_little_more_than_its_parity_in_the_end,
     300 => full_disks_of_the_datanodes_are_said_at_write_and_removing_files_makes_room,
     400 => data_that_finds_no_room_behind_its_close_is_told_by_sync_and_the_next_fsync,
 ];
 
-/// Larger variants of the tests of repacking and full disks.
+/// Variants of the tests of quotas, repacking and full disks.
 const LONG_CLAIMS: &[Claim] = &claims![
+    180 => a_hundred_small_writers_and_a_large_one_fill_a_quota_and_lose_nothing,
+    300 => a_file_that_was_written_once_in_random_order_is_put_in_order,
     600 => small_files_of_many_writers_are_packed_until_they_take_little_more_than_their_parity,
     180 => small_writers_that_have_reserved_the_disks_make_way_for_a_large_one,
     300 => one_full_disk_under_all_datanodes_is_said_at_write_and_removing_files_makes_room,

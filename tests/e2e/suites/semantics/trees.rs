@@ -7,15 +7,18 @@ use holdfast_tests::{Claim, Room, Run, claims, tree};
 use std::fs;
 
 const CLAIMS: &[Claim] = &claims![
-    600 => real_files_are_copied_and_compared,
     120 => a_tree_of_odd_names_links_times_and_attributes_is_copied_exactly,
     120 => a_tar_archive_is_unpacked_to_the_same_tree,
     120 => a_tree_copied_within_the_volume_is_the_same,
     120 => a_removed_tree_leaves_nothing,
 ];
+/// The short form copies a generated tree.
+const LONG_CLAIMS: &[Claim] = &claims![
+    600 => real_files_are_copied_and_compared,
+];
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 fn real_files_are_copied_and_compared(room: &mut Room) {

@@ -19,19 +19,23 @@ use std::time::{Duration, Instant};
 
 const CLAIMS: &[Claim] = &claims![
     180 => three_hundred_calls_that_wait_for_each_other_from_both_sides_all_end,
-    180 => one_against_eight_gets_its_turns_as_a_writer_and_as_a_reader,
-    120 => writes_end_while_another_mount_truncates_without_a_pause,
     120 => a_bind_mount_and_an_overlay_stay_while_another_mount_changes_names,
-    180 => a_full_write_back_is_recalled_also_without_two_datanodes,
     120 => a_lost_write_is_reported_by_close_sync_rename_and_the_next_fsync,
     120 => a_frozen_mount_loses_its_locks_and_held_data_is_told_so_and_goes_on,
     120 => a_killed_mount_leaves_a_prefix_whole_replacements_and_no_locks,
     120 => a_mount_that_is_killed_while_a_recall_waits_for_a_page_lets_its_callers_go,
 ];
+/// The short form also has calls that wait for each other, and the storm.
+const LONG_CLAIMS: &[Claim] = &claims![
+    180 => one_against_eight_gets_its_turns_as_a_writer_and_as_a_reader,
+    120 => writes_end_while_another_mount_truncates_without_a_pause,
+    180 => a_full_write_back_is_recalled_also_without_two_datanodes,
+];
 
 pub(crate) fn claims() -> Vec<Claim> {
     let [storm] = claims![180 => a_storm_on_two_mounts_ends_and_leaves_them_equal];
-    [CLAIMS, &[Claim { limit: storm.limit + storm_time(), ..storm }]].concat()
+    [variables::short_or_long(&[][..], LONG_CLAIMS), CLAIMS, &[Claim { limit: storm.limit + storm_time(), ..storm }]]
+        .concat()
 }
 
 fn storm_time() -> Duration {

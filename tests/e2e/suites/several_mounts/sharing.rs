@@ -2,6 +2,7 @@
 
 use holdfast_tests::random::Random;
 use holdfast_tests::sharing::{assert_batched, count, on_all, open};
+use holdfast_tests::variables::short_or_long;
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, Run, claims};
 use std::fs::{self, File};
@@ -18,8 +19,11 @@ const CLAIMS: &[Claim] = &claims![
     120 => interleaved_writers_leave_the_right_bytes,
     120 => of_overlapping_writes_the_later_one_wins,
     120 => paths_are_cached_again_after_another_mount_changes_an_ancestor,
-    400 => a_second_walk_beyond_the_lease_budget_fetches_attributes_in_bulk,
     240 => mounts_that_compete_for_names_stop_lending_them_in_all_directories,
+];
+/// Exceeding the lease budget takes 14,000 files.
+const LONG_CLAIMS: &[Claim] = &claims![
+    400 => a_second_walk_beyond_the_lease_budget_fetches_attributes_in_bulk,
 ];
 
 /// Labels of all requests to metanodes.
@@ -27,7 +31,7 @@ const METADATA: &str = "layer=\"metadata\"";
 const LINES: u64 = 5000;
 
 pub(crate) fn claims() -> Vec<Claim> {
-    CLAIMS.to_vec()
+    [CLAIMS, short_or_long(&[], LONG_CLAIMS)].concat()
 }
 
 fn line(number: u64) -> String {

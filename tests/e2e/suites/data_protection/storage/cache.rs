@@ -10,8 +10,10 @@ use crate::site::{Process, Site};
 
 pub(super) const CLAIMS: &[Claim] = &claims![
     240 => a_second_pass_over_four_times_the_memory_asks_no_datanode_even_after_a_kill,
-    240 => a_damaged_removed_full_or_busy_cache_costs_only_speed,
     240 => warmup_caches_encoded_data_that_is_in_memory_and_reports_what_it_cannot_do,
+];
+pub(super) const LONG_CLAIMS: &[Claim] = &claims![
+    240 => a_damaged_removed_full_or_busy_cache_costs_only_speed,
     120 => the_images_of_an_nbd_server_share_a_disk_cache,
 ];
 

@@ -12,8 +12,10 @@ use crate::site::Site;
 
 pub(super) const CLAIMS: &[Claim] = &claims![
     240 => a_known_text_is_on_no_disk_and_in_no_cache_or_export,
-    240 => without_the_master_key_only_new_mounts_fail_and_healing_goes_on,
     240 => three_volume_managers_rotate_the_master_key_once_all_have_it,
+];
+pub(super) const LONG_CLAIMS: &[Claim] = &claims![
+    240 => without_the_master_key_only_new_mounts_fail_and_healing_goes_on,
 ];
 
 /// Starts a cluster whose volume `demo` is encrypted. In the site's directory, `key` is the master key, and `demo` the mount.

@@ -8,7 +8,7 @@ from chart import CLUSTER, CLUSTER_MINIMAL, FULL, MINIMAL, helm, pods, render
 from driver import SIZE, Cluster, Controller, Node, capability, wait_for
 
 
-@pytest.mark.parametrize("values", [MINIMAL, FULL])
+@pytest.mark.parametrize("values", [FULL, pytest.param(MINIMAL, marks=pytest.mark.long)])
 def test_the_rendered_commands_serve_a_volume(values):
     helm(values, "lint", "--strict")
     with Cluster("--open", "--metanodes=1") as cluster, Node(cluster) as node:

@@ -148,6 +148,7 @@ def test_a_healthy_node_keeps_its_volume_until_it_leaves_or_is_evicted(cluster, 
     other.assert_clean()
 
 
+@pytest.mark.long
 def test_a_mount_that_is_evicted_before_its_recovery_is_reported_as_fenced(cluster, controller, node):
     volume = controller.create()
     append(claim(node, volume), b"old")
@@ -160,6 +161,7 @@ def test_a_mount_that_is_evicted_before_its_recovery_is_reported_as_fenced(clust
     assert (node.publish(volume, volume_capability=ONCE) / "file").read_text() == "old"
 
 
+@pytest.mark.long
 def test_a_silent_node_returns_only_if_no_other_has_taken_over(cluster, controller, node, other):
     # All three share one wait for the suspension.
     volumes = kept, taken, suspended = [controller.create() for _ in range(3)]

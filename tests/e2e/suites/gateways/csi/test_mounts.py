@@ -42,7 +42,7 @@ def test_a_new_plugin_upgrades_mounts_with_open_files_and_locks(cluster, control
     assert [Path(f"/proc/{pid}/exe").read_bytes()[-7:] for pid in node.workers()] == [b"release"] * 2
 
 
-@pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM])
+@pytest.mark.parametrize("how", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.long)])
 def test_new_pods_get_a_new_mount_after_the_mounter_is_lost(cluster, controller, node, how):
     volume, abandoned = controller.create(), controller.create()
     old, republished, unused = node.mount(volume), node.publish(volume), node.mount(abandoned)
@@ -78,6 +78,7 @@ def test_a_hung_mount_blocks_neither_its_pod_nor_other_volumes(controller, node)
         (node.mount(controller.create()) / "file").touch()
 
 
+@pytest.mark.long
 def test_a_plugin_killed_while_staging_leaves_one_mount(cluster, controller, node):
     volume = controller.create()
     with ThreadPoolExecutor() as pool:

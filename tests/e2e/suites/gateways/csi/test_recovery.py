@@ -61,7 +61,15 @@ def lose_a_write(node, pod):
     wait_for_event(node, "MountLost")
 
 
-@pytest.mark.parametrize("plugin_stops", ["never", "before", "together", "after"])
+@pytest.mark.parametrize(
+    "plugin_stops",
+    [
+        "together",
+        pytest.param("never", marks=pytest.mark.long),
+        pytest.param("before", marks=pytest.mark.long),
+        pytest.param("after", marks=pytest.mark.long),
+    ],
+)
 def test_a_stopped_mounter_loses_neither_writes_nor_locks(cluster, controller, node, plugin_stops):
     volume = controller.create()
     target = node.mount(volume)
@@ -97,7 +105,7 @@ def test_a_stopped_mounter_loses_neither_writes_nor_locks(cluster, controller, n
     node.assert_clean()
 
 
-@pytest.mark.skipif("HOLDFAST_TEST_WHOLE" not in os.environ, reason="it waits for a session to expire")
+@pytest.mark.long  # It waits for a session to expire.
 def test_a_mounter_that_returns_after_the_lease_loses_only_locks(cluster, controller, node):
     volume = controller.create()
     target = node.mount(volume)
@@ -181,7 +189,7 @@ def test_dead_targets_are_replaced_without_uncovering_their_directories(controll
     node.assert_clean()
 
 
-@pytest.mark.skipif("HOLDFAST_TEST_WHOLE" not in os.environ, reason="the driver waits for a minute")
+@pytest.mark.long  # The driver waits for a minute.
 def test_a_mount_that_cannot_flush_is_aborted_when_its_pod_is_deleted(cluster, controller, node):
     volume = controller.create()
     target = node.mount(volume)

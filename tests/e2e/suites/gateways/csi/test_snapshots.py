@@ -81,6 +81,7 @@ def test_a_failed_copy_is_removed(cluster, controller, node):
     assert cluster.volumes().keys() == before
 
 
+@pytest.mark.long
 def test_an_unfinished_copy_is_never_handed_out(cluster, controller, node):
     volume = controller.create()
     original = node.mount(volume)

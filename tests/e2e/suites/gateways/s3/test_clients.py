@@ -51,6 +51,7 @@ def test_aws_syncs_both_ways(cluster, shell):
         aws s3 rb --force s3://second > /dev/null""")
 
 
+@pytest.mark.long
 def test_rclone_checks_what_it_has_copied(shell):
     shell("""export RCLONE_S3_PROVIDER=Other RCLONE_S3_ENDPOINT=$URL
         export RCLONE_S3_ACCESS_KEY_ID=$AWS_ACCESS_KEY_ID RCLONE_S3_SECRET_ACCESS_KEY=$AWS_SECRET_ACCESS_KEY
@@ -60,6 +61,7 @@ def test_rclone_checks_what_it_has_copied(shell):
         rclone purge :s3:rclone""")
 
 
+@pytest.mark.long
 def test_restic_backs_up_checks_and_restores(shell):
     shell("""export RESTIC_REPOSITORY=s3:$URL/restic RESTIC_PASSWORD=test
         restic init
@@ -69,6 +71,7 @@ def test_restic_backs_up_checks_and_restores(shell):
         diff -r tree back/tree""")
 
 
+@pytest.mark.long
 def test_s3cmd_syncs_and_signs_links(shell):
     shell("""export S3CMD_CONFIG=$PWD/s3cfg
         printf '%s\\n' [default] host_{base,bucket}=${URL#http://} use_https=False > s3cfg
@@ -82,6 +85,7 @@ def test_s3cmd_syncs_and_signs_links(shell):
         s3cmd -q rb --recursive s3://s3cmd""")
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("micromamba"), reason="mc is installed with micromamba")
 def test_mc_mirrors_and_shares(shell):
     shell(f"""export PATH={MC.parent}:$PATH MC_UPDATE=off MINIO_UPDATE=off
@@ -96,6 +100,7 @@ def test_mc_mirrors_and_shares(shell):
         mc rb --force here/minio-client""")
 
 
+@pytest.mark.long
 def test_pyarrow_writes_reads_and_deletes_a_dataset(cluster, bucket):
     key, secret = cluster.gateway.secrets.values()
     s3 = fs.S3FileSystem(access_key=key, secret_key=secret, endpoint_override=cluster.gateway.url)
@@ -106,6 +111,7 @@ def test_pyarrow_writes_reads_and_deletes_a_dataset(cluster, bucket):
     assert bucket.names() == []
 
 
+@pytest.mark.long
 def test_django_stores_files_and_links_to_them(cluster, bucket):
     settings.configure()
     key, secret = cluster.gateway.secrets.values()

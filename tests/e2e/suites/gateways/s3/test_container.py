@@ -164,6 +164,7 @@ def test_invalid_settings_create_nothing_and_show_no_secret(container):
         assert not (container.root / "unused").exists()
 
 
+@pytest.mark.long
 def test_a_gateway_without_its_cluster_is_live_but_not_ready(container):
     probe = ["holdfast", "s3", "probe", "http://127.0.0.1:9002"]
     serve = ["./holdfast", "s3", "serve", "--listen", "127.0.0.1:9002"]

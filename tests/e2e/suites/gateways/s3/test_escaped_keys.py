@@ -83,6 +83,7 @@ def test_keys_follow_a_sorted_map(bucket: Bucket, seed: int) -> None:
     bucket.delete_bucket()
 
 
+@pytest.mark.long
 def test_the_deepest_keys_are_stored(bucket: Bucket) -> None:
     keys = ["/" * 1024, "a/" * 511 + "/b", "a/" * 512]
     for key in keys * 2:
@@ -128,6 +129,7 @@ def test_uploads_copies_policies_and_lifecycle_use_the_key(cluster: Cluster, buc
     hasty.process.terminate()
 
 
+@pytest.mark.long
 def test_the_quota_of_the_prefix_applies(cluster: Cluster, demo: Bucket) -> None:
     demo.put("limited/a")
     cluster.ask("quota", "set", "demo/limited", "--size", "1M")
@@ -138,6 +140,7 @@ def test_the_quota_of_the_prefix_applies(cluster: Cluster, demo: Bucket) -> None
     demo.put("limited", bytes(MIB // 2))
 
 
+@pytest.mark.long
 def test_racing_gateways_store_each_key_once(cluster: Cluster, bucket: Bucket) -> None:
     def create(through: Bucket, key: str) -> int:
         try:
@@ -186,6 +189,7 @@ def test_a_file_of_a_mount_replaces_an_escaped_object(cluster: Cluster, demo: Bu
     assert not is_versioned or demo.get(key, VersionId=version) == b"escaped"
 
 
+@pytest.mark.long
 def test_every_kind_of_copy_keeps_them(cluster: Cluster, bucket: Bucket, tmp_path: Path) -> None:
     name, restored = bucket.name, Bucket(bucket.client, f"{bucket.name}-restored")
     set_versioning(bucket, "Enabled")

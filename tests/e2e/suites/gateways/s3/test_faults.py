@@ -40,6 +40,7 @@ def test_one_of_a_hundred_conditional_puts_wins(cluster, demo):
         assert sorted(pool.map(create, range(100))) == [200] + [412] * 99
 
 
+@pytest.mark.long
 def test_no_get_mixes_two_contents(cluster, demo):
     gateways, path, size = [cluster.gateway, cluster.serve()], cluster.mount / "mix/key", 600_000
     demo.put("mix/key", bytes(size))
@@ -68,6 +69,7 @@ def test_a_get_fails_if_a_mount_writes_to_the_file_meanwhile(cluster):
             response.read()
 
 
+@pytest.mark.long
 def test_an_interrupted_put_keeps_the_old_object_and_frees_its_space(cluster, bucket):
     def used_bytes():
         return cluster.ask("volume", "show", bucket.name)["used_bytes"]

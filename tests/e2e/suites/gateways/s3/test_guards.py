@@ -7,6 +7,8 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
+import pytest
+
 from support import MIB, Bucket, Gateway, refused, until
 
 
@@ -124,6 +126,7 @@ def test_memory_stays_within_the_budget_with_a_thousand_connections(cluster, buc
     assert gateway.peak_bytes() < 1024 * MIB
 
 
+@pytest.mark.long
 def test_one_address_gets_the_whole_budget_and_cannot_lock_others_out(cluster):
     url = urlsplit(cluster.serve("--memory", "128M").url)
     with contextlib.ExitStack() as held:
@@ -138,6 +141,7 @@ def test_one_address_gets_the_whole_budget_and_cannot_lock_others_out(cluster):
             assert connection.recv(8) == b"HTTP/1.1"
 
 
+@pytest.mark.long
 def test_an_object_can_be_larger_than_the_memory(cluster, bucket):
     gateway, piece, count = cluster.serve("--memory", "128M"), os.urandom(MIB), int(os.environ.get("OBJECT_MIB", "200"))
     upload = gateway.begin("PUT", f"/{bucket.name}/k", {"Content-Length": str(count * MIB)})

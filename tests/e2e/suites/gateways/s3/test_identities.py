@@ -213,6 +213,7 @@ def test_expired_foreign_and_untrusted_tokens_are_refused(site, issuer, tmp_path
     until(lambda: outcome(brief.put, "ann/a") == "ExpiredToken")
 
 
+@pytest.mark.long
 def test_keys_are_followed_through_a_rotation_and_an_outage_of_the_issuer(site, cluster, tmp_path):
     with Issuer(tmp_path / "keys.json") as issuer:
         site.role_for(issuer)
@@ -270,6 +271,7 @@ def test_a_key_assumes_a_role_and_a_session_policy_only_narrows(site, cluster):
     until(lambda: outcome(narrow.get, "role/a") == "InvalidToken")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("language", ["python", "javascript"])
 def test_the_sdks_get_and_renew_sessions_by_themselves(site, cluster, issuer, tmp_path, language):
     # The SDKs renew a session some minutes before its end.
@@ -303,6 +305,7 @@ def test_bad_definitions_are_refused(site, cluster, issuer, tmp_path):
     assert "a" not in [it["name"] for it in cluster.ask("iam", "list")]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("minio"), reason="MinIO is not installed")
 def test_a_policy_that_minio_has_exported_decides_as_it_does_there(site, cluster, tmp_path):
     name, secret = site.name, uuid.uuid4().hex

@@ -200,6 +200,7 @@ def test_omissions_are_reported_and_newer_objects_stay(cluster, server):
     move.run("--delete", problems=["SignatureDoesNotMatch"], deleted=0)
 
 
+@pytest.mark.long
 def test_a_dry_run_knows_the_quota(cluster, server):
     move = Move(cluster, server)
     move.source.put("large", bytes(5 * MIB))
@@ -207,6 +208,7 @@ def test_a_dry_run_knows_the_quota(cluster, server):
     move.run("--dry-run", problems=["quota leaves"])
 
 
+@pytest.mark.long
 def test_keys_that_minio_hides_are_found_on_its_drive(cluster, server, minio_root):
     move, drive = Move(cluster, server), ("--minio-drive", minio_root / "data")
     source, target, keys = move.source, move.target, ["a", "a/b +é", "a/d/e", "a/f/", "b/c"]
@@ -231,6 +233,7 @@ def test_keys_that_minio_hides_are_found_on_its_drive(cluster, server, minio_roo
         assert [target.get(key, VersionId=it) for it in ("null", version)] == [b"1", b"2"]
 
 
+@pytest.mark.long
 def test_an_unfinished_upload_is_reported_only_for_its_bucket(cluster, server):
     move, other = Move(cluster, server), Move(cluster, server)
     upload = move.source.create_multipart_upload(Key=" a/b&c")
@@ -241,6 +244,7 @@ def test_an_unfinished_upload_is_reported_only_for_its_bucket(cluster, server):
         move.source.abort_multipart_upload(Key=" a/b&c", UploadId=upload["UploadId"])
 
 
+@pytest.mark.long
 def test_delete_names_the_volumes_that_the_source_lacks(cluster, server, demo):
     move = Move(cluster, server)
     command = [BINARY, "s3", "import", server.url, "--delete", "--dry-run"]
@@ -249,6 +253,7 @@ def test_delete_names_the_volumes_that_the_source_lacks(cluster, server, demo):
     assert demo.name in warning
 
 
+@pytest.mark.long
 def test_broken_transfers_continue_and_damaged_data_is_refused(cluster, server):
     move = Move(cluster, server)
     move.source.put_bucket_versioning(**ENABLED)
@@ -272,6 +277,7 @@ def test_broken_transfers_continue_and_damaged_data_is_refused(cluster, server):
     move.compare()
 
 
+@pytest.mark.long
 def test_an_object_that_is_listed_without_an_etag_gets_its_md5(cluster, server):
     move = Move(cluster, server)
     move.source.put("a", b"x")
@@ -281,6 +287,7 @@ def test_an_object_that_is_listed_without_an_etag_gets_its_md5(cluster, server):
     move.compare()
 
 
+@pytest.mark.long
 def test_keys_that_are_not_paths_arrive_from_a_gateway(cluster):
     move = Move(cluster, cluster.gateway)
     move.source.put_bucket_versioning(**ENABLED)
@@ -296,6 +303,7 @@ def test_keys_that_are_not_paths_arrive_from_a_gateway(cluster):
     assert move.target.get_public_access_block()["PublicAccessBlockConfiguration"]["BlockPublicPolicy"]
 
 
+@pytest.mark.long
 def test_a_history_whose_times_are_out_of_order_arrives_from_a_gateway(cluster):
     move = Move(cluster, cluster.gateway)
     source, path = move.source, f"{move.source.name}/d"
@@ -315,6 +323,7 @@ def test_a_history_whose_times_are_out_of_order_arrives_from_a_gateway(cluster):
     assert kinds(move.target) == kinds(source) == [b"Version", b"Version", b"DeleteMarker"]
 
 
+@pytest.mark.long
 def test_keys_that_a_listing_skips_and_a_wrong_latest_version_are_noticed(cluster, server):
     move = Move(cluster, server)
     move.source.put_bucket_versioning(**ENABLED)
@@ -372,6 +381,7 @@ def test_an_import_of_an_earlier_release_continues_and_publishes_nothing(cluster
     move.run(problems=["'policy'"], copied=1, settings=[])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", SOURCES)
 def test_awkward_keys_on_page_boundaries_arrive(cluster, name, tmp_path):
     keys = [f"day=1 10%3A00+é&/{number:04} +%2B%" for number in range(1003)] + ["a-b", "a.b/c", "a/b", "日本語"]
@@ -402,6 +412,7 @@ def test_awkward_keys_on_page_boundaries_arrive(cluster, name, tmp_path):
                 assert found["Body"].read() == wanted["Body"].read()
 
 
+@pytest.mark.long
 def test_an_import_that_is_killed_twice_compares_equal(cluster, server):
     move = Move(cluster, server)
     move.source.put_bucket_versioning(**ENABLED)

@@ -229,6 +229,7 @@ def test_rollback_import_and_deletion_are_refused(cluster: Cluster, vault: Bucke
     assert_retained(vault, version, bypassed)
 
 
+@pytest.mark.long
 def test_a_bucket_without_locks_can_be_replaced_and_deleted(cluster: Cluster, vault: Bucket, tmp_path: Path) -> None:
     vault.put("free")
     cluster.ask("volume", "export-metadata", vault.name, tmp_path / "export")
@@ -236,6 +237,7 @@ def test_a_bucket_without_locks_can_be_replaced_and_deleted(cluster: Cluster, va
     assert cluster.ask("volume", "delete", vault.name, "--yes", "--force")["deleted"] == vault.name
 
 
+@pytest.mark.long
 def test_lifecycle_moves_it_to_another_class_instead_of_deleting_it(cluster: Cluster, vault: Bucket) -> None:
     cluster.ask("class", "set", vault.name, "cold", "--code", "5+1")
     vault.put("a")
@@ -280,6 +282,7 @@ def test_a_replica_has_the_locks_and_a_failback_discards_none(cluster: Cluster, 
     assert_retained(vault, *versions)
 
 
+@pytest.mark.long
 def test_a_replica_keeps_a_version_that_its_source_loses(cluster: Cluster, vault: Bucket, tmp_path: Path) -> None:
     source, replica, version = f"{vault.name}-source", Bucket(vault.client, f"{vault.name}-replica"), put(vault, "a/b")
     cluster.ask("snapshot", "create", vault.name, "full")
@@ -312,6 +315,7 @@ def test_a_backup_has_the_locks_and_a_restore_discards_none(cluster: Cluster, va
     assert_retained(restored, *versions)
 
 
+@pytest.mark.long
 def test_a_trial_restore_locks_nothing_and_locks_can_follow(cluster: Cluster, vault: Bucket, tmp_path: Path) -> None:
     set_default(vault, Mode="COMPLIANCE", Years=1)
     version, archive = put(vault, "a/b"), tmp_path / "full"
@@ -330,6 +334,7 @@ def test_a_trial_restore_locks_nothing_and_locks_can_follow(cluster: Cluster, va
         assert_retained(Bucket(vault.client, name), version)
 
 
+@pytest.mark.long
 def test_it_is_rewritten_for_its_class_and_healed(cluster: Cluster, demo: Bucket) -> None:
     body, path = os.urandom(MIB), cluster.mount / "healed"
     version = put(demo, "healed", body=body)
@@ -350,6 +355,7 @@ def test_it_is_rewritten_for_its_class_and_healed(cluster: Cluster, demo: Bucket
     assert_retained(demo, version, body=body)
 
 
+@pytest.mark.long
 def test_without_a_quorum_an_import_yields_to_a_survivor_with_later_locks(tmp_path: Path) -> None:
     with Cluster(tmp_path, "--separate-processes", "--metanodes", "5") as cluster:
         vault = Bucket(cluster.gateway.client(), "vault")

@@ -90,6 +90,7 @@ def role(cluster, issuer):
     )
 
 
+@pytest.mark.long
 def test_a_mount_renews_its_login_until_the_account_is_disabled_and_resumes_after_another(cluster, issuer, user, role):
     home = role("home", "--volume", "demo", "--max-duration", "10s")
     login = user.log_in(home, "staff-cat")

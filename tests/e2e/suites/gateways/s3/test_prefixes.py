@@ -93,6 +93,7 @@ def test_a_rollback_keeps_every_version(cluster, filled):
     assert cluster.ask("fsck", bucket.name)["histories"]["duplicates"] == []
 
 
+@pytest.mark.long
 def test_a_repeated_rollback_adds_no_version(cluster, bucket):
     bucket.put("dir/doc", b"unversioned")
     enable_versioning(bucket)
@@ -103,6 +104,7 @@ def test_a_repeated_rollback_adds_no_version(cluster, bucket):
         assert histories(bucket) == {"doc": [b"unversioned", b"new", b"unversioned"]}
 
 
+@pytest.mark.long
 def test_a_rollback_keeps_retained_versions_and_locks_no_copy(cluster):
     bucket = Bucket(cluster.gateway.client(), "retained")
     bucket.create_bucket(ObjectLockEnabledForBucket=True)
@@ -124,6 +126,7 @@ def test_a_rollback_keeps_retained_versions_and_locks_no_copy(cluster):
     assert histories(bucket) == wanted | {"doc": [None, *wanted["doc"]]}
 
 
+@pytest.mark.long
 def test_a_rollback_counts_older_versions_against_the_quota(cluster, bucket):
     enable_versioning(bucket)
     bucket.put("dir/doc", os.urandom(3 << 20))
@@ -135,7 +138,15 @@ def test_a_rollback_counts_older_versions_against_the_quota(cluster, bucket):
     assert len(histories(bucket)["doc"]) == 2
 
 
-@pytest.mark.parametrize("remedy", ["trash", "rollback", "clone", "restore"])
+@pytest.mark.parametrize(
+    "remedy",
+    [
+        "trash",
+        "restore",
+        pytest.param("rollback", marks=pytest.mark.long),
+        pytest.param("clone", marks=pytest.mark.long),
+    ],
+)
 def test_a_removed_prefix_comes_back_with_its_versions(cluster, filled, tmp_path, remedy):
     name, archive = filled.name, tmp_path / "monday.tar"
     cluster.ask("volume", "set", name, "--trash", "1d")
@@ -156,6 +167,7 @@ def test_a_removed_prefix_comes_back_with_its_versions(cluster, filled, tmp_path
     assert set(histories(filled, "")) == {"dirty", "other/a"} | {f"dir/{it}" for it in FILLED}
 
 
+@pytest.mark.long
 def test_a_rollback_returns_the_versions_of_removed_keys(cluster, filled):
     cluster.ask("rm", "-r", f":/{filled.name}/dir/sub", f":/{filled.name}/dir/gone")
     cluster.ask("snapshot", "rollback", f"{filled.name}/dir", "monday", "--yes")
@@ -164,6 +176,7 @@ def test_a_rollback_returns_the_versions_of_removed_keys(cluster, filled):
     assert found == {key: it for key, it in FILLED.items() if key != "stray"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("remedy", ["clone", "restore"])
 def test_a_copy_at_the_former_path_gets_new_ids(cluster, filled, tmp_path, remedy):
     name, archive = filled.name, tmp_path / "monday.tar"
@@ -206,6 +219,7 @@ def test_single_keys_are_removed_and_restored_by_their_names(cluster, filled):
     assert [it["Size"] for it in filled.list_object_versions(Prefix="other/")["Versions"]] == [len(b"first")]
 
 
+@pytest.mark.long
 def test_the_trash_restores_a_prefix_under_another_name(cluster, filled):
     cluster.ask("volume", "set", filled.name, "--trash", "1d")
     cluster.ask("rm", "-r", f":/{filled.name}/dir")
@@ -225,6 +239,7 @@ def test_du_counts_versions_under_their_keys(cluster, filled):
     assert (whole[""], whole["/other"]) == (9 * each, each)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [[], ["--all"]])
 def test_the_trash_undoes_a_purge_by_an_s3_client(cluster, filled, options):
     cluster.ask("volume", "set", filled.name, "--trash", "1d")
@@ -239,6 +254,7 @@ def test_the_trash_undoes_a_purge_by_an_s3_client(cluster, filled, options):
     assert histories(filled) == wanted
 
 
+@pytest.mark.long
 def test_the_trash_undoes_two_attempts_of_a_removal(cluster, filled):
     cluster.ask("volume", "set", filled.name, "--trash", "1d")
     for path in ["dir/gone", "dir"]:
@@ -247,6 +263,7 @@ def test_the_trash_undoes_two_attempts_of_a_removal(cluster, filled):
     assert histories(filled) == FILLED
 
 
+@pytest.mark.long
 def test_an_object_and_the_prefix_of_its_name(cluster, bucket, tmp_path):
     enable_versioning(bucket)
     for key in ["a", "a/b", "c/d", "c"] * 2:
@@ -267,6 +284,7 @@ def test_an_object_and_the_prefix_of_its_name(cluster, bucket, tmp_path):
     assert b"1 key of over 1,024" in cluster.run("clone", f"{bucket.name}/c", f"{bucket.name}/{'z' * 50}").stderr
 
 
+@pytest.mark.long
 def test_a_restored_prefix_can_be_locked_in_any_volume(cluster, bucket, tmp_path):
     source = Bucket(bucket.client, f"{bucket.name}-held")
     source.create_bucket(ObjectLockEnabledForBucket=True)
@@ -295,6 +313,7 @@ def test_a_diff_names_keys(cluster, filled):
     assert {it["key"] for it in rows if not it["is_directory"]} == {"dir//odd", "dir/stray"}
 
 
+@pytest.mark.long
 def test_the_backups_of_a_prefix_have_its_versions(cluster, filled, tmp_path):
     name, target = filled.name, Bucket(filled.client, f"{filled.name}-restored")
     cluster.ask("volume", "create", target.name)
@@ -329,6 +348,7 @@ def test_the_backups_of_a_prefix_have_its_versions(cluster, filled, tmp_path):
     subprocess.run(["tar", "-tf", archives[0]], check=True, capture_output=True)
 
 
+@pytest.mark.long
 def test_one_key_is_listed_and_restored_from_a_backup(cluster, filled, tmp_path):
     name, archive = filled.name, tmp_path / "monday.tar"
     cluster.ask("backup", "create", name, "monday", "--output", archive)
@@ -341,6 +361,7 @@ def test_one_key_is_listed_and_restored_from_a_backup(cluster, filled, tmp_path)
         assert histories(filled, f"r{number}/") == {rest.removeprefix("sub/"): FILLED[rest]}
 
 
+@pytest.mark.long
 def test_commands_take_a_snapshot_in_the_same_forms(cluster, filled):
     name = filled.name
     for number, form in enumerate([[f"{name}/dir", "monday"], [f"{name}/.snapshots/monday/dir"]]):
@@ -409,6 +430,7 @@ def test_a_repeated_rollback_repairs_the_ids_that_its_own_plan_does_not_touch(cl
     assert histories(bucket) == {"a": [b"last", b"b", b"dir/a"], "new": [None, b""]}
 
 
+@pytest.mark.long
 def test_the_remedy_for_a_stopped_restore_runs_as_printed(cluster, bucket, tmp_path):
     bucket.put("file", os.urandom(3 << 20))
     cluster.ask("snapshot", "create", bucket.name, "monday")

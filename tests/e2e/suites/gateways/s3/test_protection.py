@@ -4,6 +4,8 @@ import http.server
 import json
 import threading
 
+import pytest
+
 from support import Bucket, refused, until
 
 
@@ -43,6 +45,7 @@ def test_a_directory_quota_limits_its_prefix(cluster, bucket):
         bucket.put("team/big", bytes(9000))
 
 
+@pytest.mark.long
 def test_a_multipart_upload_needs_its_size_once_and_survives_a_refusal(cluster, bucket):
     bucket.put("team/")
     cluster.ask("volume", "set", bucket.name, "--quota", "1M")
@@ -59,6 +62,7 @@ def test_a_multipart_upload_needs_its_size_once_and_survives_a_refusal(cluster, 
         bucket.put("more", b"x")
 
 
+@pytest.mark.long
 def test_the_trash_restores_journals_that_were_deleted_just_before_their_database(cluster, bucket):
     cluster.ask("volume", "set", bucket.name, "--trash", "1d")
     keys = ["d/a", "d/a-journal", "d/b", "d/b-wal"]
@@ -79,6 +83,7 @@ def test_the_trash_makes_way_for_an_object(cluster, bucket):
     assert cluster.ask("trash", "list", bucket.name) == []
 
 
+@pytest.mark.long
 def test_the_trash_says_how_to_restore_versioned_objects(cluster, bucket):
     cluster.ask("volume", "set", bucket.name, "--trash", "1d")
     bucket.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
@@ -140,6 +145,7 @@ def test_notifications_and_the_change_feed_share_their_queue(cluster):
     assert paths.count("/.s3/delivery") < 30
 
 
+@pytest.mark.long
 def test_a_replica_serves_the_objects_and_settings_of_its_latest_round(cluster, bucket):
     replica = Bucket(bucket.client, "replica")
     cluster.ask("volume", "create", "replica")

@@ -18,7 +18,6 @@ from relay import relay
 from support import BINARY, MIB, Bucket, Cluster, short_or_long, until
 
 FILES = int(os.environ.get("STORE_FILES", "0"))
-long = pytest.mark.skipif(not FILES, reason="only in the long run")
 
 
 @contextlib.contextmanager
@@ -144,6 +143,7 @@ def test_data_ages_out_is_read_and_deleted_and_drains_back(tier):
     cluster.ask(*tier.add, "--allow-plaintext")
 
 
+@pytest.mark.long
 def test_a_failing_store_delays_only_its_reads_and_loses_nothing(tier):
     files = {"old": os.urandom(5 * MIB)}
     tier.proxy.fault = "mute"
@@ -175,6 +175,7 @@ def test_a_failing_store_delays_only_its_reads_and_loses_nothing(tier):
     assert not tier.objects()
 
 
+@pytest.mark.long
 def test_lost_objects_and_refusals_are_named_and_repaired(tier):
     cluster, files = tier.cluster, {"old": os.urandom(MIB)}
     tier.write(files)
@@ -199,6 +200,7 @@ def test_lost_objects_and_refusals_are_named_and_repaired(tier):
         (point / "old").read_bytes()
 
 
+@pytest.mark.long
 def test_an_export_is_imported_only_while_the_store_answers(tier):
     files, export = {"old": os.urandom(5 * MIB)}, tier.cluster.root / "export"
     tier.write(files)
@@ -231,7 +233,7 @@ def test_files_are_recalled_and_pinned(tier):
     tier.assert_has(files)
 
 
-@long
+@pytest.mark.long
 def test_a_refused_or_interrupted_recall_leaves_no_file_on_disks(tier):
     cluster, file = tier.cluster, tier.mount / "file"
     tier.write({"file": os.urandom(MIB), "other": os.urandom(MIB)})
@@ -255,6 +257,7 @@ def test_a_refused_or_interrupted_recall_leaves_no_file_on_disks(tier):
     until(lambda: tier.stores_of("file") == {"cold"} and "recall" not in tier.problems())
 
 
+@pytest.mark.long
 def test_lifecycle_rules_choose_the_store(server, tmp_path):
     with tier_of(server, tmp_path) as tier:
         tier.cluster.ask(*tier.add[:-2], "--allow-plaintext", "--gather", "1s")
@@ -271,7 +274,7 @@ def test_lifecycle_rules_choose_the_store(server, tmp_path):
         assert tier.stores_of("stays") == {None} and demo.get("old") == body
 
 
-@long
+@pytest.mark.long
 def test_a_sleeping_volume_repacks_its_objects_at_their_age(server, tmp_path):
     with tier_of(server, tmp_path) as tier:
         tier.cluster.ask("volume", "create", "idle")
@@ -314,7 +317,7 @@ def test_a_store_is_tested_and_claimed_and_gets_no_plaintext(server, tmp_path):
         tier.assert_has(files)
 
 
-@pytest.mark.parametrize("origin", ["backup", pytest.param("directory", marks=long)])
+@pytest.mark.parametrize("origin", ["backup", pytest.param("directory", marks=pytest.mark.long)])
 def test_a_copy_of_a_cluster_reads_its_store_and_changes_it_only_while_it_owns_it(server, tmp_path, origin):
     files = {"old": os.urandom(MIB)}
     with relay(server.url) as proxy:
@@ -359,7 +362,7 @@ def direct(tmp_path_factory):
         yield server
 
 
-@long
+@pytest.mark.long
 def test_a_volume_holds_three_times_its_disks(direct, tmp_path):
     size, body = 1024 * MIB, os.urandom(64 * MIB)
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "disks", tmp_path], check=True)
@@ -379,7 +382,7 @@ def test_a_volume_holds_three_times_its_disks(direct, tmp_path):
         subprocess.run(["umount", "--lazy", tmp_path], check=True)
 
 
-@long
+@pytest.mark.long
 def test_small_files_share_objects(direct, tmp_path):
     with Cluster(tmp_path, "--asyncdirs") as cluster:
         tier, body = Tier(cluster, direct, direct), os.urandom(4088)

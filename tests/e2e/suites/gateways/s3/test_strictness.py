@@ -162,6 +162,7 @@ def test_a_denial_holds_on_a_replica_with_another_name(cluster, bucket):
         assert cluster.gateway.send("GET", f"/replica/{key}", signed=False).status == status
 
 
+@pytest.mark.long
 def test_a_wrong_clock_expires_nothing(tmp_path, monkeypatch):
     def set_clock(days):
         (tmp_path / "next").write_text(f"{days:+}d\n")

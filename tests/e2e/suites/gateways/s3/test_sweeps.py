@@ -9,6 +9,8 @@ import subprocess
 from pathlib import Path
 from subprocess import PIPE
 
+import pytest
+
 from support import Bucket, Cluster, until
 
 PAST = {"Status": "Enabled", "Expiration": {"Date": "2020-01-01T00:00:00Z"}}
@@ -35,6 +37,7 @@ def test_another_gateway_continues_a_sweep_after_its_last_key(tmp_path):
         assert demo.names() == ["kept", "logs/0000", "m", "z"]
 
 
+@pytest.mark.long
 def test_a_sweep_continues_among_the_uploads_of_one_key_and_logs_its_progress(tmp_path):
     with Cluster(tmp_path, "--metanodes=1") as cluster:
         demo, logs = Bucket(cluster.gateway.client(), "demo"), tmp_path / "logs"
@@ -114,6 +117,7 @@ def test_a_sweep_skips_the_file_of_a_suspended_session(tmp_path):
             assert (writer.communicate(b"\n")[0], writer.returncode) == (b"early\nlate\n", 0)
 
 
+@pytest.mark.long
 def test_a_sweep_ends_although_keys_are_added_after_its_position(tmp_path):
     with Cluster(tmp_path, "--metanodes=1", "--asyncdirs") as cluster:
         demo, logs, numbers = Bucket(cluster.gateway.client(), "demo"), tmp_path / "logs", itertools.count()

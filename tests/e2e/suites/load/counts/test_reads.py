@@ -14,7 +14,7 @@ DIRECTORIES = sum(FAN_OUT**level for level in range(4))
 FILES = 3 * DIRECTORIES
 
 
-@pytest.mark.parametrize(("size", "count"), [(110_000, 400), (30_000, 1500)])
+@pytest.mark.parametrize(("size", "count"), [(110_000, 400), pytest.param(30_000, 1500, marks=pytest.mark.long)])
 def test_shuffled_files_are_fetched_alone_and_ordered_ones_together(mount, size, count):
     with mount("asyncdirs") as it:
         for name in range(count):

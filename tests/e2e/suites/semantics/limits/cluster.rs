@@ -6,11 +6,11 @@ use super::{Volume, expect_health};
 use crate::site::Site;
 
 pub(super) const CLAIMS: &[Claim] = &claims![
-    90 => labels_codes_and_zones_reach_their_limits,
     90 => volume_managers_and_replicas_come_in_their_counts,
 ];
 
 pub(super) const LONG_CLAIMS: &[Claim] = &claims![
+    90 => labels_codes_and_zones_reach_their_limits,
     180 => a_volume_takes_64_layouts,
     600 => up_runs_64_nodes_of_each_role_and_codes_of_64_shards,
 ];

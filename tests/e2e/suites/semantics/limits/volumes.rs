@@ -14,10 +14,10 @@ use super::{Volume, call_many};
 
 pub(super) const CLAIMS: &[Claim] = &claims![
     60 => volume_names_and_classes_reach_their_limits,
-    60 => a_volume_takes_256_schedules,
 ];
 
 pub(super) const LONG_CLAIMS: &[Claim] = &claims![
+    60 => a_volume_takes_256_schedules,
     900 => a_volume_takes_16384_snapshots,
     900 => a_volume_takes_65536_quotas,
     900 => a_volume_takes_4096_export_holds,

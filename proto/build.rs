@@ -49,6 +49,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".holdfast.meta.Event.actor")
         .boxed(".holdfast.volume.Trashed.actor")
         .boxed(".holdfast.meta.ChunkRecord.encoding")
+        .boxed(".holdfast.meta.ChunkRecord.excerpt")
         .boxed(".holdfast.data.RepackRequest.rewrite")
         .boxed(".holdfast.data.RepackResponse.header")
         .type_attribute(".holdfast.storage.Storage", "#[derive(Eq, PartialOrd, Ord)]")

@@ -17,6 +17,7 @@ mod disk;
 mod disk_check;
 mod disks;
 mod error;
+mod excerpts;
 mod heartbeat;
 mod home;
 mod known;
@@ -43,6 +44,8 @@ mod traffic;
 pub use disk::{QUEUE_DEPTH_MAX, READ_QUEUE_MAX, ReadOptions, WRITE_QUEUE_BYTES_MAX, WRITE_QUEUE_MAX};
 pub use disks::check_disk;
 pub use error::{DiskError, StartError};
+#[cfg(any(test, feature = "simulation"))]
+pub use excerpts::Excerpts;
 pub use known::unmounted_disk;
 pub use node::{Datanode, DatanodeConfig, add_disk, cluster_of, format, node_in, start, start_in};
 pub use process::Process;

@@ -223,7 +223,7 @@ impl Order {
         match rebuild.recovery.next_reads() {
             Ok(reads) => self.work.extend(reads.into_iter().map(|(source, _, ShardSource { shard, disk, node })| {
                 let ranges = vec![ShardRange { disk, shard, ..rebuild.range }];
-                let request = ReadShardsRequest { ranges, for_rebuild: true, verify_only: false };
+                let request = ReadShardsRequest { ranges, for_rebuild: true, ..ReadShardsRequest::default() };
                 let ticket = (number * SOURCES_MAX + source) as u64;
                 self.reads.sent(ticket, disk);
                 Work::Read(SourceRead { ticket, node: NodeId(node), request })

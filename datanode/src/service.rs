@@ -1,11 +1,14 @@
 //! The shard protocol (`proto/schema/data.proto`) over the disks of this node. What is asked for and answered is decided in
 //! [`crate::protocol`]; here it waits for disks.
 
+mod excerpts;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_chunk::TicketKey;
 use holdfast_common::limits::SCRUB_PERIOD_MS;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, Nonce};
@@ -14,8 +17,8 @@ use holdfast_objects::S3Bucket;
 use holdfast_proto::control::{HeartbeatResponse, VolumeDrop};
 use holdfast_proto::data::{
     DeleteShardsRequest, DropVolumeRequest, ListShardsRequest, ListShardsResponse, PutShardRequest, ReadShardsRequest,
-    RebuildShardsRequest, RebuildShardsResponse, RepackRequest, RepackResponse, ReserveSpaceRequest,
-    ReserveSpaceResponse, SetFloorRequest, Status,
+    ReadShardsResponse, RebuildShardsRequest, RebuildShardsResponse, RepackRequest, RepackResponse,
+    ReserveSpaceRequest, ReserveSpaceResponse, SetFloorRequest, Status,
 };
 use holdfast_proto::stores::is_store;
 use holdfast_proto::{DataRequest, method, outdated_client};
@@ -46,6 +49,9 @@ const SETTLING: Duration = Duration::from_secs(30);
 pub(crate) struct DataService {
     judge: Judge,
     keyring: Keyring,
+    tickets: TicketKey,
+    /// For the sources of excerpts.
+    client: Client,
     pub(crate) disks: Bays,
     pub(crate) rebuilder: Rebuilder,
     pub(crate) tiers: Tiers,
@@ -67,6 +73,8 @@ impl DataService {
         Self {
             tiers: Tiers::new(cluster, secret.clone(), SETTLING, Box::new(|store| Ok(Arc::new(S3Bucket::new(store)?)))),
             started: Instant::now(),
+            tickets: TicketKey::new(&secret),
+            client: client.clone(),
             judge: Judge::new(secret, Sabotage::None),
             keyring,
             disks,
@@ -118,7 +126,11 @@ impl DataService {
         self.disks.everywhere(&request, deadline).await.ok().map(|()| volume)
     }
 
-    async fn read(&self, request: ReadShardsRequest, cancellation: &Cancellation) -> Result<Reply, Refusal> {
+    async fn read(
+        &self,
+        request: ReadShardsRequest,
+        cancellation: &Cancellation,
+    ) -> Result<(ReadShardsResponse, Vec<Bytes>), Refusal> {
         let _asking = (!request.for_rebuild).then(|| self.rebuilder.pace.client_asks());
         let ReadPlan { mut results, mut by_disk } = protocol::plan_read(&request)?;
         let budgets: Vec<_> =
@@ -155,7 +167,7 @@ impl DataService {
         let rest = serving.into_iter().map(|(pace, begun)| pace.served(begun, Instant::now())).max();
         response.rest_ms = rest.map_or(0, |rest| u32::try_from(rest.as_millis()).unwrap_or(u32::MAX));
         count_bytes(Layer::Datanode, "read", body.iter().map(Bytes::len).sum());
-        Ok(Reply::with_body(&response, body))
+        Ok((response, body))
     }
 
     /// Starts at once, on a thread of the disk; the future only waits.
@@ -260,7 +272,7 @@ impl DataService {
 fn is_for_store(request: &DataRequest) -> bool {
     is_store(match request {
         DataRequest::Put(it) => it.disk,
-        DataRequest::Read(it) => it.ranges.first().map_or(0, |range| range.disk),
+        DataRequest::Read(it) if it.excerpts.is_empty() => it.ranges.first().map_or(0, |range| range.disk),
         DataRequest::Delete(it) => it.disk,
         DataRequest::SetFloor(it) => it.store,
         DataRequest::Rebuild(it) => it.disk,
@@ -307,7 +319,13 @@ impl Service for DataService {
                 count_bytes(Layer::Datanode, "put", call.body.len());
                 Reply::message(&protocol::put_answer(self.put(request, call.body, deadline).await))
             }
-            DataRequest::Read(request) => self.read(request, &call.cancellation).await?,
+            DataRequest::Read(request) => {
+                let (response, body) = match request.excerpts.is_empty() {
+                    true => self.read(request, &call.cancellation).await?,
+                    false => Box::pin(self.read_excerpts(request, deadline, &call.cancellation)).await?,
+                };
+                Reply::with_body(&response, body)
+            }
             DataRequest::Delete(request) => {
                 Reply::message(&protocol::delete_answer(self.delete(request, deadline).await))
             }

@@ -10,6 +10,7 @@ pub(crate) mod command;
 pub(crate) mod copies;
 pub(crate) mod crowd;
 pub(crate) mod duties;
+pub(crate) mod excerpts;
 pub(crate) mod heal;
 pub(crate) mod idle;
 pub(crate) mod known;

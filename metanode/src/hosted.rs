@@ -20,6 +20,7 @@ use crate::core::{NotLed, led_term};
 use crate::machine::incarnation_of;
 use crate::platform::{Platform, Replica, within};
 use catalog::Catalog;
+use holdfast_chunk::TicketKey;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ChunkId, InodeId, OrderedSet, SessionId, Term, VolumeId};
 use holdfast_consensus::{Advice, ReadError, Role};
@@ -53,6 +54,7 @@ pub struct Context<P: Platform> {
     pub platform: P,
     pub(crate) reporter: Reporter,
     pub(crate) secret: ClusterSecret,
+    pub(crate) tickets: TicketKey,
     pub(crate) patience: Patience,
     pub(crate) sabotage: Sabotage,
     pub(crate) lease_limit: LeaseLimit,
@@ -96,7 +98,8 @@ impl<P: Platform> Context<P> {
     /// A node that hosts no table yet. A server passes the default patience and no injected bug.
     pub fn new(platform: P, reporter: Reporter, secret: ClusterSecret, patience: Patience, sabotage: Sabotage) -> Self {
         let (lease_limit, report, stirred, alarms, catalog) = Default::default();
-        Self { platform, reporter, secret, patience, sabotage, lease_limit, report, stirred, alarms, catalog }
+        let tickets = TicketKey::new(&secret);
+        Self { platform, reporter, secret, tickets, patience, sabotage, lease_limit, report, stirred, alarms, catalog }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Requests of clients, from their arrival to their answer. `core::mutating` and `core::reading` decide; this code waits for the read
 //! barrier, for recalls and for the log.
 
+use crate::core::excerpts::{self, Censor};
 use crate::core::leases::{BLOCKED_LANE, Waited};
 use crate::core::ownership::{self, Standing};
 use crate::core::{NotLed, mutating, reading};
@@ -10,9 +11,12 @@ use futures::future::join_all;
 use holdfast_common::{Incarnation, NodeId, SessionId, Term, VolumeId};
 use holdfast_consensus::{Advice, ProposeError, ReadError};
 use holdfast_proto::meta::read_request::Op;
-use holdfast_proto::meta::{Code, MutateRequest, MutateResponse, ReadRequest, ReadResponse, SessionKind, mutation};
+use holdfast_proto::meta::{
+    Code, MutateRequest, MutateResponse, OpenSession, ReadRequest, ReadResponse, SessionKind, mutation,
+};
+use holdfast_proto::security::Limits;
 use holdfast_security::Peer;
-use holdfast_table::{Denial, Sabotage, refusal};
+use holdfast_table::{Denial, Sabotage, Table, refusal};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -96,8 +100,28 @@ async fn claim_session<P: Platform>(seat: Seat<'_, P>, session: u64, peer: &Peer
     }
 }
 
-/// Answers a mutation that is authorized. It may take effect even if the future is dropped.
-pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateRequest, peer: &Peer) -> MutateResponse {
+/// `None` unless the peer's credential is restricted.
+fn censor<'a, P: Platform>(
+    context: &'a Context<P>,
+    hosted: &Hosted<P>,
+    (volume, session): (u64, u64),
+    peer: &Peer,
+) -> Option<Censor<'a>> {
+    (peer.limits() != Limits::default()).then(|| Censor {
+        tickets: &context.tickets,
+        volume: VolumeId(volume),
+        key: context.platform.known(|known| known.volume_key(VolumeId(volume))),
+        is_exempt: hosted.table(|table| excerpts::is_exempt(table, SessionId(session))),
+    })
+}
+
+/// Answers a mutation that is authorized. It may take effect even if the future is dropped. `level` is the caller's protocol level.
+pub async fn mutate<P: Platform>(
+    context: &Arc<Context<P>>,
+    mut request: MutateRequest,
+    peer: &Peer,
+    level: u32,
+) -> MutateResponse {
     let platform = &context.platform;
     let Some(hosted) = context.hosted_in(VolumeId(request.volume), Incarnation(request.incarnation)) else {
         return refusal(Code::NoSuchVolume);
@@ -115,10 +139,23 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
         }
         ownership::stamp(open, peer);
     }
+    let censor = censor(context, &hosted, (request.volume, request.session), peer);
     let admit = |seat: &mut Seat<'_, P>, barrier: Result<(), ReadError>, waited| {
         if peer.is_delegated()
             && barrier.is_ok()
             && let Err(denial) = seat.hosted.table(|table| ownership::check_initial_setting(table, &request))
+        {
+            return Some(Err(Box::new(denial.into())));
+        }
+        // Behind the barrier, because a new leader may not have applied the feature level before.
+        if let Some(mutation::Op::OpenSession(OpenSession { owner: Some(owner), .. })) =
+            request.mutation.as_mut().and_then(|mutation| mutation.op.as_mut())
+            && let Err(denial) = excerpts::stamp(
+                owner,
+                seat.hosted.table(Table::feature_level),
+                platform.known(|it| it.has_older_datanodes),
+                level,
+            )
         {
             return Some(Err(Box::new(denial.into())));
         }
@@ -137,8 +174,9 @@ pub async fn mutate<P: Platform>(context: &Arc<Context<P>>, mut request: MutateR
         mutating::conclude(&mut Seat::new(&context, &hosted, term), proposed, outcome)
     };
     let mut under_way = UnderWay { platform, rest: None };
-    let response = under_way.rest.insert(Box::pin(proposing)).await;
+    let mut response = under_way.rest.insert(Box::pin(proposing)).await;
     under_way.rest = None;
+    censor.inspect(|censor| censor.grants(response.grants.as_mut()));
     response
 }
 
@@ -159,9 +197,10 @@ pub async fn read<P: Platform>(
     if let Err(denial) = claim_session(Seat::new(context, &hosted, term), request.session, peer).await {
         return denial.into();
     }
-    let limits = peer.limits();
+    let (limits, censor) = (peer.limits(), censor(context, &hosted, (request.volume, request.session), peer));
     if let Some(Op::KeepAlive(op)) = &request.op {
-        hosted.levels.lock().note(SessionId(request.session), level, op.needs_remount);
+        let needs_remount = op.needs_remount || censor.as_ref().is_some_and(|censor| censor.is_exempt);
+        hosted.levels.lock().note(SessionId(request.session), level, needs_remount);
     }
     let mut seat = Seat::new(context, &hosted, term);
     if !reading::reads_all(&request) {
@@ -172,6 +211,7 @@ pub async fn read<P: Platform>(
         if !response.sessions.is_empty() {
             hosted.levels.lock().describe(&mut response.sessions);
         }
+        censor.inspect(|censor| censor.response(&mut response, matches!(request.op, Some(Op::ReadMap(_)))));
         return response;
     }
     let (context, barrier) = (Arc::clone(context), seat.barrier().await);

@@ -92,7 +92,7 @@ impl MetaService {
         };
         match request {
             MetaRequest::Mutate(request) => {
-                let response = requests::mutate(context, request, &caller.peer).await;
+                let response = requests::mutate(context, request, &caller.peer, call.peer_level).await;
                 record(response.code(), response.reason(), &response.detail);
                 Ok(Reply::message(&response))
             }

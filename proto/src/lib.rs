@@ -62,6 +62,10 @@ pub const ROSTER_WANTED: &[u8] = b"roster";
 pub const BATCHED_ATTRIBUTES_LEVEL: u32 = 25;
 /// The feature level from which every leader keeps the two parts of an append together.
 pub const JOINED_APPENDS_LEVEL: u32 = 25;
+/// The feature level from which new sessions of restricted credentials get excerpts.
+pub const EXCERPTS_LEVEL: u32 = 25;
+/// The protocol level from which clients and datanodes read them.
+pub const EXCERPTS_PROTOCOL_LEVEL: u32 = 8;
 
 impl From<volume::manage::Change> for volume::Manage {
     fn from(change: volume::manage::Change) -> Self {

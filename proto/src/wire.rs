@@ -129,9 +129,9 @@ wire_of! {
     data: PutShardRequest PutShardResponse ReadShardsRequest ReadShardsResponse DeleteShardsRequest DeleteShardsResponse
         SetFloorRequest SetFloorResponse ListShardsRequest ListShardsResponse DropVolumeRequest DropVolumeResponse
         ReserveSpaceRequest ReserveSpaceResponse ProbeRequest ProbeResponse RebuildShardsRequest RebuildShardsResponse
-        RepackRequest RepackResponse RecoverDiskRequest RecoverDiskResponse,
+        RepackRequest RepackResponse RecoverDiskRequest RecoverDiskResponse SourceNode,
     meta: MutateRequest MutateResponse ReadRequest ReadResponse ExportRequest ExportResponse BlockGroup ChunkRecord Deferred
-        DirectoryEntry Event FileMap Grant KeyEntry KeyPage NodeAddress ObjectEvent SessionOwner,
+        DirectoryEntry Event FileMap Grant KeyEntry KeyPage NodeAddress ObjectEvent SessionOwner Ticket,
     network: RelayRequest,
     object: Record,
     raft: RaftBatch SnapshotPiece SnapshotPieceAnswer,

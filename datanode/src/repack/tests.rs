@@ -1,5 +1,6 @@
 //! Claims about orders to repack: the new chunk holds exactly the bytes that were cut, on the disks that were named, or nothing is put.
 
+mod excerpts;
 mod rewrite;
 
 use holdfast_common::{OrderedMap, Random};

@@ -47,7 +47,7 @@ impl VolumeKey {
         self.expand(b"holdfast hash key 1", salt)
     }
 
-    fn expand(&self, label: &[u8], salt: &[u8]) -> [u8; KEY_BYTES] {
+    pub(crate) fn expand(&self, label: &[u8], salt: &[u8]) -> [u8; KEY_BYTES] {
         let mut key = [0; KEY_BYTES];
         Prk::new_less_safe(HKDF_SHA256, &self.0.key)
             .expand(&[label, salt], HKDF_SHA256)

@@ -6,9 +6,12 @@
 //!
 //! These work on stored bytes. With compression or encryption, [`pack`] comes before them when writing; when reading,
 //! [`frames`] finds the stored bytes of a range, and an [`Unpacker`] turns them into data.
+//!
+//! A [`TicketKey`] makes a part of a chunk readable by itself.
 
 mod cipher;
 mod compression;
+mod excerpt;
 mod frames;
 mod inline;
 mod layout;
@@ -19,6 +22,7 @@ mod shard;
 mod tests;
 
 pub use cipher::{ChunkKey, SALT_BYTES, Seal, VolumeKey};
+pub use excerpt::{EXCERPTS_MAX, ExcerptPages, TicketKey};
 pub use frames::{Frame, frames, is_consistent, is_verbatim, stored_range};
 pub use inline::{open_inline, seal_inline};
 pub use layout::{Piece, decode, encode, geometry, locate, locate_in_shard, mode};

@@ -31,7 +31,7 @@ pub fn pack(data: &[Bytes], compression: Compression, seal: Option<&Seal>) -> Pa
     let pieces = match seal {
         Some(seal) => {
             (encoding.salt, encoding.nonce) = (Bytes::copy_from_slice(&seal.salt), seal.nonce);
-            vec![encrypt(&frames.unwrap_or_else(|| split(data, PLAIN_FRAME_BYTES)), seal)]
+            vec![encrypt(&frames.unwrap_or_else(|| split(data, PLAIN_FRAME_BYTES)), seal, 0)]
         }
         None => frames.unwrap_or_else(|| data.to_vec()),
     };
@@ -44,7 +44,7 @@ fn length(pieces: &[Bytes]) -> u32 {
 }
 
 /// Copies only the frames that span several pieces.
-fn split(data: &[Bytes], frame_bytes: u32) -> Vec<Bytes> {
+pub(crate) fn split(data: &[Bytes], frame_bytes: u32) -> Vec<Bytes> {
     let (frame_bytes, mut frames, mut partial) = (frame_bytes as usize, Vec::new(), BytesMut::new());
     for mut piece in data.iter().cloned() {
         while !piece.is_empty() {
@@ -78,10 +78,10 @@ fn compress(data: &[Bytes], encoding: &mut Encoding) -> Option<Vec<Bytes>> {
     })
 }
 
-fn encrypt(frames: &[Bytes], seal: &Seal) -> Bytes {
+pub(crate) fn encrypt(frames: &[Bytes], seal: &Seal, first_number: u32) -> Bytes {
     let cipher = seal.key.cipher();
     let mut stored = Vec::with_capacity(length(frames) as usize + frames.len() * TAG_BYTES as usize);
-    for (number, frame) in (0..).zip(frames) {
+    for (number, frame) in (first_number..).zip(frames) {
         let start = stored.len();
         stored.extend_from_slice(frame);
         let tag =

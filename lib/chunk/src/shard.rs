@@ -67,6 +67,7 @@ pub fn record(header: &ShardHeader, encoding: Option<Encoding>) -> ChunkRecord {
         slots: header.slots.clone(),
         shard_length_bytes: header.shard_length_bytes,
         inline: None,
+        excerpt: None,
         encoding: encoding.map(Box::new),
     }
 }

@@ -113,7 +113,7 @@ mod tests {
     use std::sync::Arc;
 
     fn key(block: u32) -> BlockKey {
-        BlockKey { chunk: ChunkId(1), shard: 0, offset: block, length_bytes: 1 }
+        BlockKey { chunk: ChunkId(1), nonce: 0, shard: 0, offset: block, length_bytes: 1 }
     }
 
     /// Interleaving: what one has loaded is evicted, and claimed by another, before the first is done with the rest.

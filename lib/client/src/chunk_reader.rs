@@ -8,6 +8,7 @@
 //! bounded by the reads that a caller has under way, which the kernel bounds.
 
 mod disk;
+mod excerpts;
 mod fetch;
 mod hedging;
 mod locality;
@@ -79,7 +80,13 @@ struct ShardPart {
 impl ShardPart {
     fn key(&self) -> BlockKey {
         let Range { start, end } = self.block;
-        BlockKey { chunk: ChunkId(self.chunk.chunk), shard: self.shard, offset: start, length_bytes: end - start }
+        BlockKey {
+            chunk: ChunkId(self.chunk.chunk),
+            nonce: self.chunk.nonce,
+            shard: self.shard,
+            offset: start,
+            length_bytes: end - start,
+        }
     }
 
     /// This part of its whole block; nothing if the block is too short for it.
@@ -122,7 +129,8 @@ impl ChunkReader {
     /// Whether a read that has failed waits for the disks of its ranges. `None` if all are available.
     pub(crate) fn awaits_disks(&self, ranges: &[ChunkRange], deadline: Moment) -> Option<bool> {
         let (disks, now) = self.shell.with(|core, now| {
-            let shards = ranges.iter().flat_map(|it| (0..it.chunk.slots.len()).map(move |shard| (&it.chunk, shard)));
+            let stored = ranges.iter().map(|it| excerpts::stored_chunk(&it.chunk));
+            let shards = stored.flat_map(|chunk| (0..chunk.slots.len()).map(move |shard| (chunk, shard)));
             let members = shards.filter_map(|(chunk, shard)| core.cluster.members.locate(chunk, shard));
             (Vec::from_iter(members.map(|member| member.disk)), now)
         });

@@ -228,7 +228,13 @@ fn parts_of(range: &ChunkRange) -> Result<Vec<Part<'_>>, Error> {
 
 fn key_of(chunk: &ChunkRecord, frame: &Frame) -> BlockKey {
     let Range { start, end } = frame.plain;
-    BlockKey { chunk: ChunkId(chunk.chunk), shard: DECODED, offset: start, length_bytes: end - start }
+    BlockKey {
+        chunk: ChunkId(chunk.chunk),
+        nonce: chunk.nonce,
+        shard: DECODED,
+        offset: start,
+        length_bytes: end - start,
+    }
 }
 
 fn unreadable(chunk: &ChunkRecord, error: UnpackError) -> Error {

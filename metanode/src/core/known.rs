@@ -37,6 +37,8 @@ pub struct Known {
     outages: OrderedMap<VolumeId, u64>,
     /// Clients of a lower protocol level are refused. Never lowered.
     minimum_client_level: u32,
+    /// A datanode may be unable to read excerpts. Not written down.
+    pub(crate) has_older_datanodes: bool,
     /// The volume manager was heard in this run.
     told: bool,
     /// Counts changes of what tables do something about: of nodes and disks, and of each table's assignment.
@@ -105,6 +107,7 @@ impl Known {
             (self.minimum_client_level, changed) = (response.minimum_client_level, true);
         }
         self.outages = response.outages.iter().map(|notice| (VolumeId(notice.volume), notice.number)).collect();
+        self.has_older_datanodes = !response.datanodes_read_excerpts;
         (self.healing_paused, self.told) = (response.healing_paused, true);
         if response.time_ns != 0 {
             self.clock = Some((response.time_ns, now_ns));
@@ -281,7 +284,7 @@ impl Known {
             failed_disks: place.failed_disks.clone(),
             full_disks: place.full_disks.clone(),
             slow_disks: place.slow_disks.clone(),
-            servers: Vec::new(),
+            ..NodeAddress::default()
         };
         self.nodes.iter().map(address).chain(self.store_addresses()).collect()
     }

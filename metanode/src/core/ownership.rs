@@ -26,6 +26,7 @@ fn owner_of(peer: &Peer) -> Option<SessionOwner> {
         credential: claims.id,
         name: claims.name.clone(),
         limits: Some(peer.limits()),
+        gets_excerpts: false,
     })
 }
 

@@ -135,6 +135,7 @@ pub(crate) fn commit_of(inode: u64, chunk: u64, file_offset: u64) -> Commit {
         slots: vec![0, 3, 5].into(),
         shard_length_bytes: 4096,
         inline: None,
+        excerpt: None,
         encoding: None,
     };
     let extents = vec![Extent { file_offset, length_bytes: 9, chunk, chunk_offset: 0 }];

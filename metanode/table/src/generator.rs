@@ -250,6 +250,7 @@ impl Generator {
             slots: (0..6).collect(),
             shard_length_bytes: CHUNK_BYTES / 4,
             inline: None,
+            excerpt: None,
             encoding: None,
         }
     }

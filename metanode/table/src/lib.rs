@@ -36,10 +36,12 @@ pub use level::{
 pub use operations::quota::shortage::{Shortage, VOLUME_ACCOUNT};
 pub use operations::repack::Remnant;
 pub use queries::chunks::{Freed, FreedChunk};
+pub use queries::facts::ENCODED_MAP_BYTES_MAX;
 pub use queries::inspect::ImportLoss;
 pub use queries::memory::Pressure;
 pub use queries::needs::{Need, needs_of};
 pub use queries::rates::client_name;
+pub use queries::read::READ_MAP_RECORDS_BYTES;
 pub use queries::shown::Shown;
 pub use records::{Member, Owed, Run, Slot};
 pub use sabotage::Sabotage;

@@ -166,6 +166,7 @@ impl Chunk {
             slots: Bytes::copy_from_slice(&self.slots),
             shard_length_bytes: self.shard_length_bytes,
             inline: None,
+            excerpt: None,
             encoding: self.encoding.clone(),
         }
     }

@@ -233,6 +233,7 @@ pub(super) fn chunk(chunk: u64, length_bytes: u32) -> ChunkRecord {
         slots: vec![0, 3, 5].into(),
         shard_length_bytes: length_bytes.next_multiple_of(PAGE_BYTES),
         inline: None,
+        excerpt: None,
         encoding: None,
     }
 }

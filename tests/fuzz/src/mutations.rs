@@ -285,6 +285,7 @@ fn chunk(input: &mut Input<'_>) -> ChunkRecord {
         slots,
         shard_length_bytes,
         inline: None,
+        excerpt: None,
         encoding: None,
     };
     if is_right {

@@ -17,8 +17,7 @@ pub(crate) fn request(input: &mut Input<'_>) -> DataRequest {
     match input.byte() % 10 {
         0 => DataRequest::Read(ReadShardsRequest {
             ranges: input.list(4, |input| range(input, disk, volume)),
-            for_rebuild: false,
-            verify_only: false,
+            ..ReadShardsRequest::default()
         }),
         1 => DataRequest::Delete(DeleteShardsRequest {
             table_incarnation: 0,

@@ -70,6 +70,8 @@ coverage! {
     shard_bytes_put,
     /// Bytes of shards that were sent to clients.
     shard_bytes_fetched,
+    /// Ranges of excerpts that datanodes have computed.
+    excerpts_read,
     /// Answers with a part of a map that came late.
     late_maps,
     /// Packets doubled.

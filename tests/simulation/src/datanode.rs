@@ -1,5 +1,6 @@
 //! A datanode's process: one disk, and requests that came together in one group commit.
 
+mod excerpts;
 mod queue;
 mod repacks;
 mod stores;
@@ -27,6 +28,7 @@ use crate::sabotage::Sabotage;
 use crate::scenario::Feature;
 use crate::truth::disk::{name_of, volume_key};
 use crate::truth::{Stage, Truth};
+use excerpts::ExcerptReads;
 use queue::DiskQueue;
 use repacks::Repacks;
 use stores::Stores;
@@ -71,6 +73,7 @@ pub(crate) struct DatanodeRole {
     reads: OrderedMap<u64, (u64, u64)>,
     next_ticket: u64,
     repacks: Repacks,
+    excerpts: ExcerptReads,
     stores: Stores,
     /// Answers to heartbeats, which may order something.
     orders: Vec<HeartbeatResponse>,
@@ -129,6 +132,7 @@ impl DatanodeRole {
         audit(&mut node, &identity, times, truth).unwrap_or_else(|wrong| panic!("{} starts: {wrong}", identity.node));
         Ok(Self {
             stores: Stores::new(&identity, truth.bucket.clone(), sabotage.datanode()),
+            excerpts: ExcerptReads::new(&identity.secret),
             identity,
             node,
             requests: DiskQueue::new(truth.demands.features.has(Feature::SlowDisks)),
@@ -312,6 +316,7 @@ impl Role for DatanodeRole {
     fn packet(&mut self, times: Times, _: NodeId, packet: Packet) {
         match packet {
             Packet::Call(call, request) => match *request {
+                Request::Fetch(request) if !request.excerpts.is_empty() => self.excerpts.begin(call, request),
                 request if stores::is_for_store(&request) => self.stores.begin(call, request),
                 Request::Rebuild(request) => self.orders_to_rebuild.push((call, request)),
                 Request::Repack(request) => self.repacks.ordered(call, request),
@@ -319,6 +324,7 @@ impl Role for DatanodeRole {
             },
             Packet::Answer(ticket, answer) if ticket != BEAT_TICKET => {
                 let Some(answer) = self.repacks.answered(ticket, *answer) else { return };
+                let Some(answer) = self.excerpts.answered(ticket, answer) else { return };
                 let read = self.reads.remove(&ticket);
                 if let Some(((_, rebuild), ticket)) =
                     read.and_then(|(call, ticket)| Some((self.rebuilds.get_mut(&call)?, ticket)))
@@ -371,6 +377,7 @@ impl Role for DatanodeRole {
         self.rebuild(&moment);
         self.wishes.extend(self.stores.work(moment.truth));
         self.wishes.extend(self.repacks.work(&mut self.node, moment.times.monotonic, &mut self.next_ticket));
+        self.wishes.extend(self.excerpts.work(&mut self.next_ticket, &mut moment.truth.lock().counts.excerpts_read));
         if std::mem::take(&mut self.looks) {
             self.look(&mut moment);
         }

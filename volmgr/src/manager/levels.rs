@@ -58,6 +58,12 @@ impl Manager {
         self.build_of(id, node).map(|it| it.protocol_level)
     }
 
+    /// A datanode that has not reported counts as current. Otherwise each election would open a gap in the protection.
+    pub(super) fn datanodes_read_excerpts(&self, state: &ClusterState) -> bool {
+        let mut levels = state.nodes_of(Role::Datanode).filter_map(|(id, node)| self.protocol_level_of(id, node));
+        levels.all(|level| level >= holdfast_proto::EXCERPTS_PROTOCOL_LEVEL)
+    }
+
     /// The volume managers that keep the state, and have not reported this level. The leader reports by heartbeat too.
     pub(super) fn volmgrs_below(&self, state: &ClusterState, level: u32) -> impl Iterator<Item = NodeId> {
         let members = state.nodes_of(Role::Volmgr).filter(|(id, _)| state.volmgrs().has(*id));

@@ -207,6 +207,7 @@ impl Manager {
             hand_overs,
             key_reload: self.key_holders.reload,
             minimum_client_level: state.minimum_levels().clients,
+            datanodes_read_excerpts: self.datanodes_read_excerpts(state),
             stores: view.store_orders(node),
             routes: view.store_routes(node, now.wall_s()),
             tables,

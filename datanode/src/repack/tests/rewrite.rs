@@ -7,14 +7,14 @@ use holdfast_proto::storage::{Compression, Layout, Secret};
 
 use super::*;
 
-const COMPRESSIONS: [Compression; 3] = [Compression::None, Compression::Lz4, Compression::Zstd];
+pub(super) const COMPRESSIONS: [Compression; 3] = [Compression::None, Compression::Lz4, Compression::Zstd];
 
-fn volume_key() -> VolumeKey {
+pub(super) fn volume_key() -> VolumeKey {
     VolumeKey::new(Secret { key: vec![1; 32].into() }).unwrap()
 }
 
 /// A stored chunk, and its description with one cut of all its data.
-fn source(id: u8, data: &[u8], compression: Compression, is_encrypted: bool) -> (Chunk, SourceChunk) {
+pub(super) fn source(id: u8, data: &[u8], compression: Compression, is_encrypted: bool) -> (Chunk, SourceChunk) {
     let seal = is_encrypted.then(|| volume_key().seal([id; 16]));
     let packed = pack(&[Bytes::copy_from_slice(data)], compression, seal.as_ref());
     let mut chunk = Chunk::new(id.into(), "4+2", packed.length_bytes);

@@ -9,19 +9,32 @@ use crate::core::cluster::members::Member;
 use crate::core::effects::Input;
 use crate::runtime::within;
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use holdfast_chunk::Verified;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_transport::Turn;
 
 impl ChunkReader {
-    /// Fetches parts; what fails is rebuilt, as is what this client's zone can supply only in that way.
+    /// Fetches parts, in their order.
     pub(super) async fn fetch(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
+        if !parts.iter().any(ShardPart::is_excerpt) {
+            return self.fetch_stored(parts, effort).await;
+        }
+        let (excerpts, stored): (Vec<_>, Vec<_>) = parts.iter().cloned().partition(ShardPart::is_excerpt);
+        let both = Box::pin(join(self.fetch_excerpts(&excerpts, effort), self.fetch_stored(&stored, effort))).await;
+        let (mut excerpts, mut stored) = (both.0?.into_iter(), both.1?.into_iter());
+        Ok(parts.iter().filter_map(|part| if part.is_excerpt() { excerpts.next() } else { stored.next() }).collect())
+    }
+
+    /// Parts that fail are rebuilt, as are those that this client's zone can supply only in that way.
+    async fn fetch_stored(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
         let places: Vec<(usize, Member)> = self.shell.with(|core, now| {
             let members = &core.cluster.members;
             let place = |part: &ShardPart| members.locate(&part.chunk, part.shard.into());
             let healthy = |part| {
-                place(part).filter(|member| !members.is_doubtful(member, now) && !is_rebuilt_locally(core, part, now))
+                place(part).filter(|member| {
+                    !members.is_doubtful(member, now) && !is_rebuilt_locally(core, &part.chunk, part.shard, now)
+                })
             };
             parts.iter().enumerate().filter_map(|(index, part)| Some((index, healthy(part)?))).collect()
         });

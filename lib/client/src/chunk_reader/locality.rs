@@ -5,14 +5,15 @@ use crate::core::Core;
 use crate::core::reading::blocks::{BLOCK_BYTES, BlockKey};
 use crate::core::time::Moment;
 use holdfast_common::{GroupId, OrderedMap};
+use holdfast_proto::meta::ChunkRecord;
 
-/// Whether a part in another zone is reconstructed from this one instead. That reads d shards, so a layout without zones does it only for copies.
-pub(super) fn is_rebuilt_locally(core: &Core, part: &ShardPart, now: Moment) -> bool {
-    let (members, chunk) = (&core.cluster.members, &*part.chunk);
+/// Whether a shard in another zone is reconstructed from this one instead. That reads d shards, so a layout without zones does it only for copies.
+pub(super) fn is_rebuilt_locally(core: &Core, chunk: &ChunkRecord, shard: u8, now: Moment) -> bool {
+    let members = &core.cluster.members;
     let layout = || core.cluster.storage().layout(members.group(GroupId(chunk.group))?.layout);
     members.has_zone()
         && !chunk.is_in_store()
-        && members.locate(chunk, part.shard.into()).is_some_and(|member| member.is_remote)
+        && members.locate(chunk, shard.into()).is_some_and(|member| member.is_remote)
         && (chunk.data_shards == 1 || layout().is_some_and(|layout| layout.zones_count > 0))
         && members.is_readable_locally(chunk, now)
 }
@@ -26,7 +27,12 @@ impl ChunkReader {
             block.offset.is_multiple_of(BLOCK_BYTES) && block.length_bytes == whole_bytes
         };
         let rebuilt: Vec<ShardPart> = self.shell.with(|core, now| {
-            blocks.values().filter(|block| is_rebuilt_locally(core, block, now)).filter(is_uncut).cloned().collect()
+            blocks
+                .values()
+                .filter(|block| is_rebuilt_locally(core, &block.chunk, block.shard, now))
+                .filter(is_uncut)
+                .cloned()
+                .collect()
         });
         for block in rebuilt.iter().filter(|block| self.cache.absent_bytes([block.key()].iter()) > 0) {
             let following = (block.shard + 1..).take_while(|shard| u32::from(*shard) < block.chunk.data_shards);

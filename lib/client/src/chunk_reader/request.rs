@@ -6,6 +6,7 @@ use crate::core::cluster::members::Member;
 use crate::core::effects::Input;
 use bytes::Bytes;
 use holdfast_chunk::{Fault, Verified};
+use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{DiskId, Order, OrderedMap};
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, ShardRange, Status};
@@ -15,6 +16,9 @@ use std::net::SocketAddr;
 
 /// Payload of one answer at most. The window has at least two requests in flight, however slow the link is.
 const REQUEST_BYTES_MAX: u32 = 1 << 20;
+const _: () = assert!((REQUEST_BYTES_MAX / PAGE_BYTES) as usize <= holdfast_chunk::EXCERPTS_MAX);
+/// A datanode gives the sources of an excerpt a third of the caller's time.
+const EXCERPT_TIME_FACTOR: u32 = 3;
 
 /// Parts that one node is asked for, each with its index among the parts of the read.
 pub(super) struct Request<'a> {
@@ -27,6 +31,11 @@ impl Request<'_> {
     /// Either all of its parts are in object stores, or none.
     pub(super) fn is_for_store(&self) -> bool {
         self.wanted[0].2.is_store()
+    }
+
+    /// Either all of its parts are of excerpts, or none.
+    fn has_excerpts(&self) -> bool {
+        self.wanted[0].1.is_excerpt()
     }
 
     pub(super) fn disks(&self) -> impl Iterator<Item = DiskId> {
@@ -80,8 +89,7 @@ impl ChunkReader {
 
     /// A store's delay must not narrow the window, lengthen the deadlines of disks, or make its datanode look slow.
     async fn ask_store(&self, request: &Request<'_>) -> Came {
-        let (message, started) =
-            (ReadShardsRequest { ranges: self.ranges(request).collect(), ..Default::default() }, self.shell.now());
+        let (message, started) = (self.message(request), self.shell.now());
         let Ok((response, body)) = self.shell.network.fetch(request.address, message, STORE_TIMEOUT).await else {
             self.note_store_failure();
             self.shell.put_in(Input::Unreached(request.wanted[0].2.node));
@@ -104,11 +112,12 @@ impl ChunkReader {
     }
 
     pub(super) async fn send(&self, request: &Request<'_>, pass: Pass<'_>, effort: Effort) -> Came {
-        let message = ReadShardsRequest { ranges: self.ranges(request).collect(), ..ReadShardsRequest::default() };
+        let message = self.message(request);
         if request.wanted.iter().any(|(.., member)| member.is_remote) {
             count_bytes(Layer::Shards, "read_cross_zone", request.length_bytes as usize);
         }
         let (timeout, started) = (self.hedging.lock().deadline(effort.is_retry), self.shell.now());
+        let timeout = if request.has_excerpts() { timeout * EXCERPT_TIME_FACTOR } else { timeout };
         let answer = self.shell.network.fetch_timed(request.address, message, timeout).await;
         let took = self.shell.now().since(started);
         match answer {
@@ -146,8 +155,9 @@ impl ChunkReader {
         let results = holdfast_chunk::verify(self.ranges(request), response, body).enumerate();
         let warn = |index: usize, fault: Fault| {
             let ((_, part, member), detail) = (request.wanted[index], &response.results[index].detail);
-            // `holdfast status` reports a store that is unavailable.
-            if is_routine(fault) || (member.is_store() && fault == Fault::Refused(Status::Busy)) {
+            // `holdfast status` reports a store, or the sources of an excerpt, that are unavailable.
+            if is_routine(fault) || ((member.is_store() || part.is_excerpt()) && fault == Fault::Refused(Status::Busy))
+            {
                 return tracing::debug!(chunk = part.chunk.chunk, shard = part.shard, disk = %member.disk, detail);
             }
             tracing::warn!(
@@ -156,6 +166,14 @@ impl ChunkReader {
             );
         };
         results.map(|(index, result)| result.map_err(|fault| warn(index, fault)).ok()).collect()
+    }
+
+    fn message(&self, request: &Request<'_>) -> ReadShardsRequest {
+        let mut message = ReadShardsRequest { ranges: self.ranges(request).collect(), ..ReadShardsRequest::default() };
+        if request.has_excerpts() {
+            self.add_tickets(request, &mut message);
+        }
+        message
     }
 
     fn ranges(&self, request: &Request<'_>) -> impl Iterator<Item = ShardRange> {

@@ -11,7 +11,7 @@ use holdfast_proto::meta::{DirectoryEntry, Grant, Kind, Xattr};
 const MAPPED_BYTES_MAX: u64 = 4 << 20;
 const MAPPED_EXTENTS_MAX: usize = 4;
 /// Records of wide and compressed chunks are long, and the grants of a listing must fit a frame's header. It bounds a link's target too.
-const ENCODED_MAP_BYTES_MAX: usize = 768;
+pub const ENCODED_MAP_BYTES_MAX: usize = 768;
 
 impl Table {
     /// A grant without rights and names.

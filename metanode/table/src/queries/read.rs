@@ -15,7 +15,7 @@ const READ_MAP_EXTENTS_MAX: usize = 4096;
 /// Bytes of inline data and chunk encodings at which a map ends: a frame's header holds 1 MiB.
 const READ_MAP_INLINE_BYTES: usize = 256 << 10;
 /// A map also ends once its chunk records take this much: those of wide or compressed chunks would overflow a frame's header.
-const READ_MAP_RECORDS_BYTES: usize = 640 << 10;
+pub const READ_MAP_RECORDS_BYTES: usize = 640 << 10;
 
 impl Table {
     /// The volume manager's decisions; `None` before the first entry.

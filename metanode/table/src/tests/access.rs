@@ -23,7 +23,7 @@ impl Fixture {
     pub(super) fn limit(&mut self, directory: u64, root_squash: bool) -> u64 {
         let directory_btime_ns = if directory == 0 { 0 } else { self.attr(directory).btime_ns };
         let limits = Some(Limits { directory, directory_btime_ns, root_squash });
-        let owner = Some(SessionOwner { credential: 1, name: "web".into(), limits });
+        let owner = Some(SessionOwner { credential: 1, name: "web".into(), limits, gets_excerpts: false });
         let session = self.lead(op!(Op::OpenSession { client_key: "limited".into(), owner })).session;
         std::mem::replace(&mut self.session, session)
     }

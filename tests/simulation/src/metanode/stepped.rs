@@ -118,7 +118,7 @@ impl SteppedMetanode {
         match event {
             Event::Tick => self.platform.node().tick(),
             Event::Mutate { ticket, request } => self.serve(ticket, async move {
-                Output::Mutated { ticket, response: requests::mutate(&context, request, &peer).await }
+                Output::Mutated { ticket, response: requests::mutate(&context, request, &peer, PROTOCOL_LEVEL).await }
             }),
             Event::Read { ticket, request } => self.serve(ticket, async move {
                 Output::Read {

@@ -9,6 +9,7 @@ mod stores;
 mod zones;
 
 use crate::core::Moment;
+use bytes::Bytes;
 use holdfast_common::{DiskId, GroupId, NodeId, OrderedMap, OrderedSet};
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot, GroupState, NodeAddress};
@@ -72,6 +73,8 @@ pub(crate) struct Members {
     /// Groups that take chunks, by layout and in a stable order.
     open: OrderedMap<u32, Vec<GroupId>>,
     nodes: OrderedMap<NodeId, NodePlace>,
+    /// The addresses as datanodes accept them from a restricted credential.
+    sealed_nodes: OrderedMap<NodeId, Bytes>,
     /// The datanodes that serve each object store.
     stores: OrderedMap<u64, Vec<u64>>,
     /// Shifts the choice among them.
@@ -124,6 +127,7 @@ impl Members {
     /// Learns a page of addresses.
     pub(crate) fn learn_nodes(&mut self, nodes: &[NodeAddress]) {
         for node in nodes {
+            self.sealed_nodes.extend((!node.sealed.is_empty()).then(|| (NodeId(node.node), node.sealed.clone())));
             self.stores.extend((!node.servers.is_empty()).then(|| (node.node, node.servers.clone())));
             if let Ok(address) = node.address.parse() {
                 let NodeAddress { alive, failed_disks, full_disks, slow_disks, zone, .. } = node.clone();
@@ -151,6 +155,10 @@ impl Members {
 
     pub(crate) fn address(&self, node: NodeId) -> Option<SocketAddr> {
         self.nodes.get(&node).map(|n| n.address)
+    }
+
+    pub(crate) fn sealed_address(&self, node: NodeId) -> Option<Bytes> {
+        self.sealed_nodes.get(&node).cloned()
     }
 
     pub(crate) fn open_groups(&self, layout: u32) -> &[GroupId] {

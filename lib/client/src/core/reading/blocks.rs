@@ -27,6 +27,8 @@ const CONSUMED_BLOCKS_MAX: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BlockKey {
     pub(crate) chunk: ChunkId,
+    /// The id of an excerpt is a hash, and too short by itself.
+    pub(crate) nonce: u64,
     pub(crate) shard: u8,
     pub(crate) offset: u32,
     pub(crate) length_bytes: u32,
@@ -218,7 +220,7 @@ mod tests {
     const BODY: usize = 10_000;
 
     fn key(block: u32) -> BlockKey {
-        BlockKey { chunk: ChunkId(1), shard: 0, offset: block * BLOCK_BYTES, length_bytes: BLOCK_BYTES }
+        BlockKey { chunk: ChunkId(1), nonce: 0, shard: 0, offset: block * BLOCK_BYTES, length_bytes: BLOCK_BYTES }
     }
 
     fn load(blocks: &mut Blocks<u32>, keys: &[u32], body_bytes: usize) {

@@ -52,7 +52,7 @@ struct Named {
 pub(crate) struct ExtentMap {
     extents: OrderedMap<FileOffset, CachedExtent>,
     chunks: OrderedMap<ChunkId, Named>,
-    /// Inline data and encodings in the records.
+    /// Inline data, encodings and tickets in the records.
     attached_bytes: usize,
     known: Ranges,
     /// The offset of the next eviction.
@@ -201,7 +201,8 @@ impl ExtentMap {
 
 fn attached_bytes(record: &ChunkRecord) -> usize {
     let encoding_bytes = record.encoding.as_deref().map_or(0, |it| size_of_val(it) + it.frames.len() + it.salt.len());
-    encoding_bytes + record.inline.as_ref().map_or(0, |inline| inline.data.len())
+    let excerpt_bytes = record.excerpt.as_deref().map_or(0, |it| RECORD_BYTES + it.ticket.len());
+    encoding_bytes + excerpt_bytes + record.inline.as_ref().map_or(0, |inline| inline.data.len())
 }
 
 #[cfg(test)]

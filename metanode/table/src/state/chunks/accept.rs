@@ -38,7 +38,8 @@ impl Chunks {
             // R1: the same attempt may be named by several commits while it lives; anything else is another chunk
             // under a burnt id. What was freed may be half deleted.
             let is_live = known.live_bytes > 0 || self.breaks(Sabotage::FreedChunksTakenAgain);
-            let same = is_live && known.record(id) == *record;
+            // Replicas of 0.3.0 do not decode `excerpt`.
+            let same = is_live && known.record(id) == ChunkRecord { excerpt: None, ..record.clone() };
             return Ok(if same { Ok(record.plain_bytes()) } else { Err(Code::RewriteChunk) });
         }
         let is_owned = match session {

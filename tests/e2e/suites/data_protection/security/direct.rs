@@ -10,12 +10,14 @@ use holdfast_proto::meta::{self, Code, MutateResponse, ReadResponse};
 use holdfast_proto::{DENIED, data, method, network, raft};
 use holdfast_security::{Credential, Keyring};
 use holdfast_transport::{Client, ClientLimits, Identity, RpcError};
+use nix::sys::signal::Signal;
 use tokio::runtime::Runtime;
 
 pub(super) const CLAIMS: &[Claim] = &claims![
     90 => a_client_reaches_no_other_volume_and_no_raft_log,
     90 => a_client_cannot_use_or_end_the_session_of_another,
     90 => servers_enforce_read_only_and_directory_limits,
+    120 => a_restricted_client_gets_only_its_own_bytes_of_a_shared_chunk,
 ];
 
 const ROOT: u64 = 1;
@@ -208,4 +210,54 @@ fn servers_enforce_read_only_and_directory_limits(_: &mut Room) {
     }
     assert_eq!(shell(&cluster.mount(), "ls public; cat secret").ok(), "text\n");
     wait_for_audit(&cluster, "limited", true, "outside");
+}
+
+fn a_restricted_client_gets_only_its_own_bytes_of_a_shared_chunk(_: &mut Room) {
+    let cluster = Cluster::start(&words("--metanodes 1 --datanodes 3 --code 2+1"));
+    let all = cluster.mount();
+    // Both files then refer to one chunk, whose other bytes are secret.
+    let data = [b"secret ".repeat(100_000), b"public ".repeat(100_000)].concat();
+    write_synced(&all.join("secret"), &data).unwrap();
+    shell(&all, "chmod 600 secret; mkdir public").ok();
+    let (from, to) = (File::open(all.join("secret")).unwrap(), File::create(all.join("public/part")).unwrap());
+    assert_eq!(holdfast_tests::posix::copy_range((&from, 700_000), (&to, 0), 700_000).unwrap(), 700_000);
+    drop((from, to));
+    let chunks_of = |client: &Direct<'_>, parent, name| {
+        let inode = client.read(lookup(parent, name)).attr.unwrap().inode;
+        client
+            .read(Read::ReadMap(meta::ReadMap { inode, length_bytes: 1 << 30, ..Default::default() }))
+            .map
+            .unwrap()
+            .chunks
+    };
+    let owner = Direct::new(&cluster, "owner", "--volume demo");
+    let public = owner.read(lookup(ROOT, "public")).attr.unwrap().inode;
+    let shared = chunks_of(&owner, public, "part").remove(0);
+    assert!(chunks_of(&owner, ROOT, "secret").contains(&shared) && shared.length_bytes > 700_000);
+
+    for (name, restriction) in [("limited", "--directory public"), ("squashed", "--root-squash")] {
+        let mut client = Direct::new(&cluster, name, &format!("--volume demo {restriction}"));
+        let gets_nonce = |client: &Direct<'_>| {
+            let encoded = Vec::from_iter(chunks_of(client, public, "part").iter().flat_map(Wire::encode_to_vec));
+            encoded.windows(8).any(|it| it == shared.nonce.to_le_bytes())
+        };
+        assert!(!gets_nonce(&client), "{name}, without a session");
+        assert_eq!(client.open(b"key"), Code::Ok);
+        assert!(!gets_nonce(&client), "{name}");
+        assert_eq!(client.mutate(Op::CloseSession(meta::CloseSession {})).code(), Code::Ok);
+    }
+
+    let file = format!("{}/limited.pem", cluster.root().display());
+    let read_part = || {
+        let mounted = mount_as(&cluster, &file, "demo");
+        assert!(fs::read(mounted.point().join("part")).unwrap() == data[700_000..]);
+        mounted.unmount();
+    };
+    read_part();
+    for index in 0..3 {
+        let pid = cluster.pid("datanode", index).unwrap();
+        processes::signal(pid, Signal::SIGSTOP);
+        read_part();
+        processes::signal(pid, Signal::SIGCONT);
+    }
 }

@@ -1,4 +1,4 @@
-//! The credential behind a client's request. TLS is not simulated; the ownership of sessions and the directory limit are.
+//! The credential behind a client's request. TLS is not simulated; the ownership of sessions and the directory limit are, with its excerpts.
 
 use super::{Event, SteppedMetanode};
 use crate::scenario::Feature;

@@ -81,6 +81,7 @@ impl Core {
             slots: stripe.members.iter().map(|member| member.slot).collect::<Vec<u8>>().into(),
             shard_length_bytes: stripe.geometry.shard_length_bytes(),
             inline: None,
+            excerpt: None,
             encoding,
         };
         let mut awaited = stripe.members.clone();

@@ -40,6 +40,7 @@ pub(super) fn commit_of(inode: u64) -> Commit {
         slots: vec![0, 3, 5].into(),
         shard_length_bytes: 4096,
         inline: None,
+        excerpt: None,
         encoding: None,
     };
     let extents = vec![Extent { length_bytes: 9, chunk: 1, ..Extent::default() }];

@@ -17,8 +17,8 @@ const CLAIMS: &[Claim] = &claims![
 
 /// More would not be one sentence.
 const SENTENCE_BYTES_MAX: usize = 400;
-/// Builds whose archives only the long form opens. The short form opens one archive of the oldest, and one of the newest.
-const LONG_BUILDS: [&str; 4] = ["b5365c1", "0c5b4da", "0a5a01f", "08d2674"];
+/// Builds that only the long form writes to. The short form reads their archives in `features/`, and uses earlier and later ones.
+const LONG_BUILDS: [&str; 3] = ["b5365c1", "0a5a01f", "08d2674"];
 
 pub(crate) fn claims() -> Vec<Claim> {
     CLAIMS.to_vec()
@@ -30,8 +30,7 @@ fn is_used(manifest: &Path) -> bool {
 
 fn what_former_builds_wrote_reads_back_equal(room: &mut Room) {
     room.drop_cluster();
-    let is_covered = |manifest: &Path| golden::features_directory().join(manifest.file_name().unwrap()).exists();
-    for manifest in manifests(&golden::directory()).into_iter().filter(|it| short_or_long(!is_covered(it), true)) {
+    for manifest in manifests(&golden::directory()).into_iter().filter(|it| is_used(it)) {
         eprintln!("{}", manifest.display());
         let mut cluster = Cluster::prepare(&[]);
         golden::unpack(&manifest.with_extension("tar.xz"), &cluster.data());
@@ -46,7 +45,7 @@ fn every_feature_of_a_released_cluster_is_unchanged_and_usable(_: &mut Room) {
         let host = hosts.host(1);
         golden::unpack(&manifest.with_extension("tar.xz"), &host.path(golden::HOST_DATA));
         fs::copy(&manifest, host.path("/srv/home/expected")).unwrap();
-        golden::run_script(host, &golden::features_directory(), "check");
+        golden::run_script(host, &golden::features_directory(), if is_used(&manifest) { "check" } else { "compare" });
     }
 }
 
@@ -76,7 +75,6 @@ fn a_directory_of_a_newer_format_is_refused_with_a_sentence(room: &mut Room) {
 fn manifests(directory: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let mut manifests: Vec<_> = files.filter(|path| path.extension().is_some_and(|e| e == "manifest")).collect();
-    manifests.retain(|manifest| is_used(manifest));
     manifests.sort();
     assert!(!manifests.is_empty(), "no golden directory in {}", directory.display());
     manifests

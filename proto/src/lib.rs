@@ -62,6 +62,8 @@ pub const ROSTER_WANTED: &[u8] = b"roster";
 pub const BATCHED_ATTRIBUTES_LEVEL: u32 = 25;
 /// The feature level from which every leader keeps the two parts of an append together.
 pub const JOINED_APPENDS_LEVEL: u32 = 25;
+/// The feature level from which every leader keeps cutting the write-backs of a kernel that is reported as blocked.
+pub const BLOCKED_RECALLS_LEVEL: u32 = 25;
 /// The feature level from which new sessions of restricted credentials get excerpts.
 pub const EXCERPTS_LEVEL: u32 = 25;
 /// The protocol level from which clients and datanodes read them.

@@ -118,17 +118,8 @@ struct Pending {
     changed: Vec<ByteRange>,
     /// A request has waited for it.
     is_awaited: bool,
-}
-
-impl Pending {
-    /// Whether its session must answer in time. One that needs datanodes, to flush or to end a read, may take long if nobody waits.
-    fn is_due(&self) -> bool {
-        self.is_awaited
-            || matches!(
-                self.recall.kind(),
-                RecallKind::Name | RecallKind::Unused | RecallKind::Wake | RecallKind::Locks
-            )
-    }
+    /// Its kernel cannot drop the pages before a change of that session returns.
+    is_blocked: bool,
 }
 
 /// A directory of which a session has no lease, while its kernel may still show names.
@@ -423,7 +414,8 @@ impl Lessor<'_> {
         let (issued_ms, lapses_ms) = (self.now_ms, holder.believes_until_ms);
         let cached = self.all.ranges_of(session, inode).cached;
         let (recall, changed) = (Recall { stamp, ..recall }, Vec::new());
-        let pending = Pending { session, recall, issued_ms, lapses_ms, cached, changed, is_awaited: false };
+        let pending =
+            Pending { session, recall, issued_ms, lapses_ms, cached, changed, is_awaited: false, is_blocked: false };
         self.all.recalls.insert((inode, stamp), pending);
         self.all.stirred |= 1 << lane_of(session);
     }

@@ -47,6 +47,8 @@ struct PendingRecall {
     may_conflict: bool,
     /// Since when another client has waited for its pages. Nobody waits for a new leader's precaution.
     awaited_since: Option<Moment>,
+    /// The leader is told that the kernel cannot drop the pages yet.
+    is_blocked: bool,
 }
 
 /// An own change for which other mounts are still invalidating pages.
@@ -140,6 +142,7 @@ impl Core {
         (watch.references, watch.programs) = (self.recalls.references.clone(), self.uncached_programs());
         if self.recalls.is_attached() {
             watch.rates = self.rate_limiter.report(self.now);
+            watch.blocked = self.recalls.blocked().map(|it| it.stamp).collect();
             watch.is_leaving = self.rules.is_leaving();
             watch.kept = self.cache.take_releases(PAGE_MAX);
             watch.returned_locks = self.locks.send_returns(self.now);
@@ -193,6 +196,8 @@ impl Core {
         let request = self.recalls.request.take();
         self.forget_request(request.map(|(id, _)| id));
         let downgrading = self.forget_lock_request();
+        // Their writers have returned, and so report nothing to the next leader.
+        self.recalls.blocked().for_each(|it| self.files.outdate_until_attached(InodeId(it.inode)));
         let kept = |inode: InodeId| {
             let held = if term == 0 {
                 Rights::empty()
@@ -345,7 +350,15 @@ impl Core {
         let may_conflict = self.recalls.check_recall(&recall, &self.files, self.now, &mut self.out);
         self.recalls.pending.insert(
             (inode, number),
-            PendingRecall { recall, kernel_until, flushed_through, name_loan, may_conflict, awaited_since },
+            PendingRecall {
+                recall,
+                kernel_until,
+                flushed_through,
+                name_loan,
+                may_conflict,
+                awaited_since,
+                is_blocked: false,
+            },
         );
     }
 
@@ -374,6 +387,10 @@ impl Core {
         let mut pending = std::mem::take(&mut self.recalls.pending);
         for (loan, began) in pending.range(keys.clone()).filter_map(|(_, it)| it.name_loan) {
             self.cache.loans.contention.waited(loan.digested, began, self.now);
+        }
+        for (_, it) in pending.range_mut(keys.clone()).filter(|(_, it)| !it.is_blocked) {
+            it.is_blocked = self.reports_blocked_kernel() && self.has_lapsed_pages(it);
+            self.recalls.is_urgent |= it.is_blocked;
         }
         let ended: Vec<_> = pending.extract_if(keys, |_, it| self.is_done(it)).collect();
         self.recalls.pending = pending;
@@ -408,11 +425,10 @@ impl Core {
         if it.recall.kind() == RecallKind::Locks {
             return !self.locks.has_right(inode.0);
         }
-        // The leader would forget the outdated bytes of mapped pages. In a deadlock, the mounts that do not map the file yield.
-        let may_yield = !self.files.maps_alone(inode) && sabotage != Sabotage::BlockedDropsAwaited;
-        let is_blocked = || self.recalls.is_blocking(inode) && !self.is_writing_back(inode);
-        let may_lapse = || it.recall.kind() != RecallKind::Pages || (may_yield && is_blocked());
-        let is_dropped = it.kernel_until.is_none_or(|until| self.now >= until && may_lapse());
+        let is_dropped = match it.recall.kind() {
+            RecallKind::Pages => it.kernel_until.is_none() || (!it.is_blocked && self.has_lapsed_pages(it)),
+            _ => it.kernel_until.is_none_or(|until| self.now >= until),
+        };
         let is_flushed = self.files.has_ended(inode, it.flushed_through);
         (is_dropped || sabotage == Sabotage::KernelNotAwaited) && (is_flushed || sabotage == Sabotage::CommitNotAwaited)
     }

@@ -46,7 +46,7 @@ impl Leases {
     /// outdated ones to write back. The writer then waits for its end, because a later leader would not know of them.
     pub(super) fn dropping(&self, asker: SessionId, inode: InodeId) -> impl Iterator<Item = &Pending> {
         let is_ending = |it: &Pending| !it.changed.is_empty() && !self.breaks(Sabotage::SuspendedWritersIgnored);
-        let others = self.pending(inode, RecallKind::Pages).filter(move |it| it.session != asker);
+        let others = self.pending(inode, RecallKind::Pages).filter(move |it| it.session != asker && !it.is_blocked);
         others.filter(move |it| !self.is_suspended(it.session) || is_ending(it))
     }
 

@@ -18,6 +18,17 @@ const RECALLS_MAX: usize = 1024;
 /// A page of locks takes no further file beyond this many.
 const LISTED_LOCKS_MAX: usize = 1024;
 
+impl super::Pending {
+    /// Whether its session must answer in time. One that needs datanodes, to flush or to end a read, may take long if nobody waits.
+    pub(super) fn is_due(&self) -> bool {
+        (self.is_awaited && !self.is_blocked)
+            || matches!(
+                self.recall.kind(),
+                RecallKind::Name | RecallKind::Unused | RecallKind::Wake | RecallKind::Locks
+            )
+    }
+}
+
 impl Lessor<'_> {
     /// Takes in what a session gives back. Nothing while there is nothing to tell it.
     pub(crate) fn watch(&mut self, session: SessionId, watch: &Watch, waited: Waited) -> Option<Watched> {
@@ -35,6 +46,7 @@ impl Lessor<'_> {
         watched.lacks_predecessor = watch.attach.as_ref().is_some_and(|page| self.lacks_predecessor(page));
         watch.returned_locks.iter().for_each(|returned| self.take_back_locks(session, returned));
         watch.done.iter().for_each(|stamp| _ = self.acknowledge(session, *stamp));
+        watch.blocked.iter().for_each(|stamp| _ = self.note_blocked(session, *stamp));
         watch.kept.iter().for_each(|kept| self.keep(session, kept));
         watched.census = watch.references.as_ref().and_then(|references| self.survey(session, references));
         let is_suspended = self.all.is_suspended(session);
@@ -173,6 +185,12 @@ impl Lessor<'_> {
             self.excuse(session);
             self.all.former.insert(session, self.now_ms + (u64::from(page.believes_ms) * 11 / 10).min(LAPSE_MS));
         }
+    }
+
+    fn note_blocked(&mut self, session: SessionId, stamp: u64) -> Option<()> {
+        let inode = *self.all.holders.get(&session)?.recalls.get(&stamp)?;
+        let pending = self.all.recalls.get_mut(&(inode, stamp)).filter(|it| it.recall.kind() == RecallKind::Pages)?;
+        (!std::mem::replace(&mut pending.is_blocked, true)).then(|| self.all.stir_inode(inode))
     }
 
     fn acknowledge(&mut self, session: SessionId, stamp: u64) -> Option<()> {

@@ -12,7 +12,6 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -254,14 +253,7 @@ fn three_hundred_calls_that_wait_for_each_other_from_both_sides_all_end(room: &m
 }
 
 fn a_storm_on_two_mounts_ends_and_leaves_them_equal(room: &mut Room) {
-    let (one, two, second) = room.directory_twice_with(&["-o", "sharedmaps"]);
-    // Only the second mount ends a deadlock of truncations, and must then refuse the pages that its kernel has kept.
-    let was_refused = AtomicBool::new(false);
-    let is_refusal = |mount: &Path, code| {
-        let is_expected = mount == two && code == libc::EIO;
-        was_refused.fetch_or(is_expected, SeqCst);
-        is_expected
-    };
+    let (one, two, _second) = room.directory_twice_with(&["-o", "sharedmaps"]);
     let ends = Instant::now() + storm_time();
     // The first mount has no such option, and must be the first writer.
     let first = open(&one.join("file"));
@@ -283,19 +275,15 @@ fn a_storm_on_two_mounts_ends_and_leaves_them_equal(room: &mut Room) {
                 6 => map.sync(),
                 _ => fs::read(mount.join("file")).map(drop),
             };
-            let is_race = |code| [libc::ENOENT, libc::EEXIST, libc::ESTALE].contains(&code) || is_refusal(mount, code);
+            let is_race = |code| [libc::ENOENT, libc::EEXIST, libc::ESTALE].contains(&code);
             outcome
                 .or_else(|error| if error.raw_os_error().is_some_and(is_race) { Ok(()) } else { Err(error) })
                 .unwrap();
             calls_count += 1;
         }
-        map.sync().unwrap_or_else(|error| assert!(is_refusal(mount, error.raw_os_error().unwrap()), "{error}"));
+        map.sync().unwrap();
         eprintln!("thread {thread} made {calls_count} calls");
     });
-    eprintln!("stores were refused: {was_refused:?}");
-    let is_explained =
-        || !was_refused.load(SeqCst) || second.said().contains("might undo the change of another client");
-    wait::for_state("the log gives the cause", seconds(30), is_explained);
     let [first, second] = [&one, &two].map(|mount| Run::shell("ls -li --full-time; cksum file").within(mount).ok());
     assert_eq!(first, second);
 }

@@ -30,7 +30,12 @@ impl Files {
 
     /// Others may have changed any file without regard to the kernel's pages.
     pub(crate) fn outdate_all_pages(&mut self) {
-        Vec::from_iter(self.ids()).into_iter().for_each(|id| self.outdate_pages((id, AFTER_ATTACH)));
+        Vec::from_iter(self.ids()).into_iter().for_each(|id| self.outdate_until_attached(id));
+    }
+
+    /// Refuses write-backs until the pages have been dropped after the next attach.
+    pub(crate) fn outdate_until_attached(&mut self, id: InodeId) {
+        self.outdate_pages((id, AFTER_ATTACH));
     }
 
     /// Follows an attach. Returns the files whose pages an invalidation with this number must now drop.

@@ -4,12 +4,13 @@
 //! That write recalls this mount's pages. A page from before it is then either still being committed, or written back for the recall.
 //! The kernel does not say which bytes were stored, nor the recall which were written, so a conflict does not prove a loss.
 
-use super::{BLOCKED_AFTER, CHANGE_YIELDS_AFTER, Recalls};
+use super::{BLOCKED_AFTER, CHANGE_YIELDS_AFTER, PendingRecall, Recalls};
 use crate::core::files::inode::Inode;
-use crate::core::{Core, Effects, Files, Moment, Note, State, Then};
+use crate::core::{Core, Effects, Files, Moment, Note, Sabotage, State, Then};
 use crate::kernel::Invalidation;
 use crate::{Error, WriteAt};
 use holdfast_common::{InodeId, OrderedSet, Rights};
+use holdfast_proto::BLOCKED_RECALLS_LEVEL;
 use holdfast_proto::lease::{ByteRange, Kept, Recall, RecallKind, Unsettled};
 use holdfast_proto::meta::FileCommit;
 use holdfast_proto::meta::mutation::Op;
@@ -55,6 +56,11 @@ impl Recalls {
         }
     }
 
+    /// The recalls for which no writer waits any more.
+    pub(super) fn blocked(&self) -> impl Iterator<Item = &Recall> {
+        self.pending.values().filter(|it| it.is_blocked).map(|it| &it.recall)
+    }
+
     /// The files whose recalled pages the kernel has not dropped yet, each with the time from which that counts as blocked.
     fn undropped(&self) -> impl Iterator<Item = (InodeId, Moment)> {
         let of_pages = self.pending.iter().filter(|(_, it)| it.recall.kind() == RecallKind::Pages);
@@ -92,7 +98,7 @@ impl Recalls {
 
     /// Mapped pages were written back.
     pub(crate) fn check_mapped_write(&mut self, id: InodeId, files: &Files, now: Moment, out: &mut Effects) {
-        // The kernel is making progress, and an early acknowledgement would lose the remaining stores.
+        // The kernel is making progress, so it is not blocked.
         if !files.maps_alone(id) {
             self.restart_blocked_timers(id, now);
         }
@@ -111,8 +117,24 @@ impl Core {
         }
     }
 
+    /// Whether the leader knows `Watch::blocked`. Otherwise such a recall is acknowledged, and its pages are outdated.
+    pub(super) fn reports_blocked_kernel(&self) -> bool {
+        self.feature_level >= BLOCKED_RECALLS_LEVEL
+    }
+
+    /// Whether writers must stop waiting for this recall of pages. In a deadlock, the mounts that do not map the file alone yield.
+    pub(super) fn has_lapsed_pages(&self, it: &PendingRecall) -> bool {
+        let inode = InodeId(it.recall.inode);
+        it.recall.kind() == RecallKind::Pages
+            && it.kernel_until.is_some_and(|until| self.now >= until)
+            && !self.files.maps_alone(inode)
+            && self.settings.sabotage != Sabotage::BlockedDropsAwaited
+            && self.recalls.is_blocking(inode)
+            && !self.is_writing_back(inode)
+    }
+
     /// Whether mapped pages of a file have arrived, and the leader has yet to cut them.
-    pub(super) fn is_writing_back(&self, id: InodeId) -> bool {
+    fn is_writing_back(&self, id: InodeId) -> bool {
         let is_waiting = |state: &State| {
             matches!(state, State::Writing(it)
                 if matches!(it.at, WriteAt::Mapped(_)) && self.files.of_handle(it.handle).is_some_and(|file| file.id == id))

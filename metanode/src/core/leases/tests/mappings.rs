@@ -75,6 +75,21 @@ fn a_write_back_does_not_undo_a_truncation() {
 }
 
 #[test]
+fn a_blocked_kernel_holds_up_no_writer_and_its_write_back_is_still_cut() {
+    let (mut rig, [mapper, writer], inode) = shared_file();
+    let is_settled = |rig: &mut Rig| rig.view().leases(|it| it.is_settled(SessionId(writer), InodeId(inode), u64::MAX));
+    rig.mutate(writer, truncation(inode, 10));
+    let blocked = Vec::from_iter(watch(&mut rig, mapper, Watch::default()).iter().map(|recall| recall.stamp));
+    watch(&mut rig, writer, Watch { blocked: blocked.clone(), ..Watch::default() });
+    assert!(!is_settled(&mut rig), "only its own session can say so");
+    watch(&mut rig, mapper, Watch { blocked, ..Watch::default() });
+    assert!(is_settled(&mut rig));
+    assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, 10)]);
+    obey(&mut rig, mapper);
+    assert_eq!(write_back(&mut rig, mapper, inode).unwrap(), [(0, 2 * PAGE)]);
+}
+
+#[test]
 fn a_page_that_was_filled_after_a_write_is_written_back_whole() {
     let (mut rig, [mapper, writer], inode) = shared_file();
     commit(&mut rig, writer, file(inode, PAGE - 1, 2)).unwrap();

@@ -109,6 +109,31 @@ fn a_mount_that_has_acknowledged_for_a_blocked_kernel_maps_only_after_the_drop()
 }
 
 #[test]
+fn a_blocked_kernel_keeps_its_stores_unless_the_leader_changes() {
+    for has_new_leader in [false, true] {
+        let (mut bench, handle) = attached(Sabotage::None);
+        bench.core.feature_level = holdfast_proto::BLOCKED_RECALLS_LEVEL;
+        block(&mut bench, handle);
+        assert!(!acknowledges_within(&mut bench, 2));
+        assert_eq!(bench.sends.iter().filter_map(watch_of).next_back().unwrap().blocked, [RECALL]);
+        if has_new_leader {
+            bench.core.enter_term(TERM);
+            bench.step(Input::Tick);
+            renew(&mut bench, Vec::new());
+            assert_outdated(bench, handle);
+            continue;
+        }
+        assert!(!refuses_page(&mut bench, handle));
+        end_invalidations(&mut bench);
+        assert!(!acknowledges_within(&mut bench, 1), "the leader has yet to cut the page");
+        bench.store_all();
+        let commit = bench.take("Commit");
+        bench.committed(&commit);
+        assert!(acknowledges_within(&mut bench, 1));
+    }
+}
+
+#[test]
 fn a_kernel_that_writes_pages_back_is_not_taken_for_blocked() {
     let (mut bench, handle) = attached(Sabotage::None);
     block(&mut bench, handle);

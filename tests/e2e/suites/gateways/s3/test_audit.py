@@ -208,8 +208,13 @@ def test_a_file_raises_its_event_when_it_is_complete(cluster, share, receiver, o
     bucket.put_bucket_notification_configuration(NotificationConfiguration={"QueueConfigurations": [rule]})
 
     def expect(*expected):
-        until(lambda: len(receiver.lines) >= len(expected))
-        records = [line["Records"][0] for line in receiver.lines]
+        def own_records():
+            # The gateway of another test may have stopped before it stored its cursor, so its last event comes again.
+            records = [line["Records"][0] for line in receiver.lines]
+            return [record for record in records if record["s3"]["bucket"]["name"] == it.name]
+
+        until(lambda: len(own_records()) >= len(expected))
+        records = own_records()
         found = [(it["eventName"], it["s3"]["object"]["key"], it["s3"]["object"]["size"]) for it in records]
         receiver.lines.clear()
         assert found == list(expected)

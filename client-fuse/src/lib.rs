@@ -22,7 +22,7 @@ pub mod source;
 pub mod warmup;
 
 pub use losses::LossReport;
-pub use measured::{Request, inode_of, measured, requests, sync, timeline, volume_id};
+pub use measured::{Request, cluster_id, inode_of, measured, requests, sync, timeline, volume_id};
 pub use mount::{
     Connection, Device, Handover, Mount, MountEntry, MountError, MountOptions, MountPoint, MountState, OptionError,
     Placeholder, SessionEnd, Takeover, UnmountError, Watchdog, bind_beneath, bind_mount, is_automounted, is_connected,

@@ -21,6 +21,8 @@ pub(crate) const SYNC_REPORT_XATTR: &CStr = c"system.holdfast.sync_report";
 pub(crate) const TIMELINE_XATTR: &CStr = c"system.holdfast.timeline";
 /// Likewise. The volume's id, in decimal.
 pub(crate) const VOLUME_XATTR: &CStr = c"system.holdfast.volume";
+/// Likewise. The cluster's id.
+pub(crate) const CLUSTER_XATTR: &CStr = c"system.holdfast.cluster";
 /// Likewise. The snapshot's tag that the mount omits from inode numbers, or 0, in decimal.
 pub(crate) const TAG_XATTR: &CStr = c"system.holdfast.tag";
 /// Largest value of an extended attribute that the kernel passes on.
@@ -46,6 +48,12 @@ pub fn timeline(path: &Path) -> io::Result<Timeline> {
 #[must_use]
 pub fn volume_id(path: &Path) -> Option<u64> {
     ask(path, VOLUME_XATTR).ok()?.parse().ok()
+}
+
+/// As [`volume_id`], for the id of its cluster.
+#[must_use]
+pub fn cluster_id(path: &Path) -> Option<holdfast_common::ClusterId> {
+    ask(path, CLUSTER_XATTR).ok()?.parse().ok()
 }
 
 /// The inode for which the mount that has this path shows an `st_ino`. They differ on the mount of a snapshot.

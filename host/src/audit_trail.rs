@@ -1,12 +1,13 @@
 //! Sends a volume's change feed to a file or a webhook. The cursor is stored only after its lines, so each arrives at least once.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::BoxFuture;
-use holdfast_common::Pauses;
+use holdfast_client_fuse::{cluster_id, volume_id};
+use holdfast_common::{ClusterId, Pauses, VolumeId};
 use holdfast_control::{Duties, Outcome, Periodic};
 use holdfast_outbound::Sink;
 use holdfast_process::identity::MountIdentity;
@@ -39,24 +40,69 @@ pub struct AuditTrail {
     cursor_file: PathBuf,
 }
 
+/// Lines that were read and not sent.
+#[derive(Default)]
+struct Batch {
+    lines: String,
+    /// The offset after each line, and its cursor.
+    ends: Vec<(usize, Cursor)>,
+}
+
 pub(crate) fn identity_of(AuditTrailConfig { volume, credential, .. }: &AuditTrailConfig) -> MountIdentity {
     credential
         .as_deref()
         .map_or_else(|| MountIdentity::of_command(volume), |file| MountIdentity::find(Some(file), volume))
 }
 
+/// The volume of the mount on which a file is, or would be created. Blocks.
+fn volume_of(file: &Path) -> Option<(ClusterId, VolumeId)> {
+    let existing = file.ancestors().find(|it| it.exists())?;
+    Some((cluster_id(existing)?, VolumeId(volume_id(existing)?)))
+}
+
 impl AuditTrail {
     /// Changes nothing, and does not contact the cluster.
     pub fn new(config: AuditTrailConfig, volmgr: String) -> Result<Self> {
-        let (identity, sink) =
-            (identity_of(&config), config.to.parse().map_err(|why| anyhow!("invalid destination: {why}"))?);
-        let cursor_file = match (config.cursor_file, &sink) {
+        let identity = identity_of(&config);
+        let sink = Sink::new(&config.to, config.header_file).map_err(|why| anyhow!("invalid destination: {why}"))?;
+        let cursor_file = match (config.cursor_file, sink.file()) {
             (Some(file), _) => std::path::absolute(file)?,
-            (None, Sink::File(file)) if !file.starts_with("/dev/stdout") => file.with_added_extension("cursor"),
+            (None, Some(file)) if !file.starts_with("/dev/stdout") => file.with_added_extension("cursor"),
             (None, _) => bail!("{sink} needs a cursor file; see 'holdfast audit-trail --help'"),
         };
-        ensure!(!matches!(&sink, Sink::File(file) if *file == cursor_file), "the cursor needs a file of its own");
+        ensure!(sink.file() != Some(cursor_file.as_path()), "the cursor needs a file of its own");
         Ok(Self { volmgr, volume: config.volume, identity, sink, cursor_file })
+    }
+
+    /// Fails for mistakes that no retry corrects. A host's service starts anyway, and reports them in `status`.
+    pub async fn check(&self) -> Result<()> {
+        self.sink.check().map_err(anyhow::Error::from_boxed)?;
+        if self.written_files().all(|file| volume_of(file).is_none()) {
+            return Ok(());
+        }
+        let sessions = Sessions::default();
+        let opened = Box::pin(sessions.open(&self.volmgr, &self.volume, &self.identity)).await.map(|fs| fs.identity());
+        Box::pin(sessions.close()).await;
+        match opened {
+            Ok(source) => self.require_outside(source).await,
+            Err(_) => Ok(()),
+        }
+    }
+
+    fn written_files(&self) -> impl Iterator<Item = &Path> {
+        self.sink.file().into_iter().chain([self.cursor_file.as_path()])
+    }
+
+    /// In the source volume, each write of the sender would cause the next one. A mount can appear at any time.
+    async fn require_outside(&self, source: (ClusterId, VolumeId)) -> Result<()> {
+        let files: Vec<_> = self.written_files().map(Path::to_owned).collect();
+        let find = move || files.into_iter().find(|file| volume_of(file) == Some(source));
+        let Some(file) = tokio::task::spawn_blocking(find).await? else { return Ok(()) };
+        bail!(
+            "{} is in volume '{}', so the trail would log its own writes; keep it elsewhere",
+            file.display(),
+            self.volume
+        )
     }
 
     fn stored_cursor(&self) -> Result<Option<Cursor>> {
@@ -75,14 +121,27 @@ impl AuditTrail {
         stored.await?.with_context(|| format!("cannot write {}", self.cursor_file.display()))
     }
 
-    fn text_of(&self, (cursor, line): (Cursor, Line)) -> String {
+    fn add(&self, batch: &mut Batch, (cursor, line): (Cursor, Line)) {
         if matches!(&line, Line::Change { change, .. } if change.kind() == ChangeKind::Attributes && change.path == DELIVERY)
         {
-            return String::new();
+            return;
         }
         let mut value = line.json(cursor);
         value["volume"] = self.volume.clone().into();
-        format!("{value}\n")
+        batch.lines += &format!("{value}\n");
+        batch.ends.push((batch.lines.len(), cursor));
+    }
+
+    /// Stores the cursor between requests, so that a receiver which accepts only a few in a row still gets all lines.
+    async fn deliver(&self, Batch { lines, ends }: Batch) -> Result<()> {
+        let mut sent_bytes = 0;
+        while sent_bytes < lines.len() {
+            if let Some(&(_, cursor)) = ends.iter().find(|(end, _)| *end == sent_bytes) {
+                self.store(cursor).await?;
+            }
+            sent_bytes += self.sink.send(&lines[sent_bytes..]).await.map_err(anyhow::Error::from_boxed)?;
+        }
+        Ok(())
     }
 
     /// Returns only after a failure. `is_sent` is called after each batch.
@@ -95,18 +154,20 @@ impl AuditTrail {
         if matches!(first, Line::Gap { .. }) {
             reader.resume(oldest);
         }
-        let mut batch = self.text_of((reader.cursor, first));
+        let mut batch = Batch::default();
+        self.add(&mut batch, (reader.cursor, first));
         loop {
             let before = reader.cursor;
             let page = reader.read().await;
             let is_more = reader.cursor != before;
-            let failure = page.map(|lines| batch.extend(lines.into_iter().map(|line| self.text_of(line)))).err();
-            if is_more && batch.len() < BATCH_BYTES_MAX {
+            let failure = page.map(|lines| lines.into_iter().for_each(|line| self.add(&mut batch, line))).err();
+            if is_more && batch.lines.len() < BATCH_BYTES_MAX {
                 continue;
             }
-            if !batch.is_empty() {
-                self.sink.send(std::mem::take(&mut batch)).await.map_err(anyhow::Error::from_boxed)?;
+            if !batch.lines.is_empty() || stored != Some(reader.cursor) {
+                self.require_outside(fs.identity()).await?;
             }
+            self.deliver(std::mem::take(&mut batch)).await?;
             if stored.replace(reader.cursor) != Some(reader.cursor) {
                 self.store(reader.cursor).await?;
             }

@@ -164,9 +164,13 @@ impl Config {
     }
 
     fn parse(text: &str) -> Result<Self> {
-        let config: Self = toml::from_str(text).map_err(|error| match lookalike_in(text, error.span()) {
-            Some(name) => anyhow!("{error}this line contains {name}; retype it"),
-            None => error.into(),
+        let config: Self = toml::from_str(text).map_err(|error| {
+            // The message quotes the line, and is logged.
+            let message = holdfast_process::urls::masked(&error.to_string());
+            match lookalike_in(text, error.span()) {
+                Some(name) => anyhow!("{message}this line contains {name}; retype it"),
+                None => anyhow!(message),
+            }
         })?;
         config.log.filter()?;
         ensure!(!(config.open && config.is_secure()), "set either 'secure' or 'open', not both");
@@ -341,6 +345,7 @@ mod tests {
             ("volmgrs = \u{201c}a\u{201d}", "a typographic quotation mark"),
             (&ALL.replace("[volmgr]", "[volmgr]\nmaster_key_file = 'a'\nmaster_key_command = 'b'"), "not both"),
             ("secure = true\nopen = true", "not both"),
+            ("[s3]\nwebhooks = \"a=http://h/secret\"", "webhooks = \"a=http://********\""),
             ("volmgrs = 7400", "a string or a list of strings"),
             (&metanode.replace(":7401", ""), "line 3"),
             (metanode, "no volume manager is configured"),

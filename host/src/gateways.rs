@@ -96,7 +96,7 @@ pub(crate) fn check_addresses(gateways: &[Supervised], others: impl Iterator<Ite
     Ok(())
 }
 
-/// The credentials and TLS files that the gateways read. Some need not exist.
+/// The credentials, TLS files and header files that the gateways read. Some need not exist.
 pub(crate) fn files(config: &Config) -> OrderedSet<PathBuf> {
     let (mut tls, mut identities) = (Vec::new(), Vec::new());
     for section in &config.nbd {
@@ -117,7 +117,9 @@ pub(crate) fn files(config: &Config) -> OrderedSet<PathBuf> {
         tls.extend([&section.tls_cert, &section.tls_key]);
         identities.push(identity_or(section.credential.clone(), identity::expected_admin_file()));
     }
-    identities.into_iter().filter_map(file_of).chain(tls.into_iter().flatten().cloned()).collect()
+    let of_trails = config.audit_trail.iter().filter_map(|it| it.header_file.clone());
+    let headers = of_trails.chain(config.s3.iter().flat_map(|it| it.header_files()));
+    identities.into_iter().filter_map(file_of).chain(tls.into_iter().flatten().cloned()).chain(headers).collect()
 }
 
 fn nbd_identities(section: &NbdConfig) -> impl Iterator<Item = MountIdentity> {

@@ -92,7 +92,9 @@ pub(crate) async fn run(Administer { command, admin }: Administer<S3Command>) ->
         S3Command::Import(args) => return Box::pin(s3_import::run(&args, &admin)).await,
         S3Command::Serve { config, metrics, open_metrics } => (config, metrics, open_metrics),
     };
+    holdfast_process::urls::hide_arguments();
     let gateway = S3Gateway::new(*config, volmgr_address(admin.volmgr))?;
+    gateway.check_header_files()?;
     service::serve_metrics(&gateway, metrics, open_metrics).await?;
     wakefulness::start(false)?;
     service::run(&gateway, admin.json).await

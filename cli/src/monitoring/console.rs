@@ -78,6 +78,14 @@ pub(crate) async fn run(ConsoleArgs { command, mut config, no_link, admin }: Con
     holdfast_host::service::run(&ConsoleGateway::new(config, volmgr, has_link)?, admin.json).await
 }
 
+/// The user of this process, as the audit log names them.
+fn local_actor() -> String {
+    let uid = nix::unistd::getuid();
+    let name = nix::unistd::User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name);
+    let sudo = std::env::var("SUDO_USER").map(|user| format!(", by sudo from {user}")).unwrap_or_default();
+    format!("(local user {name}{sudo})")
+}
+
 fn user(command: ConsoleUserCommand, users: &Users, json: bool) -> Result<()> {
     let directory = users.0.display();
     match command {
@@ -86,7 +94,7 @@ fn user(command: ConsoleUserCommand, users: &Users, json: bool) -> Result<()> {
                 users.0 == Path::new(USERS_DEFAULT) || std::path::absolute(&users.0)?.parent().is_none_or(Path::exists);
             ensure!(is_placed, "the parent of {directory} does not exist; check --users, or run 'holdfast up' first");
             let role = if admin { Role::Admin } else { Role::Viewer };
-            let token = users.add(&name, role)?;
+            let token = users.add(&name, role, &local_actor())?;
             let text = format!("added {} '{name}' to {directory}; the token is not shown again:\n{token}", word(role));
             print_only_copy(json, json!({ "name": name, "role": role, "token": token }), text)
         }
@@ -102,7 +110,7 @@ fn user(command: ConsoleUserCommand, users: &Users, json: bool) -> Result<()> {
             print_all(json, &all, value, text)
         }
         ConsoleUserCommand::Remove { name } => {
-            users.remove(&name)?;
+            users.remove(&name, &local_actor())?;
             print(json, json!({ "removed": name }), format!("removed user '{name}'"))
         }
     }

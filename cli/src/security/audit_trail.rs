@@ -29,6 +29,7 @@ pub(crate) struct AuditTrailArgs {
 }
 
 pub(crate) async fn run(AuditTrailArgs { at, mut config, admin }: AuditTrailArgs) -> Result<()> {
+    holdfast_process::urls::hide_arguments();
     let source = at.volume(&admin.volmgr(), Access::Inspect).await?;
     // Any other failure may pass, and is retried.
     let found = async {
@@ -40,5 +41,7 @@ pub(crate) async fn run(AuditTrailArgs { at, mut config, admin }: AuditTrailArgs
         return Err(error);
     }
     config.volume = source.volume;
-    holdfast_host::service::run(&AuditTrail::new(config, source.volmgr)?, admin.json).await
+    let trail = AuditTrail::new(config, source.volmgr)?;
+    Box::pin(trail.check()).await?;
+    holdfast_host::service::run(&trail, admin.json).await
 }

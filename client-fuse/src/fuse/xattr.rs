@@ -4,7 +4,8 @@ use super::convert::errno;
 use super::{Adapter, caller};
 use crate::losses::LossReport;
 use crate::measured::{
-    MEASURED_XATTR, REQUESTS_XATTR, SYNC_REPORT_XATTR, SYNC_XATTR, TAG_XATTR, TIMELINE_XATTR, VOLUME_XATTR,
+    CLUSTER_XATTR, MEASURED_XATTR, REQUESTS_XATTR, SYNC_REPORT_XATTR, SYNC_XATTR, TAG_XATTR, TIMELINE_XATTR,
+    VOLUME_XATTR,
 };
 use bytes::Bytes;
 use holdfast_client::{FileSystem, XattrMode};
@@ -22,6 +23,9 @@ async fn get(file_system: &FileSystem, call: &Call, top: InodeId, inode: InodeId
     }
     if name == VOLUME_XATTR.to_bytes() {
         return Ok(file_system.identity().1.0.to_string().into());
+    }
+    if name == CLUSTER_XATTR.to_bytes() {
+        return Ok(file_system.identity().0.to_string().into());
     }
     if name == TAG_XATTR.to_bytes() {
         return Ok(crate::snapshot::hidden_tag(top).to_string().into());

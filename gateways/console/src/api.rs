@@ -115,13 +115,15 @@ pub(crate) async fn post(console: &Arc<Console>, call: Call<'_>, body: &[u8]) ->
         "presign" => {
             let wanted: Wanted = serde_json::from_slice(body).map_err(Error::invalid)?;
             let key = match login {
-                Login::Key(key) => key,
-                Login::Person(person) => console.sso.defined()?.key_of(&person, &wanted.role, now_s())?,
-                Login::Link | Login::User(_) => return Err(Error::NoKey),
+                Login::Key(key) => Ok(key),
+                Login::Person(person) => console.sso.defined()?.key_of(&person, &wanted.role, now_s()),
+                Login::Link | Login::User(_) => Err(Error::NoKey),
             };
+            let logged = wanted.logged();
+            let key = key.inspect_err(|_| logged.iter().for_each(|(action, _)| console.audit.deny(&actor, action)))?;
             let url = wanted.url(call.s3.ok_or(Error::NoEndpoint)?, &key, SystemTime::now())?;
-            if let Some((action, result)) = wanted.logged() {
-                actor.log(&action, result);
+            if let Some((action, result)) = logged {
+                console.audit.record_object(&actor, &action, result);
             }
             Ok(json!({ "url": url }))
         }

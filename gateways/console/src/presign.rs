@@ -65,13 +65,24 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
-    /// The action for the log and its result, for a link for others or a deletion. Only the gateway knows how that ends.
+    /// The action for the audit log, and its result. Only the gateway knows how a request ends. Listings and parts have none.
     pub(crate) fn logged(&self) -> Option<(String, &'static str)> {
-        let Self { method, bucket, key, query, share_s, .. } = self;
+        let Self { method, bucket, key, query, share_s, role } = self;
+        let verb = match (method.as_str(), query.contains_key("uploadId")) {
+            _ if share_s.is_some() => "share",
+            ("GET", false) if !key.is_empty() => "download",
+            ("PUT", false) | ("POST", true) => "upload",
+            ("DELETE", false) => "delete",
+            ("DELETE", true) => "abort the upload of",
+            _ => return None,
+        };
         let version = query.get("versionId").map(|id| format!(", version {id}")).unwrap_or_default();
-        let deletes = method == "DELETE" && !query.contains_key("uploadId");
-        let sharing = share_s.map(|seconds| (format!("share {bucket}/{key} for {seconds} s"), "done"));
-        sharing.or(deletes.then(|| (format!("delete {bucket}/{key}{version}"), "requested")))
+        let lifetime = share_s.map(|seconds| format!(" for {seconds} s")).unwrap_or_default();
+        let role = if role.is_empty() { String::new() } else { format!(" as role {role}") };
+        Some((
+            format!("{verb} {bucket}/{key}{version}{lifetime}{role}"),
+            if share_s.is_some() { "done" } else { "requested" },
+        ))
     }
 
     fn is_offered(&self) -> bool {

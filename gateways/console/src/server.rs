@@ -37,8 +37,13 @@ impl Server {
         let console = Arc::new(Box::pin(Console::connect(Config { listen, ..config })).await?);
         let (mut tasks, shared) = (JoinSet::new(), Arc::clone(&console));
         tasks.spawn(async move {
-            let Console { admin, monitor, clients, sso, .. } = &*shared;
-            tokio::join!(monitor.follow(admin), clients.follow(admin, monitor), sso.follow(admin));
+            let Console { admin, monitor, clients, sso, audit, config, .. } = &*shared;
+            tokio::join!(
+                monitor.follow(admin),
+                clients.follow(admin, monitor),
+                sso.follow(admin),
+                audit.follow(&config.users)
+            );
         });
         let shared = Arc::clone(&console);
         let port = Port {

@@ -1,6 +1,5 @@
 //! The access log: a JSON line for each request. Requests never wait for it; lines that find no space are counted as a gap.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,26 +7,42 @@ use holdfast_control::{Duties, Outcome, Periodic};
 use holdfast_outbound::{Sink, StdError};
 use holdfast_proto::duties::Duty;
 use holdfast_security::now_ns;
-use hyper::{Method, StatusCode, Uri};
+use hyper::http::Extensions;
+use hyper::{Method, Response, Uri};
 use parking_lot::Mutex;
+use s3s::Body;
 use s3s::access::S3AccessContext;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::guard::{header, parameter};
 use crate::iam::Principal;
+use crate::payload::Slot;
+use crate::webhook::{Origin, request_id};
 
 const ACCESS_LOG: Duty = Duty::new("s3_access_log", "writing the access log").tolerating_ms(15_000);
 const REMEDY: &str = "start the receiver, or correct 'holdfast s3 serve --access-log'";
 const INTERVAL: Duration = Duration::from_millis(250);
 /// About 30,000 lines.
 const PENDING_BYTES_MAX: usize = 8 << 20;
+/// The objects of a DeleteObjects beyond this continue in a further line, which then fits into a batch too.
+const OBJECTS_BYTES_MAX: usize = 256 << 10;
+/// The status of a request that got no response, as nginx logs it.
+const ABANDONED: u16 = 499;
 
 /// The part of a line that is known once a request is authenticated and routed.
-#[derive(Default, Serialize)]
+#[derive(Clone, Default, Serialize)]
 pub(crate) struct Access {
     /// Empty for an anonymous request.
     pub(crate) identity: Option<String>,
+    /// The key or session that the signature names, if that exists.
+    pub(crate) access_key_id: Option<String>,
+    /// The access key ID of the session that STS has issued.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) session: Option<String>,
+    /// The role that STS was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) role: Option<String>,
     pub(crate) operation: Option<String>,
     pub(crate) bucket: Option<String>,
     pub(crate) key: Option<String>,
@@ -37,18 +52,77 @@ pub(crate) struct Access {
     /// The objects that a DeleteObjects names, with their versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) objects: Vec<(String, Option<String>)>,
+    /// The error code of each of these, if any has failed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) errors: Vec<Option<String>>,
 }
 
 impl Access {
-    pub(crate) fn of(request: &S3AccessContext<'_>, principal: &Principal) -> Self {
-        Self {
-            identity: Some(principal.id.clone()),
-            operation: Some(request.s3_op().name().to_owned()),
-            bucket: request.s3_path().get_bucket_name().map(str::to_owned),
-            key: request.s3_path().get_object_key().map(str::to_owned),
-            version: parameter(request.uri(), "versionId"),
-            source: header(request.headers(), "x-amz-copy-source").map(str::to_owned),
-            objects: Vec::new(),
+    pub(crate) fn describe(&mut self, request: &S3AccessContext<'_>, principal: &Principal) {
+        self.identity = Some(principal.id.clone());
+        self.operation = Some(request.s3_op().name().to_owned());
+        self.bucket = request.s3_path().get_bucket_name().map(str::to_owned);
+        self.key = request.s3_path().get_object_key().map(str::to_owned);
+        self.version = parameter(request.uri(), "versionId");
+        self.source = header(request.headers(), "x-amz-copy-source").map(str::to_owned);
+    }
+
+    /// Moves the objects that exceed one line to a copy.
+    fn split_off(&mut self) -> Option<Self> {
+        let mut size_bytes = 0;
+        let exceeds = |object: &(String, Option<String>)| {
+            size_bytes += json!(object).to_string().len();
+            size_bytes > OBJECTS_BYTES_MAX
+        };
+        let count = Some(self.objects.iter().position(exceeds)?.max(1)).filter(|it| *it < self.objects.len())?;
+        let (objects, errors) = (self.objects.split_off(count), self.errors.split_off(count.min(self.errors.len())));
+        Some(Self { objects, errors, ..self.clone() })
+    }
+}
+
+/// Changes the line of a request, if there is a log.
+pub(crate) fn note(extensions: &Extensions, change: impl FnOnce(&mut Access)) {
+    if let Some(slot) = extensions.get::<Slot<Access>>() {
+        slot.update(change);
+    }
+}
+
+/// A request in progress. It is logged when this is dropped, because one whose client has left may still have taken effect.
+pub(crate) struct Entry<'a> {
+    log: &'a AccessLog,
+    origin: Origin,
+    method: &'a Method,
+    uri: &'a Uri,
+    access: Slot<Access>,
+    status: u16,
+}
+
+impl Entry<'_> {
+    pub(crate) fn finish(mut self, response: &Response<Body>) {
+        let version = header(response.headers(), "x-amz-version-id").map(str::to_owned);
+        self.access.update(|access| access.version = access.version.take().or(version));
+        self.status = response.status().as_u16();
+    }
+}
+
+impl Drop for Entry<'_> {
+    /// The query is left out, because a presigned URL is a secret.
+    fn drop(&mut self) {
+        let (id, address, status) = (request_id(self.origin.id), self.origin.address, self.status);
+        let (method, path, mut next) =
+            (self.method.as_str(), self.uri.path(), Some(self.access.take().unwrap_or_default()));
+        while let Some(mut access) = next {
+            next = access.split_off();
+            self.log.record(&Line {
+                event: "request",
+                time_ns: now_ns(),
+                request_id: &id,
+                address,
+                method,
+                path,
+                status,
+                access,
+            });
         }
     }
 }
@@ -73,6 +147,14 @@ struct Pending {
     lost_count: u64,
 }
 
+impl Pending {
+    fn end_gap(&mut self) {
+        if let lost_count @ 1.. = std::mem::take(&mut self.lost_count) {
+            self.lines += &format!("{}\n", json!({ "event": "gap", "time_ns": now_ns(), "lost_count": lost_count }));
+        }
+    }
+}
+
 pub(crate) struct AccessLog {
     sink: Sink,
     pending: Mutex<Pending>,
@@ -88,20 +170,20 @@ impl AccessLog {
     }
 
     pub(crate) fn mark(&self, event: &str) {
-        self.pending.lock().lines += &format!("{}\n", json!({ "event": event, "time_ns": now_ns() }));
+        let mut pending = self.pending.lock();
+        pending.end_gap();
+        pending.lines += &format!("{}\n", json!({ "event": event, "time_ns": now_ns() }));
     }
 
-    /// The query is left out, because a presigned URL is a secret.
-    pub(crate) fn record(
-        &self,
-        (request_id, peer): (&str, SocketAddr),
-        (method, uri): (&Method, &Uri),
-        status: StatusCode,
-        access: Access,
-    ) {
-        let (address, method, path, status) = (peer.ip().to_canonical(), method.as_str(), uri.path(), status.as_u16());
-        let line = Line { event: "request", time_ns: now_ns(), request_id, address, method, path, status, access };
-        let (text, mut pending) = (serde_json::to_string(&line).expect("it has no map"), self.pending.lock());
+    /// Gives a request a line of its own, which its handlers reach through its `extensions`.
+    pub(crate) fn begin<'a>(&'a self, (method, uri): (&'a Method, &'a Uri), extensions: &mut Extensions) -> Entry<'a> {
+        let (origin, access) = (*extensions.get::<Origin>().expect("the front sets it"), Slot::<Access>::default());
+        extensions.insert(access.clone());
+        Entry { log: self, origin, method, uri, access, status: ABANDONED }
+    }
+
+    fn record(&self, line: &Line<'_>) {
+        let (text, mut pending) = (serde_json::to_string(line).expect("it has no map"), self.pending.lock());
         if pending.lost_count == 0 && pending.lines.len() + text.len() < PENDING_BYTES_MAX {
             pending.lines.extend([&text, "\n"]);
         } else {
@@ -117,16 +199,17 @@ impl AccessLog {
 
     async fn send(&self) -> Result<Outcome, StdError> {
         let _only = self.sending.lock().await;
-        let lines = self.pending.lock().lines.clone();
-        let sent_bytes = lines.len();
-        if sent_bytes == 0 {
+        let mut left_bytes = self.pending.lock().lines.len();
+        if left_bytes == 0 {
             return Ok(Outcome::Idle);
         }
-        self.sink.send(lines).await?;
-        let mut pending = self.pending.lock();
-        pending.lines.drain(..sent_bytes);
-        if let lost_count @ 1.. = std::mem::take(&mut pending.lost_count) {
-            pending.lines += &format!("{}\n", json!({ "event": "gap", "time_ns": now_ns(), "lost_count": lost_count }));
+        while left_bytes > 0 {
+            let batch = self.sink.batch_of(&self.pending.lock().lines).to_owned();
+            let sent_bytes = self.sink.send(&batch).await?;
+            left_bytes = left_bytes.saturating_sub(sent_bytes);
+            let mut pending = self.pending.lock();
+            pending.lines.drain(..sent_bytes);
+            pending.end_gap();
         }
         Ok(Outcome::Done)
     }
@@ -143,10 +226,39 @@ impl AccessLog {
 mod tests {
     use super::*;
 
+    fn log_to(path: &std::path::Path) -> Arc<AccessLog> {
+        Arc::new(AccessLog::new(Sink::new(path.to_str().unwrap(), None).unwrap()))
+    }
+
+    fn abandon(log: &AccessLog, uri: &Uri, access: Access) {
+        let (method, mut extensions) = (Method::POST, Extensions::new());
+        extensions.insert(Origin { address: [127, 0, 0, 1].into(), id: 1 });
+        let _entry = log.begin((&method, uri), &mut extensions);
+        note(&extensions, |it| *it = access);
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_request_is_logged_with_all_its_objects_in_bounded_lines() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let objects = Vec::from_iter((0..1000).map(|number| (format!("{number:01024}"), None::<String>)));
+        let errors = Vec::from_iter((0..1000).map(|number| Some(number.to_string())));
+        let (log, expected) = (log_to(file.path()), [("objects", json!(objects)), ("errors", json!(errors))]);
+        abandon(&log, &Uri::default(), Access { identity: Some("ann".into()), objects, errors, ..Access::default() });
+        log.flush().await.unwrap();
+        let text = std::fs::read_to_string(file).unwrap();
+        assert!(text.lines().all(|line| line.len() < 2 * OBJECTS_BYTES_MAX));
+        let lines =
+            Vec::from_iter(text.lines().skip(1).map(|it| serde_json::from_str::<serde_json::Value>(it).unwrap()));
+        assert!(lines.iter().all(|line| line["identity"] == "ann" && line["status"] == ABANDONED));
+        for (field, all) in expected {
+            assert!(lines.iter().flat_map(|line| line[field].as_array().unwrap()).eq(all.as_array().unwrap()));
+        }
+    }
+
     #[tokio::test]
     async fn a_cancelled_flush_repeats_no_line() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let log = Arc::new(AccessLog::new(Sink::File(file.path().to_owned())));
+        let log = log_to(file.path());
         drop(futures::FutureExt::now_or_never(log.flush()));
         log.flush().await.unwrap();
         assert_eq!(std::fs::read_to_string(file).unwrap().lines().count(), 1);
@@ -156,9 +268,8 @@ mod tests {
     async fn lines_wait_for_a_sink_that_fails_and_those_without_space_become_one_gap() {
         let root = tempfile::tempdir().unwrap();
         let (path, uri) = (root.path().join("later/log"), format!("/{}?secret", "a".repeat(50_000)).parse().unwrap());
-        let log = Arc::new(AccessLog::new(Sink::File(path.clone())));
-        let record =
-            || log.record(("id", ([127, 0, 0, 1], 1).into()), (&Method::GET, &uri), StatusCode::OK, Access::default());
+        let log = log_to(&path);
+        let record = || abandon(&log, &uri, Access::default());
         (0..200).for_each(|_| record());
         assert!(log.flush().await.is_err());
         std::fs::create_dir(path.parent().unwrap()).unwrap();

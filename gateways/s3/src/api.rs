@@ -44,6 +44,7 @@ use crate::payload::{Delivery, Trailers};
 use crate::settings::{acl, encryption};
 use crate::store::{Actor, Bucket, Condition};
 use crate::transfer::TRANSFER_BYTES;
+use crate::webhook::Origin;
 
 /// Enough for 10,000 parts with checksums.
 pub(crate) const XML_BYTES_MAX: usize = 3 << 20;
@@ -72,6 +73,7 @@ struct Context<'a> {
     trailers: Option<Trailers>,
     delivery: Option<Delivery>,
     access: Option<Slot<Access>>,
+    origin: Option<Origin>,
     /// Added to the response.
     reply_headers: Mutex<HeaderMap>,
 }
@@ -86,7 +88,7 @@ impl Context<'_> {
     }
 
     fn actor(&self, condition: Condition) -> Actor<'_> {
-        Actor { principal: &self.caller().principal.id, condition }
+        Actor { principal: &self.caller().principal.id, origin: self.origin, condition }
     }
 
     fn into_reply_headers(self) -> HeaderMap {
@@ -124,8 +126,8 @@ macro_rules! operations {
                         let _measuring = Stopwatch::start(Layer::S3, stringify!($method));
                         let admitted = request.extensions.remove().ok_or_else(|| s3_error!(AccessDenied))?;
                         let (headers, trailers, delivery) = (request.headers, request.extensions.remove(), request.extensions.remove());
-                        let (uri, access) = (request.uri, request.extensions.remove());
-                        let context = Context { gateway, admitted, uri, headers, trailers, delivery, access, reply_headers: Mutex::default() };
+                        let (uri, access, origin) = (request.uri, request.extensions.remove(), request.extensions.remove());
+                        let context = Context { gateway, admitted, uri, headers, trailers, delivery, access, origin, reply_headers: Mutex::default() };
                         let output = Box::pin($module::$handler(&context $(, request.$field)?)).await?;
                         Ok(S3Response::with_headers(output, context.into_reply_headers()))
                     })
@@ -227,7 +229,7 @@ impl S3Access for Api {
         let identity: Identity = request.extensions_mut().remove().expect("the server sets it");
         let slot = request.extensions_mut().get::<Slot<Access>>().cloned();
         let (gateway, operation, uri) = (&self.0, request.s3_op().name(), request.uri());
-        slot.iter().for_each(|slot| slot.put(Access::of(request, &identity.principal)));
+        slot.iter().for_each(|slot| slot.update(|access| access.describe(request, &identity.principal)));
         let action =
             action_of(operation).ok_or_else(|| s3_error!(NotImplemented, "{} is not supported.", operation))?;
         let version = parameter(uri, "versionId");

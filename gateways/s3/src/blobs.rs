@@ -15,6 +15,7 @@ use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 use tokio_util::io::StreamReader;
 
 use crate::access::Caller;
+use crate::access_log::note;
 use crate::auth::{Identity, v4};
 use crate::error::{Failure, Result, require};
 use crate::gateway::Gateway;
@@ -60,6 +61,7 @@ impl BlobRoute {
         let _memory = self.0.pacing.reserve(ROUTE, incoming.size_bytes.min(2 * TRANSFER_BYTES)).await?;
         let body = StreamReader::new(request.input.map(|piece| piece.map_err(io::Error::other)).boxed());
         let location = blobs.put(incoming.size_bytes, body, incoming.md5).await?;
+        note(&request.extensions, |access| access.key = Some(location.to_string()));
         Ok(S3Response::new(format!("{location}\n").into()))
     }
 

@@ -31,6 +31,13 @@ impl<T> Slot<T> {
     pub(crate) fn take(&self) -> Option<T> {
         self.0.lock().take()
     }
+
+    pub(crate) fn update(&self, change: impl FnOnce(&mut T))
+    where
+        T: Default,
+    {
+        change(self.0.lock().get_or_insert_default());
+    }
 }
 
 impl<T> Default for Slot<T> {

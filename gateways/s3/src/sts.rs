@@ -14,16 +14,20 @@ use hyper::{Response, StatusCode};
 use quick_xml::escape::escape;
 use s3s::{Body, s3_error};
 
+use crate::access_log::Access;
 use crate::api::ACTIONS;
 use crate::error::{Failure, Result, custom, require, unavailable};
 use crate::gateway::Gateway;
 use crate::iam::directory::Directory;
 use crate::iam::{ACCOUNT, Principal};
+use crate::payload::Slot;
 use crate::settings::policy::named::NamedPolicy;
 
 /// The longest token, which may have three times its size as a parameter, and a session policy.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
+/// A longer action or role is not valid, and is left out of the access log.
+const LOGGED_BYTES_MAX: usize = 128;
 const DEFAULT_DURATION_S: u32 = 3600;
 const PARAMETERS: [&str; 7] =
     ["Action", "Version", "RoleArn", "RoleSessionName", "DurationSeconds", "Policy", "WebIdentityToken"];
@@ -99,7 +103,7 @@ impl Parameters {
     }
 
     /// Completes and signs a session that has its role and its source.
-    fn issue(&self, directory: &Directory, mut session: S3Session) -> Result<String> {
+    fn issue(&self, directory: &Directory, mut session: S3Session, access: &Slot<Access>) -> Result<String> {
         let (seal, duration_s_max) = directory.seal_of(&session).ok_or_else(not_trusted)?;
         let duration_s = match self.get("DurationSeconds") {
             "" => DEFAULT_DURATION_S.min(duration_s_max),
@@ -127,20 +131,28 @@ impl Parameters {
             ("Expiration", &end),
         ];
         let principal = directory.find(&session.id, &token)?;
+        access.update(|it| it.session = Some(session.id.clone()));
         let user = elements(&[("Arn", &principal.arn), ("AssumedRoleId", &principal.id)]);
         Ok(format!("<Credentials>{}</Credentials><AssumedRoleUser>{user}</AssumedRoleUser>", elements(&credentials)))
     }
 }
 
 /// `caller` has signed the request, or is anonymous.
-pub(crate) async fn answer(gateway: &Gateway, caller: &Principal, parameters: &Parameters) -> Result<Response<Body>> {
+pub(crate) async fn answer(
+    gateway: &Gateway,
+    caller: &Principal,
+    parameters: &Parameters,
+    access: &Slot<Access>,
+) -> Result<Response<Body>> {
     let action = parameters.get("Action");
+    let named = |text: &str| Some(text.to_owned()).filter(|it| (1..=LOGGED_BYTES_MAX).contains(&it.len()));
+    access.update(|it| (it.operation, it.role) = (named(action), parameters.role().ok().and_then(named)));
     let is_identified = action == "AssumeRoleWithWebIdentity" || !caller.is_anonymous();
     require!(is_identified, AccessDenied, "This action needs a signature.");
     let result = match action {
         "GetCallerIdentity" => elements(&[("Arn", &caller.arn), ("UserId", &caller.id), ("Account", ACCOUNT)]),
-        "AssumeRole" => assume_role(gateway, caller, parameters).await?,
-        "AssumeRoleWithWebIdentity" => assume_role_with_token(gateway, parameters).await?,
+        "AssumeRole" => assume_role(gateway, caller, parameters, access).await?,
+        "AssumeRoleWithWebIdentity" => assume_role_with_token(gateway, parameters, access).await?,
         _ => {
             let message = "The actions are AssumeRole, AssumeRoleWithWebIdentity and GetCallerIdentity.";
             return Err(custom(StatusCode::BAD_REQUEST, "InvalidAction", message));
@@ -150,7 +162,12 @@ pub(crate) async fn answer(gateway: &Gateway, caller: &Principal, parameters: &P
     Ok(document(StatusCode::OK, &format!("{action}Response"), &content))
 }
 
-async fn assume_role(gateway: &Gateway, caller: &Principal, parameters: &Parameters) -> Result<String> {
+async fn assume_role(
+    gateway: &Gateway,
+    caller: &Principal,
+    parameters: &Parameters,
+    access: &Slot<Access>,
+) -> Result<String> {
     let _measuring = Stopwatch::start(Layer::S3, "assume_role");
     let key = caller.key.as_ref().filter(|_| caller.validity_s.is_none());
     let key = key.ok_or_else(|| s3_error!(AccessDenied, "A session cannot assume a role, or it would never end."))?;
@@ -161,7 +178,7 @@ async fn assume_role(gateway: &Gateway, caller: &Principal, parameters: &Paramet
     let trusting =
         |directory: &Arc<Directory>| directory.seal_of(&session).map(|_| Arc::clone(directory)).ok_or_else(not_trusted);
     let directory = gateway.keys.find(trusting).await?;
-    parameters.issue(&directory, session)
+    parameters.issue(&directory, session, access)
 }
 
 impl From<Refusal> for Failure {
@@ -175,7 +192,7 @@ impl From<Refusal> for Failure {
     }
 }
 
-async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters) -> Result<String> {
+async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters, access: &Slot<Access>) -> Result<String> {
     let _measuring = Stopwatch::start(Layer::S3, "assume_role_with_web_identity");
     let role = parameters.role()?;
     if role.is_empty() {
@@ -190,6 +207,7 @@ async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters) -> R
     let (directory, trust, definition) = gateway.keys.find(trusting).await?;
     let token = holdfast_oidc::trimmed(parameters.get("WebIdentityToken"));
     let claims = gateway.issuers.verify(&definition, token, &trust.audiences).await?;
+    access.update(|it| it.identity = Some(format!("{role}:{}", claims.subject)));
     let issuer = definition.issuer.unwrap_or_default();
     if !claims.is_trusted_by(&trust) {
         tracing::info!(role, subject = ?claims.subject, "a role does not trust the subject or groups of a token");
@@ -203,5 +221,5 @@ async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters) -> R
         (claims.subject.clone(), OrderedSet::from_iter(read.map(str::to_owned)).into_iter().map(claim).collect());
     let described = elements(&[("SubjectFromWebIdentityToken", &subject), ("Provider", &issuer.url)]);
     let session = S3Session { role: role.to_owned(), subject, claims, ..S3Session::default() };
-    Ok(parameters.issue(&directory, session)? + &described)
+    Ok(parameters.issue(&directory, session, access)? + &described)
 }

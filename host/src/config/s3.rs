@@ -56,9 +56,15 @@ pub struct S3Config {
     /// Define a target for event notifications; may be repeated
     #[arg(long = "webhook", value_name = "NAME=URL")]
     pub(crate) webhooks: Vec<String>,
+    /// Send the headers in this file to that target, such as 'Authorization: Bearer TOKEN'; may be repeated
+    #[arg(long = "webhook-header-file", value_name = "NAME=FILE")]
+    pub(crate) webhook_header_files: Vec<String>,
     /// Send a JSON line for each request to this file or webhook
     #[arg(long, value_name = "FILE|URL")]
     pub(crate) access_log: Option<String>,
+    /// Send the headers in this file to the webhook of the access log
+    #[arg(long, value_name = "FILE", requires = "access_log")]
+    pub(crate) access_log_header_file: Option<PathBuf>,
     /// Serve the blob API from this volume, which may be in another cluster; may be repeated
     #[arg(long = "blob-volume", value_name = "[VOLMGR/]VOLUME[=CREDENTIAL]")]
     pub(crate) blob_volumes: Vec<String>,
@@ -68,6 +74,11 @@ pub struct S3Config {
 }
 
 impl S3Config {
+    pub(crate) fn header_files(&self) -> impl Iterator<Item = PathBuf> {
+        let named = self.webhook_header_files.iter().filter_map(|it| it.split_once('='));
+        named.map(|(_, file)| PathBuf::from(file)).chain(self.access_log_header_file.clone())
+    }
+
     pub(crate) fn address(&self) -> Result<SocketAddr> {
         parse_listen(self.listen.as_deref().unwrap_or("127.0.0.1:9000")).map_err(anyhow::Error::msg)
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::BoxFuture;
+use holdfast_common::OrderedMap;
 use holdfast_erasure::CodeMode;
+use holdfast_outbound::{Sink, Webhook};
 use holdfast_process::identity;
 use holdfast_process::units::parse_duration;
 use holdfast_proto::control::{CreateVolumeRequest, VolumeOptions};
@@ -30,6 +32,30 @@ pub struct S3Gateway {
     cache: CacheConfig,
     /// It serves plain HTTP beyond loopback, without `insecure`.
     is_exposed: bool,
+}
+
+/// Messages quote only names: a text without one may be a URL.
+fn webhooks_of(section: &S3Config) -> Result<OrderedMap<String, Webhook>> {
+    fn named(text: &str) -> Option<(&str, &str)> {
+        text.split_once('=').filter(|(name, _)| !name.is_empty() && !name.contains([':', '?']))
+    }
+    let mut all = OrderedMap::new();
+    for text in &section.webhooks {
+        let (name, url) = named(text).context("a webhook has the form NAME=URL")?;
+        all.insert(name.to_owned(), url.parse::<Webhook>().map_err(|why| anyhow!("webhook '{name}': {why}"))?);
+    }
+    for text in &section.webhook_header_files {
+        let (name, file) = named(text).context("a webhook's header file has the form NAME=FILE")?;
+        let webhook = all.get_mut(name).with_context(|| format!("a header file names the unknown webhook '{name}'"))?;
+        webhook.set_header_file(file.into());
+    }
+    Ok(all)
+}
+
+fn access_log_of(section: &S3Config) -> Result<Option<Sink>> {
+    let (to, header_file) = (section.access_log.as_deref(), section.access_log_header_file.clone());
+    ensure!(to.is_some() || header_file.is_none(), "'access_log_header_file' needs 'access_log'");
+    to.map(|to| Sink::new(to, header_file)).transpose().map_err(|why| anyhow!("access log: {why}"))
 }
 
 impl S3Gateway {
@@ -61,13 +87,7 @@ impl S3Gateway {
             "a CORS origin is '*' or SCHEME://HOST[:PORT] without a final slash, such as https://*.example.com"
         );
         let code: Option<CodeMode> = section.code.as_deref().map(str::parse).transpose()?;
-        let webhook = |text: &String| {
-            let (name, url) = text
-                .split_once('=')
-                .filter(|(name, _)| !name.is_empty() && !name.contains(':'))
-                .context("a webhook has the form NAME=URL")?;
-            Ok((name.to_owned(), url.parse().map_err(|why| anyhow!("webhook '{name}': {why}"))?))
-        };
+        let (webhooks, access_log) = (webhooks_of(&section)?, access_log_of(&section)?);
         let config = Config {
             listen,
             tls,
@@ -82,13 +102,8 @@ impl S3Gateway {
                 options: section.encrypt.then(|| VolumeOptions { encrypt: true, ..VolumeOptions::default() }),
                 ..CreateVolumeRequest::with_code(code.map(|code| (code.k().into(), code.m().into())))
             },
-            webhooks: section.webhooks.iter().map(webhook).collect::<Result<_>>()?,
-            access_log: section
-                .access_log
-                .as_deref()
-                .map(str::parse)
-                .transpose()
-                .map_err(|why| anyhow!("access log: {why}"))?,
+            webhooks,
+            access_log,
             blob_volumes: Vec::new(),
             disk_cache: None,
             day: holdfast_common::switches::S3_DAY
@@ -97,6 +112,14 @@ impl S3Gateway {
         };
         let cache = CacheConfig::new(section.cache_dir.as_deref(), section.cache_size)?;
         Ok(Self { config, cache, is_exposed, blob_volumes: section.blob_volumes })
+    }
+
+    /// Fails if a header file is unusable. A host's service starts anyway, and reports that in `status`.
+    pub fn check_header_files(&self) -> Result<()> {
+        let webhooks = self.config.webhooks.values().map(Webhook::check);
+        webhooks
+            .chain(self.config.access_log.iter().map(Sink::check))
+            .try_for_each(|it| it.map_err(anyhow::Error::from_boxed))
     }
 
     pub(crate) async fn start(&self) -> Result<Server> {

@@ -2,7 +2,9 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod batches;
 mod sink;
+mod webhook;
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,7 +19,8 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 
-pub use sink::{Sink, Webhook};
+pub use sink::Sink;
+pub use webhook::{PostError, Webhook};
 
 /// Any failure of a connection or a request.
 pub type StdError = Box<dyn std::error::Error + Send + Sync>;

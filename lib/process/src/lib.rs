@@ -14,6 +14,7 @@ pub mod readiness;
 pub mod signals;
 pub mod systemd;
 pub mod units;
+pub mod urls;
 pub mod wakefulness;
 
 use anyhow::{Context as _, Result};

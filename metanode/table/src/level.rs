@@ -97,6 +97,8 @@ pub(crate) const ACTORS_LEVEL: u32 = 23;
 pub(crate) const STORES_LEVEL: u32 = holdfast_proto::stores::STORES_LEVEL;
 /// Mounts neither see nor change a bucket's `.s3`, and their changes keep the former versions of objects.
 pub(crate) const BUCKET_LEVEL: u32 = 25;
+/// S3 events have the address and the ID of their request.
+pub(crate) const EVENT_ORIGIN_LEVEL: u32 = 25;
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
 fn needs_trash_level(change: &Change) -> bool {

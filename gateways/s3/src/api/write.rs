@@ -8,7 +8,6 @@ use s3s::{dto, s3_error};
 
 use super::{Context, lock_headers, metadata, read};
 use crate::access::{Caller, for_version};
-use crate::access_log::Access;
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
 use crate::guard::header;
@@ -32,7 +31,7 @@ async fn permit_comparison(
     if condition.if_match.iter().chain(&condition.if_none_match).all(|it| it.as_etag().is_none()) {
         return Ok(());
     }
-    let caller = context.caller().with_version(version);
+    let caller = context.caller().for_comparison(version);
     caller.permit_stored(for_version("GetObject", version.is_some()), context.bucket(), key).await
 }
 
@@ -199,7 +198,7 @@ pub(super) async fn delete_many(context: &Context<'_>) -> Result<dto::DeleteObje
     require!((1..=DELETED_MAX).contains(&objects.len()), MalformedXML, "A request can delete 1 to 1,000 objects.");
     if let Some(slot) = &context.access {
         let objects = objects.iter().map(|it| (it.key.clone(), it.version_id.clone())).collect();
-        slot.put(Access { objects, ..slot.take().unwrap_or_default() });
+        slot.update(|access| access.objects = objects);
     }
     let deletions = stream::iter(objects).map(|mut it: dto::ObjectIdentifier| async move {
         // minio-js sends an empty element for an object without a version.
@@ -224,7 +223,12 @@ pub(super) async fn delete_many(context: &Context<'_>) -> Result<dto::DeleteObje
         )
     });
     let (mut deleted, mut errors) = (Vec::new(), Vec::new());
-    for (outcome, key, version_id) in deletions.buffered(DELETIONS_MAX).collect::<Vec<_>>().await {
+    let outcomes = deletions.buffered(DELETIONS_MAX).collect::<Vec<_>>().await;
+    if let Some(slot) = context.access.as_ref().filter(|_| outcomes.iter().any(|it| it.0.is_err())) {
+        let codes = outcomes.iter().map(|it| it.0.as_ref().err().map(|failure| failure.0.code().as_str().to_owned()));
+        slot.update(|access| access.errors = codes.collect());
+    }
+    for (outcome, key, version_id) in outcomes {
         match outcome {
             Ok(marker) => deleted.push(dto::DeletedObject {
                 key,

@@ -200,7 +200,7 @@ impl Rules<'_> {
             return unless_refused(self.transition(&entry, candidate).await);
         }
         let condition = Condition { unchanged: Some(entry.attr), ..Condition::default() };
-        let actor = Actor { principal: "lifecycle", condition };
+        let actor = Actor { principal: "lifecycle", origin: None, condition };
         let version = (!entry.name.is_empty()).then(|| entry.version());
         unless_refused(Box::pin(self.bucket.delete(&entry.key, version, EXPIRED, &actor)).await.map(drop))
     }

@@ -18,15 +18,14 @@ use tracing::Instrument as _;
 
 use super::router::Router;
 use super::{post, security_token, snowball};
-use crate::access_log::Access;
 use crate::auth::{Claim, Service};
 use crate::blobs::{IsBlob, ROUTE};
 use crate::error::{Result, require};
 use crate::gateway::Gateway;
 use crate::health::{Check, Health};
-use crate::payload::Slot;
 use crate::settings::cors;
 use crate::transfer::STALL;
+use crate::webhook::{Origin, request_id};
 use crate::{console_cors, guard, payload};
 
 pub(super) struct Front {
@@ -62,9 +61,10 @@ impl Front {
         // hyper sends no 100 Continue for an empty body. botocore then misreads the next response on that connection, and stalls.
         let must_close = request.headers().contains_key("expect") && request.body().is_end_stream();
         request.extensions_mut().insert(peer);
-        let log = self.gateway.access_log.as_ref();
-        let logged = log.map(|log| (log, request.extensions_mut().get_or_insert_default::<Slot<Access>>().clone()));
-        let id = format!("{:016X}", self.next_id.fetch_add(1, Ordering::Relaxed));
+        let origin = Origin { address: peer.ip().to_canonical(), id: self.next_id.fetch_add(1, Ordering::Relaxed) };
+        request.extensions_mut().insert(origin);
+        let entry = self.gateway.access_log.as_ref().map(|log| log.begin((&method, &uri), request.extensions_mut()));
+        let id = request_id(origin.id);
         let answer = self.answer(request, &mut granted).boxed().instrument(tracing::warn_span!("request", %id)).await;
         let mut response =
             answer.unwrap_or_else(|failure| failure.0.to_http_response().expect("an error can be serialized"));
@@ -90,11 +90,8 @@ impl Front {
             500 | 502.. => drop(Stopwatch::start(Layer::S3, "failed")),
             _ => {}
         }
-        if let Some((log, access)) = logged {
-            let mut access = access.take().unwrap_or_default();
-            access.version =
-                access.version.or_else(|| guard::header(response.headers(), "x-amz-version-id").map(str::to_owned));
-            log.record((&id, peer), (&method, &uri), response.status(), access);
+        if let Some(entry) = entry {
+            entry.finish(&response);
         }
         tracing::debug!(%id, %peer, %method, path = uri.path(), status = response.status().as_u16(), "S3 request");
         response
@@ -145,10 +142,7 @@ impl Front {
             return post::upload(&self.router, request, bucket, body).boxed().await;
         }
         let claim = Claim::take(&mut request, host_bucket, now_s())?;
-        let identity = self.router.identify(claim.as_ref(), Service::S3).await?;
-        if let Some(slot) = request.extensions.get::<Slot<Access>>() {
-            slot.put(Access { identity: Some(identity.principal.id.clone()), ..Access::default() });
-        }
+        let identity = self.router.identify(claim.as_ref(), Service::S3, &request.extensions).await?;
         let chain = || claim?.into_chain(&identity.principal.secret);
         let (body, trailers) = payload::verified(body, &mut request.headers, chain)?;
         request.extensions.insert(identity);

@@ -69,7 +69,8 @@ pub(super) async fn upload(router: &Router, mut request: Parts, bucket: &str, bo
     let key =
         form.field("key").ok_or_else(|| s3_error!(InvalidArgument, "The form needs the field key before its file."))?;
     let claim = form.claim(now_s())?;
-    request.extensions.insert(router.identify(claim.as_ref(), Service::S3).await?);
+    let identity = router.identify(claim.as_ref(), Service::S3, &request.extensions).await?;
+    request.extensions.insert(identity);
     let (least_bytes, most_bytes) = form.check_policy(bucket, now_s())?.into_inner();
     let length = header(&request.headers, "content-length").and_then(|text| text.parse().ok());
     let most_bytes = most_bytes.min(length.unwrap_or(u64::MAX)).min(OBJECT_BYTES_MAX);

@@ -8,6 +8,7 @@ use holdfast_security::authority::CLOCK_SKEW_S;
 use holdfast_security::now_s;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
+use hyper::http::Extensions;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, Response};
 use s3s::auth::SimpleAuth;
@@ -17,7 +18,7 @@ use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::validation::NameValidation;
 use s3s::{Body, S3Result, StdError, s3_error};
 
-use crate::access_log::Access;
+use crate::access_log::{Access, note};
 use crate::api::{Annotations, Api, Recorder, VersionOrder, XML_BYTES_MAX};
 use crate::auth::{Claim, Identity, Service};
 use crate::blobs::{BlobRoute, ROUTE};
@@ -25,6 +26,7 @@ use crate::error::{Failure, Result, require, unavailable};
 use crate::gateway::Gateway;
 use crate::guard::{self, header};
 use crate::payload::{Pieces, Slot};
+use crate::webhook::Origin;
 
 /// Any host name outside these domains uses path-style addressing.
 #[derive(Clone)]
@@ -76,11 +78,22 @@ impl Router {
         self.domains.bucket_in(header(headers, "host")?)
     }
 
-    pub(super) async fn identify(&self, claim: Option<&Claim>, service: Service) -> Result<Identity> {
-        let Some(claim) = claim else { return Ok(Identity::default()) };
+    /// Also names the caller in the access log. An unknown key ID is left out: it may be a secret in the wrong place.
+    pub(super) async fn identify(
+        &self,
+        claim: Option<&Claim>,
+        service: Service,
+        extensions: &Extensions,
+    ) -> Result<Identity> {
+        let Some(claim) = claim else {
+            note(extensions, |access| access.identity = Some(String::new()));
+            return Ok(Identity::default());
+        };
         require!(claim.service() == service, SignatureDoesNotMatch, "The request is signed for another service.");
         let principal = self.gateway.keys.find(|directory| directory.find(&claim.key_id, &claim.token)).await?;
+        note(extensions, |access| access.access_key_id = Some(claim.key_id.clone()));
         claim.verify(&principal.secret)?;
+        note(extensions, |access| access.identity = Some(principal.id.clone()));
         if let Some(validity_s) = &principal.validity_s {
             require!(now_s() < validity_s.end, ExpiredToken, "The session has expired.");
             require!(validity_s.start <= now_s() + CLOCK_SKEW_S, InvalidToken, "The session is dated in the future.");
@@ -145,6 +158,7 @@ pub(super) fn put_for(
         }
     }
     put.extensions.insert(*origin.extensions.get::<SocketAddr>().expect("the front sets it"));
+    put.extensions.insert(*origin.extensions.get::<Origin>().expect("the front sets it"));
     put.extensions.insert(origin.extensions.get::<Identity>().cloned().unwrap_or_default());
     if let Some(slot) = origin.extensions.get::<Slot<Access>>() {
         put.extensions.insert(slot.clone());

@@ -42,9 +42,10 @@ async fn answer(router: &Router, mut request: Parts, body: Pieces) -> Result<Res
     // Only S3 requests state the hash that they sign.
     request.headers.insert(CONTENT_SHA256, hex::encode(digest(&SHA256, &body)).parse().expect("it is hexadecimal"));
     let claim = Claim::take(&mut request, None, now_s())?;
-    let identity = router.identify(claim.as_ref(), Service::Sts).await?;
+    let identity = router.identify(claim.as_ref(), Service::Sts, &request.extensions).await?;
     let parameters = Parameters::parse(request.uri.query().unwrap_or_default(), &body)?;
-    sts::answer(&router.gateway, &identity.principal, &parameters).await
+    let access = request.extensions.get().cloned().unwrap_or_default();
+    sts::answer(&router.gateway, &identity.principal, &parameters, &access).await
 }
 
 pub(super) async fn serve(router: &Router, request: Parts, body: Pieces) -> Response<Body> {

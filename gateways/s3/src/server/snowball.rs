@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::archive::{self, Member, PIECE_BYTES};
 use super::router::{Router, put_for};
+use crate::access_log::note;
 use crate::auth::{IN_QUERY, Identity};
 use crate::error::{Result, require, unavailable};
 use crate::form;
@@ -142,5 +143,15 @@ async fn store(router: &Router, request: &Parts, bucket: &str, member: Member) -
         prefix => format!("{prefix}/{name}"),
     };
     let body = stream::poll_fn(move |context| data.poll_recv(context)).map(Ok).boxed();
-    router.call(put_for(request, (bucket, &key), headers, size_bytes)?, body).await
+    let mut put = put_for(request, (bucket, &key), headers, size_bytes)?;
+    let entry =
+        router.gateway.access_log.as_ref().map(|log| log.begin((&request.method, &request.uri), &mut put.extensions));
+    let mut access_key_id = None;
+    note(&request.extensions, |archive| access_key_id.clone_from(&archive.access_key_id));
+    note(&put.extensions, |access| access.access_key_id = access_key_id);
+    let response = router.call(put, body).await?;
+    if let Some(entry) = entry {
+        entry.finish(&response);
+    }
+    Ok(response)
 }

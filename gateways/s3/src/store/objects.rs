@@ -13,6 +13,7 @@ use super::transaction::Transaction;
 use super::uploads::Upload;
 use super::{Bucket, random_id};
 use crate::error::{Result, require};
+use crate::webhook::Origin;
 
 /// What must hold of the object that a change replaces or deletes.
 #[derive(Debug, Default, PartialEq)]
@@ -47,6 +48,7 @@ impl Condition {
 /// Who makes a change, for its event, and under which condition.
 pub(crate) struct Actor<'a> {
     pub(crate) principal: &'a str,
+    pub(crate) origin: Option<Origin>,
     pub(crate) condition: Condition,
 }
 
@@ -177,7 +179,7 @@ impl Bucket {
                 let (parent, name) = self.make_place(&mut transaction, &path).await?;
                 transaction.link(InodeId(new.attr.inode), (parent, &name), &new.record);
             }
-            transaction.announce(event, actor.principal, &new);
+            transaction.announce(event, (actor.principal, actor.origin), &new);
             let is_done = transaction.commit().await?;
             drop(creating.take());
             if is_done {
@@ -238,7 +240,9 @@ impl Bucket {
                 outcome.iter().try_for_each(|it| it.check_deletable(actor.condition.bypasses_governance))?;
                 transaction.bypass_governance(actor.condition.bypasses_governance);
             }
-            outcome.iter().for_each(|entry| transaction.announce(events[usize::from(marks)], actor.principal, entry));
+            outcome.iter().for_each(|entry| {
+                transaction.announce(events[usize::from(marks)], (actor.principal, actor.origin), entry)
+            });
             // That a version is absent is known only if both places were as they were read.
             if (outcome.is_none() && !is_versioned) || transaction.commit().await? {
                 self.prune_above(&path).await;

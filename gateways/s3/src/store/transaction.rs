@@ -19,6 +19,7 @@ use super::entry::{Entry, Path};
 use crate::error::{Failure, Result, custom, require};
 use crate::key::STORE;
 use crate::settings::{Settings, lock, notification};
+use crate::webhook::Origin;
 
 pub(super) const DIRECTORY_MODE: u32 = 0o755;
 
@@ -204,7 +205,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Names the author, and adds an event if a rule wants it.
-    pub(super) fn announce(&mut self, name: &str, principal: &str, entry: &Entry) {
+    pub(super) fn announce(&mut self, name: &str, (principal, origin): (&str, Option<Origin>), entry: &Entry) {
         principal.clone_into(&mut self.request.principal);
         let is_wanted = notification::rules(&self.settings.notification).any(|rule| rule.matches(name, &entry.key));
         self.request.event = is_wanted.then(|| {
@@ -216,6 +217,8 @@ impl<'a> Transaction<'a> {
                 version: entry.record.version.clone(),
                 principal: principal.to_owned(),
                 is_from_file: false,
+                source_address: origin.map(|it| it.address.to_string()).unwrap_or_default(),
+                request_id: origin.map(|it| it.id),
             })
         });
     }

@@ -1,21 +1,28 @@
 //! Conditional changes of several names in one entry, and the records of objects
 //! ([decision 30](../../../../docs/internals/decisions/0030-s3-gateway.md)).
 
-use crate::level::OBJECTS_LEVEL;
+use crate::level::{EVENT_ORIGIN_LEVEL, OBJECTS_LEVEL};
 use crate::state::EVENT_BYTES_MAX;
 use crate::{Outcome, Table};
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::Wire as _;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, Event, MutateResponse, NameGuard, StateGuard, Transact};
+use holdfast_proto::meta::{Code, Event, MutateResponse, NameGuard, ObjectEvent, StateGuard, Transact};
 
 /// A key has up to 512 components, and a new directory takes two steps.
 const STEPS_MAX: usize = 2048;
+/// The longest text of an IPv6 address.
+const ADDRESS_BYTES_MAX: usize = 45;
+
+/// The part of an event that replicas below [`EVENT_ORIGIN_LEVEL`] decode.
+fn without_origin(event: &ObjectEvent) -> ObjectEvent {
+    ObjectEvent { source_address: String::new(), request_id: None, ..event.clone() }
+}
 
 impl Table {
     pub(crate) fn transact(&mut self, op: &Transact, session: SessionId, now_ns: i64) -> Outcome<MutateResponse> {
         let is_bounded = op.steps.len() + op.guarded().count() + op.locked().len() <= STEPS_MAX
-            && op.event.iter().all(|event| event.encoded_len() <= EVENT_BYTES_MAX);
+            && op.event.iter().all(|event| without_origin(event).encoded_len() <= EVENT_BYTES_MAX);
         if self.feature_level() < OBJECTS_LEVEL || !is_bounded {
             return Err(Code::Invalid.into());
         }
@@ -30,9 +37,12 @@ impl Table {
         }
         let before = self.clone();
         self.apply_steps(op, session, now_ns).inspect_err(|_| *self = before)?;
-        op.event.iter().for_each(|it| {
-            self.events.append(Event { time_ns: now_ns, object: Some((**it).clone()), ..Event::default() })
-        });
+        if let Some(event) = op.event.as_deref() {
+            let has_origin =
+                self.feature_level() >= EVENT_ORIGIN_LEVEL && event.source_address.len() <= ADDRESS_BYTES_MAX;
+            let object = Some(if has_origin { event.clone() } else { without_origin(event) });
+            self.events.append(Event { time_ns: now_ns, object, ..Event::default() });
+        }
         Ok(MutateResponse::default())
     }
 

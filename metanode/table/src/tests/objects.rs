@@ -59,6 +59,16 @@ fn a_transaction_applies_all_steps_with_its_event_or_nothing() {
 }
 
 #[test]
+fn an_event_keeps_its_origin_only_once_every_replica_decodes_it() {
+    let sent = ObjectEvent { source_address: "::1".into(), request_id: Some(7), ..ObjectEvent::default() };
+    for (level, expected) in [(24, ObjectEvent::default()), (25, sent.clone())] {
+        let mut fixture = Fixture::at_level(level, 0);
+        fixture.ok(Op::Transact(Transact { event: Some(sent.clone().into()), ..Transact::default() }));
+        assert_eq!(fixture.table.events_after(0).next().unwrap().object, Some(expected));
+    }
+}
+
+#[test]
 fn the_last_events_survive_a_snapshot_and_count_in_the_digest() {
     let mut table = Fixture::new().table;
     let empty = table.digest();

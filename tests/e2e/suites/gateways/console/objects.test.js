@@ -287,5 +287,14 @@ describe("the object browser", () => {
     assert.equal((await api("presign", { method: "GET" })).status, 403);
   });
 
+  it("shows an admin who has requested what, and who has added a user", async () => {
+    /** @type {(search: string, actor: RegExp) => Promise<unknown>} */
+    const recorded = (search, actor) =>
+      until(async () => actor.test(await (await api(`audit?${new URLSearchParams({ search })}`)).text()));
+    for (const action of ["upload demo/", "download demo/", "share demo/", "delete demo/notes/a"])
+      await recorded(action, /S3 key writer/);
+    await recorded("add admin 'ops'", /local user root/);
+  });
+
   it("has caused no script error, policy violation or request to another site", () => assert.deepEqual(incidents, []));
 });

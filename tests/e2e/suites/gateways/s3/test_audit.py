@@ -2,15 +2,20 @@
 
 import contextlib
 import http.server
+import io
 import json
 import socket
 import subprocess
+import tarfile
 import threading
 import uuid
+from pathlib import Path
 
+import boto3
 import pytest
 
-from support import Bucket, Cluster, refused, until
+from issuer import AUDIENCE, Issuer
+from support import Bucket, Cluster, Gateway, refused, until
 
 
 class Receiver(http.server.ThreadingHTTPServer):
@@ -19,11 +24,13 @@ class Receiver(http.server.ThreadingHTTPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url, self.lines, self.status = f"http://127.0.0.1:{self.server_port}/?token=secret", [], 200
+        self.authorizations = set()
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         body, status = self.rfile.read(int(self.headers["content-length"])), self.server.status
+        self.server.authorizations.add(self.headers["authorization"])
         if status == 200:
             self.server.lines += [json.loads(line) for line in body.splitlines()]
         self.send_response(status)
@@ -125,7 +132,8 @@ def test_the_audit_trail_survives_its_sender_and_its_receiver_and_reports_gaps(c
     it = share("--change-feed", "on")
 
     def send():
-        return cluster.start("audit-trail", it.name, "--to", receiver.url, "--cursor-file", tmp_path / "cursor")[0]
+        url = receiver.url.replace("//", "//audit:secret@")
+        return cluster.start("audit-trail", it.name, "--to", url, "--cursor-file", tmp_path / "cursor")[0]
 
     def has(path):
         return any(line.get("path") == path for line in receiver.lines)
@@ -135,7 +143,9 @@ def test_the_audit_trail_survives_its_sender_and_its_receiver_and_reports_gaps(c
     receiver.status = 503
     it.shell("touch refused")
     until(lambda: "sending the audit trail" in cluster.run("status", text=True).stdout)
-    assert "token=secret" not in cluster.run("status", text=True).stdout
+    shown = cluster.run("status", text=True).stdout + Path(f"/proc/{sender.pid}/cmdline").read_text()
+    assert "token=secret" not in shown and "audit:secret" not in shown
+    assert receiver.authorizations == {"Basic YXVkaXQ6c2VjcmV0"}
     sender.kill()
     it.shell("touch stopped")
     receiver.status = 200
@@ -159,15 +169,25 @@ def test_the_audit_trail_survives_its_sender_and_its_receiver_and_reports_gaps(c
     assert list(dict.fromkeys(summary)) == ["/before", "/refused", "/stopped", "unrecorded", "/on"]
 
 
-def test_a_sender_refuses_mistyped_arguments(cluster, tmp_path):
-    file = tmp_path / "trail"
+def test_a_sender_refuses_mistyped_arguments_and_files_in_its_own_volume(cluster, share, receiver, tmp_path):
+    file, it = tmp_path / "trail", share("--change-feed", "on")
+    (tmp_path / "link").symlink_to(it.point)
+    (tmp_path / "headers").write_text("Bearer secret")
     for words, message in [
         (["missing", "--to", file], "missing"),
         (["demo", "--to", "-"], "/dev/stdout"),
         (["demo", "--to", "localhost:8080"], "http://"),
         (["demo", "--to", file, "--cursor-file", file], "a file of its own"),
+        (["demo", "--to", file, "--header-file", file], "needs a URL"),
+        (["demo", "--to", receiver.url, "--cursor-file", file, "--header-file", tmp_path / "headers"], "line 1"),
+        ([it.name, "--to", tmp_path / "link/trail", "--cursor-file", file], "its own writes"),
+        ([it.name, "--to", receiver.url, "--cursor-file", it.point / "cursor"], "its own writes"),
     ]:
         assert message in cluster.run("audit-trail", *words, text=True).stderr
+    cluster.ask("volume", "create", f"{it.name}-2", "--change-feed", "on")
+    sender, _ = cluster.start("audit-trail", f"{it.name}-2", "--to", it.point / "trail")
+    sender.terminate()
+    sender.wait()
 
 
 def test_a_gateway_logs_reads_and_refusals_without_secrets(cluster, bucket, tmp_path):
@@ -195,6 +215,52 @@ def test_a_gateway_logs_reads_and_refusals_without_secrets(cluster, bucket, tmp_
     ]
     assert requests[-1]["objects"] == [["名前", None]]
     assert "Signature" not in log.read_text()
+
+
+def test_the_access_log_and_events_name_the_person_behind_a_session(cluster, bucket, receiver, tmp_path):
+    name, headers, policy = bucket.name, tmp_path / "headers", tmp_path / "policy.json"
+    headers.write_text("Authorization: Bearer secret\n")
+    allowed = {"Effect": "Allow", "Action": "s3:*Object", "Resource": f"arn:aws:s3:::{name}/open/*"}
+    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
+    with Issuer(tmp_path / "keys") as issuer:
+        cluster.ask("iam", "set", "policy", name, policy)
+        cluster.ask("iam", "set", "issuer", name, issuer.url)
+        trust = ["--issuer", name, "--audience", AUDIENCE, "--token-group", "staff"]
+        arn = cluster.ask("iam", "set", "role", name, "--policy", name, *trust)["arn"]
+        options = ["--access-log", receiver.url, "--access-log-header-file", headers]
+        gateway = cluster.serve(*options, "--webhook", f"a={receiver.url}", "--webhook-header-file", f"a={headers}")
+        request = {"RoleArn": arn, "RoleSessionName": "test", "WebIdentityToken": issuer.token()}
+        sts = boto3.client("sts", "us-east-1", endpoint_url=gateway.url)
+        found = sts.assume_role_with_web_identity(**request)["Credentials"]
+    rules = {"QueueConfigurations": [{"QueueArn": "arn:holdfast:webhook:::a", "Events": ["s3:ObjectRemoved:*"]}]}
+    Bucket(gateway.client(), name).put_bucket_notification_configuration(NotificationConfiguration=rules)
+    key = found["AccessKeyId"]
+    session = Gateway(gateway.url, {"access_key_id": key, "secret_access_key": found["SecretAccessKey"]})
+    session.secrets["aws_session_token"] = found["SessionToken"]
+    ann, archive = Bucket(session.client(), name), io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        tar.addfile(tarfile.TarInfo("open/a"))
+    ann.put_object(Key="open/tar", Body=archive.getvalue(), Metadata={"snowball-auto-extract": "true"})
+    ann.delete_objects(Delete={"Objects": [{"Key": "open/a"}, {"Key": "closed"}]})
+
+    deletion = until(lambda: next((it for it in receiver.lines if "objects" in it), None))
+    own = [it for it in receiver.lines if it.get("identity") == f"{name}:staff-ann"]
+    assert [(it["operation"], it["key"], it.get("session"), it["access_key_id"]) for it in own] == [
+        ("AssumeRoleWithWebIdentity", None, key, None),
+        ("PutObject", "open/a", None, key),
+        ("PutObject", "open/tar", None, key),
+        ("DeleteObjects", None, None, key),
+    ]
+    assert (own[0]["role"], deletion["errors"]) == (name, [None, "AccessDenied"])
+    [event] = until(lambda: next((it["Records"] for it in receiver.lines if "Records" in it), None))
+    assert event["userIdentity"]["principalId"] == deletion["identity"]
+    assert event["requestParameters"]["sourceIPAddress"] == "127.0.0.1"
+    assert event["responseElements"] == {"x-amz-request-id": deletion["request_id"], "x-amz-id-2": "holdfast"}
+    assert "versionId" not in event["s3"]["object"]
+    assert receiver.authorizations == {"Bearer secret"}
+    assert "token=secret" not in Path(f"/proc/{gateway.process.pid}/cmdline").read_text()
+    gateway.process.terminate()
+    gateway.process.wait()
 
 
 @pytest.mark.parametrize("options", ["defaults", "asyncdirs"])
@@ -230,6 +296,7 @@ def test_a_file_raises_its_event_when_it_is_complete(cluster, share, receiver, o
     record = expect((put, "slow.csv", 9))
     assert f'"{record["s3"]["object"]["eTag"]}"' == bucket.head_object(Key="slow.csv")["ETag"]
     assert record["userIdentity"]["principalId"] == it.name
+    assert record["requestParameters"]["sourceIPAddress"] == "0.0.0.0"
     it.shell("mkdir small")
     cluster.ask("quota", "set", it.point / "small", "--size", "1M")
     it.shell("! head -c 9M /dev/zero > small/refused.csv")

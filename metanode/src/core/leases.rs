@@ -144,6 +144,8 @@ pub(crate) struct Leases {
     fading: OrderedMap<(InodeId, SessionId), Fading>,
     /// Inodes and names that entries in the log are about to change, each with a stamp of its own.
     claims: OrderedMap<(InodeId, u64), (SessionId, Need)>,
+    /// The keys of the claims that write mapped pages back.
+    write_backs: OrderedSet<(InodeId, u64)>,
     contests: Contests,
     directories: Directories,
     /// Only for leases on shared files; any other lease has the default.
@@ -301,6 +303,7 @@ impl Lessor<'_> {
                 limit: self.all.limit,
                 // An entry that was let through in a former term may be proposed only now.
                 claims: std::mem::take(&mut self.all.claims),
+                write_backs: std::mem::take(&mut self.all.write_backs),
                 former: absent.iter().map(|session| (*session, self.now_ms + LAPSE_MS)).collect(),
                 absent_deferring: absent.iter().copied().filter(|session| self.table.may_defer(*session)).collect(),
                 absent,

@@ -73,7 +73,9 @@ impl Lessor<'_> {
             needs.iter().for_each(|(inode, _)| self.all.contests.want(session, *inode, self.now_ms));
             return None;
         }
-        if !commits_of(op).all(|file| self.is_in_order(session, file)) {
+        if !commits_of(op).all(|file| self.is_in_order(session, file))
+            || !needs.iter().all(|(inode, need)| self.follows_write_backs(session, *inode, need))
+        {
             return None;
         }
         if let Some(op) = op.rename() {
@@ -86,6 +88,7 @@ impl Lessor<'_> {
         for (inode, need) in claim.needs.iter().filter(|(_, need)| !matches!(need, Need::Touch | Need::Look)) {
             let key = (*inode, self.all.next_stamp());
             self.all.claims.insert(key, (session, need.clone()));
+            self.all.write_backs.extend(claim.has_mapped_pages.then_some(key));
             self.note_claim(session, *inode, need);
             claim.entered.push(key);
         }
@@ -117,6 +120,7 @@ impl Lessor<'_> {
         let session = claim.session;
         for key in &claim.entered {
             self.all.claims.remove(key);
+            self.all.write_backs.remove(key);
             self.all.stir_inode(key.0);
         }
         self.all.stirred |= 1 << BLOCKED_LANE;

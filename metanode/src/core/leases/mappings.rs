@@ -8,6 +8,7 @@ use holdfast_common::{InodeId, Order, Rights, SessionId};
 use holdfast_proto::lease::{Attach, ByteRange, RecallKind, Unsettled};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Extent, FileCommit, MutateResponse, ReadMap};
+use holdfast_table::Need;
 
 /// An operation's effect on the content of a file that another session has open for writing.
 #[derive(Debug)]
@@ -80,6 +81,16 @@ impl Leases {
 }
 
 impl Lessor<'_> {
+    /// Whether no write-back of another session is on its way to these bytes. It was cut without this change, and entries do not
+    /// always reach the log in the order of their claims.
+    pub(super) fn follows_write_backs(&mut self, session: SessionId, inode: InodeId, need: &Need) -> bool {
+        let is_clear = !matches!(need, Need::Write(_) | Need::Content)
+            || (self.all.write_backs.range((inode, 0)..=(inode, u64::MAX)))
+                .filter_map(|key| self.all.claims.get(key))
+                .all(|(by, written)| *by == session || !written.bytes().overlaps(need.bytes()));
+        self.all.note_way(inode, is_clear)
+    }
+
     /// A mapped commit changes no known bytes: the kernel does not say which were stored.
     pub(super) fn changes_of(&self, session: SessionId, op: &Op) -> Vec<(InodeId, Change)> {
         let is_shared = |inode| self.all.holders_of(session, InodeId(inode), Rights::WRITE).next().is_some();

@@ -66,6 +66,17 @@ fn a_write_back_leaves_out_what_others_have_written_until_its_pages_are_dropped(
 }
 
 #[test]
+fn a_change_cannot_overtake_a_write_back_that_was_cut_without_it() {
+    let (mut rig, [mapper, writer], inode) = shared_file();
+    let (claim, _) = propose(&mut rig, mapper, FileCommit { is_mapped: true, ..file(inode, 0, PAGE) }).unwrap();
+    assert!(propose(&mut rig, writer, file(inode, 100, 10)).is_none());
+    assert!(rig.try_mutate(writer, truncation(inode, 10)).is_none());
+    assert!(commit(&mut rig, writer, file(inode, PAGE, 10)).is_some());
+    conclude(&mut rig, claim, Code::Ok);
+    assert!(commit(&mut rig, writer, file(inode, 100, 10)).is_some());
+}
+
+#[test]
 fn a_write_back_does_not_undo_a_truncation() {
     for (size_bytes, left) in [(10, vec![(0, 10)]), (0, vec![])] {
         let (mut rig, [mapper, writer], inode) = shared_file();

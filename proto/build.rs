@@ -12,6 +12,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".holdfast.security.Definition",
         ".holdfast.security.EnrollRequest",
         ".holdfast.security.LogInRequest",
+        ".holdfast.security.OidcClient",
+        ".holdfast.security.RelayLoginRequest",
+        ".holdfast.security.RelayLoginResponse",
         ".holdfast.storage.Secret",
         ".holdfast.store.Key",
     ];

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
-use crate::security::{Claims, Definition, LogInRequest};
+use crate::security::{Claims, Definition, LogInRequest, OidcClient, RelayLoginRequest, RelayLoginResponse};
 
 /// The protocol level that knows definitions.
 pub const DEFINITIONS_LEVEL: u32 = 6;
+/// The protocol level that knows the secrets of an issuer's clients, and its UserInfo endpoint.
+pub const CLIENT_SECRETS_LEVEL: u32 = 8;
 /// The longest session of a role or a key, as in AWS.
 pub const SESSION_S_MAX: u32 = 12 * 3600;
 
@@ -92,6 +94,38 @@ impl Claims {
     #[must_use]
     pub fn role(&self) -> Option<&str> {
         Some(self.name.split_once(':')?.0)
+    }
+}
+
+impl OidcClient {
+    /// The ID and the secret with which the device flow runs. The secret of a public client is empty.
+    #[must_use]
+    pub fn for_devices(&self) -> (&str, &str) {
+        if self.device_id.is_empty() { (&self.id, &self.secret) } else { (&self.device_id, &self.device_secret) }
+    }
+
+    /// Whether it works only with volume managers that have [`CLIENT_SECRETS_LEVEL`].
+    #[must_use]
+    pub fn needs_secrets_level(&self) -> bool {
+        !(self.secret.is_empty() && self.device_id.is_empty())
+    }
+}
+
+impl fmt::Debug for OidcClient {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("OidcClient").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for RelayLoginRequest {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("RelayLoginRequest").field("role", &self.role).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for RelayLoginResponse {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("RelayLoginResponse").field("status", &self.status).finish_non_exhaustive()
     }
 }
 

@@ -72,6 +72,7 @@ pub enum SecurityRequest {
     Define(Box<security::Definition>),
     Undefine(security::UndefineRequest),
     DescribeLogin(security::DescribeLoginRequest),
+    RelayLogin(security::RelayLoginRequest),
     LogIn(security::LogInRequest),
     GetVolumeKey(security::VolumeKeyRequest),
     ReloadMasterKeys(security::ReloadMasterKeysRequest),

@@ -13,6 +13,7 @@ use holdfast_host::config::volmgrs_of_environment;
 use holdfast_oidc::flows::{Flows, Tokens};
 use holdfast_process::logins::{self, state_file};
 use holdfast_proto::definitions::Kind;
+use holdfast_proto::security::OidcIssuer;
 use holdfast_security::{Credential, Keyring, PrivateKey, now_s, show_time};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -107,13 +108,21 @@ impl State {
     async fn connect(&self, trust: &Keyring) -> Result<Admin> {
         Ok(Admin::connect(&self.volmgr, trust).await?)
     }
+
+    fn flows<'a>(&self, issuer: &'a OidcIssuer, trust: &Keyring) -> Result<Flows<'a>> {
+        let cluster = (self.volmgr.clone(), self.role.clone(), trust.clone());
+        Ok(Flows::of(issuer)?.with_relay(Box::new(move |form| {
+            let (volmgr, role, trust) = cluster.clone();
+            Box::pin(async move { Ok(Admin::connect(&volmgr, &trust).await?.relay_login(role, form).await?) })
+        })))
+    }
 }
 
-fn read_token(path: &Path) -> Result<String> {
+fn read_token(path: &Path) -> Result<Tokens> {
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_string(&mut text));
     read.with_context(|| format!("cannot read {} as a token in UTF-8", path.display()))?;
-    Ok(holdfast_oidc::trimmed(&text).to_owned())
+    Ok(Tokens { identity: holdfast_oidc::trimmed(&text).to_owned(), ..Tokens::default() })
 }
 
 /// Serializes the changes of the logins in a directory: an issuer may end a login whose refresh token is used twice.
@@ -131,23 +140,23 @@ async fn renew(path: &Path) -> Result<Credential> {
         return Ok(current);
     }
     let (trust, again) = (Keyring::trusting(&current), format!("run 'holdfast login {}' again", state.role));
-    let token = match (&state.token_file, state.refresh_token.clone()) {
+    let Tokens { identity, access, .. } = match (&state.token_file, state.refresh_token.clone()) {
         (Some(file), _) => read_token(file)?,
         (None, Some(refresh_token)) => {
             let issuer = state.connect(&trust).await?.describe_login(&state.role).await?;
             ensure!(issuer.url == state.issuer, "the role has another issuer now; {again}");
-            let Tokens { identity, refresh } = match Box::pin(Flows::of(&issuer)?.refresh(refresh_token)).await {
+            let tokens = match Box::pin(state.flows(&issuer, &trust)?.refresh(refresh_token)).await {
                 Err(error @ holdfast_oidc::Error::Refused(_)) => bail!("{error}; {again}"),
                 tokens => tokens?,
             };
             // The former token may be void now, whatever the cluster answers.
-            state.refresh_token = refresh.or(state.refresh_token);
+            state.refresh_token = tokens.refresh.clone().or(state.refresh_token);
             state.write(path)?;
-            identity
+            tokens
         }
         (None, None) => bail!("the issuer gave no refresh token; {again}"),
     };
-    let renewed = state.connect(&trust).await?.log_in(&state.role, &token, &current.private_key()?).await?;
+    let renewed = state.connect(&trust).await?.log_in(&state.role, &identity, &access, &current.private_key()?).await?;
     Output::replacing(path.to_owned())?.write(renewed.secret_pem())?;
     Ok(renewed)
 }
@@ -179,12 +188,12 @@ async fn log_in(args: LoginArgs, role: String, path: &Path) -> Result<Credential
     let mut state = State { volmgr, role, issuer: String::new(), refresh_token: None, token_file };
     let issuer = state.connect(&trust).await?.describe_login(&state.role).await?;
     let tokens = match &state.token_file {
-        Some(file) => Tokens { identity: read_token(file)?, refresh: None },
+        Some(file) => read_token(file)?,
         None => {
             let show = |url: &str, code: &str| {
                 eprintln!("Open {} in a browser, and confirm the code {}.", url.escape_debug(), code.escape_debug());
             };
-            Box::pin(Flows::of(&issuer)?.by_device(show)).await?
+            Box::pin(state.flows(&issuer, &trust)?.by_device(show)).await?
         }
     };
     if tokens.refresh.is_none() && state.token_file.is_none() {
@@ -192,7 +201,7 @@ async fn log_in(args: LoginArgs, role: String, path: &Path) -> Result<Credential
     }
     (state.issuer, state.refresh_token) = (issuer.url, tokens.refresh);
     let admin = state.connect(&trust).await?;
-    let with_key = async |key: PrivateKey| admin.log_in(&state.role, &tokens.identity, &key).await;
+    let with_key = async |key: PrivateKey| admin.log_in(&state.role, &tokens.identity, &tokens.access, &key).await;
     // With the former key, running mounts keep their sessions. It is refused after a revocation, and for another person.
     let credential = match with_key(former.map_or_else(PrivateKey::generate, |it| it.private_key())?).await {
         Err(holdfast_admin::Error::Volmgr(tonic::Code::NotFound, _)) => with_key(PrivateKey::generate()?).await?,

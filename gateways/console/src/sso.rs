@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use holdfast_admin::Admin;
 use holdfast_oidc::flows::{Authorization, Flows, nonce_of};
 use holdfast_oidc::session::{Seal, TOKEN_BYTES_MAX, new_id};
-use holdfast_oidc::{Claims, Issuers};
+use holdfast_oidc::{AccessToken, Claims, Issuers};
 use holdfast_proto::definitions::Kind;
 use holdfast_proto::security::claims::Grant;
-use holdfast_proto::security::{Definition, Definitions, S3Session, TokenClaim};
+use holdfast_proto::security::{Definition, Definitions, S3Session};
 use holdfast_security::now_s;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -99,9 +99,7 @@ impl Defined {
             issued_s: person.logged_in_s,
             expires_s: person.logged_in_s + i64::from(role.session_s_max),
             role: name.to_owned(),
-            subject: person.claims.subject.clone(),
-            claims: read.into_iter().map(|name| TokenClaim { values: person.claims.values(&name), name }).collect(),
-            ..S3Session::default()
+            ..person.claims.session(read)
         };
         let seal = Seal::new(&role.secret, &issuer.secret);
         let token = Some(seal.token(&session)).filter(|it| it.len() <= TOKEN_BYTES_MAX);
@@ -173,7 +171,8 @@ impl Sso {
         let issuer = definition.issuer.clone().unwrap_or_default();
         let tokens = Box::pin(Flows::of(&issuer)?.redeem(redirect, code, verifier)).await?;
         let audiences = Vec::from_iter(issuer.client.map(|it| it.id));
-        let claims = Box::pin(self.issuers.verify(&definition, &tokens.identity, &audiences)).await?;
+        let access = AccessToken::Received(&tokens.access);
+        let claims = Box::pin(self.issuers.verify_login(&definition, &tokens.identity, access, &audiences)).await?;
         if claims.values("nonce") != [nonce] {
             return Err(Error::invalid("the issuer's token belongs to another login"));
         }

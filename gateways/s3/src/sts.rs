@@ -8,7 +8,7 @@ use holdfast_metrics::{Layer, Stopwatch};
 use holdfast_oidc::Refusal;
 use holdfast_oidc::session::{TOKEN_BYTES_MAX, new_id};
 use holdfast_proto::definitions::Kind;
-use holdfast_proto::security::{S3Session, TokenClaim};
+use holdfast_proto::security::S3Session;
 use holdfast_security::now_s;
 use hyper::{Response, StatusCode};
 use quick_xml::escape::escape;
@@ -216,10 +216,8 @@ async fn assume_role_with_token(gateway: &Gateway, parameters: &Parameters, acce
     // Only now, because a policy can take long to check.
     let policy = parameters.session_policy()?;
     let read = directory.defined.claims_of(role).into_iter().chain(policy.iter().flat_map(NamedPolicy::claims));
-    let claim = |name: String| TokenClaim { values: claims.values(&name), name };
-    let (subject, claims) =
-        (claims.subject.clone(), OrderedSet::from_iter(read.map(str::to_owned)).into_iter().map(claim).collect());
-    let described = elements(&[("SubjectFromWebIdentityToken", &subject), ("Provider", &issuer.url)]);
-    let session = S3Session { role: role.to_owned(), subject, claims, ..S3Session::default() };
+    let read = OrderedSet::from_iter(read.map(str::to_owned));
+    let described = elements(&[("SubjectFromWebIdentityToken", &claims.subject), ("Provider", &issuer.url)]);
+    let session = S3Session { role: role.to_owned(), ..claims.session(read) };
     Ok(parameters.issue(&directory, session, access)? + &described)
 }

@@ -38,10 +38,16 @@ impl Admin {
         body(self.security.clone().describe_login(rpc::DescribeLoginRequest { role: role.to_owned() }).await)
     }
 
+    /// Has a form of the device flow sent to a role's issuer, with the secret of its client. It needs no credential.
+    pub async fn relay_login(&self, role: String, form: Vec<u8>) -> Result<rpc::RelayLoginResponse> {
+        body(self.security.clone().relay_login(rpc::RelayLoginRequest { role, form: form.into() }).await)
+    }
+
     /// Exchanges an issuer's token for a credential of a role. The key of an earlier login renews that.
-    pub async fn log_in(&self, role: &str, token: &str, key: &PrivateKey) -> Result<Credential> {
-        let (role, token) = (role.to_owned(), token.to_owned());
-        let request = rpc::LogInRequest { role, token, public_key: key.public(), identity: None };
+    /// `access_token` is the one that came with an ID token, or empty.
+    pub async fn log_in(&self, role: &str, token: &str, access_token: &str, key: &PrivateKey) -> Result<Credential> {
+        let [role, token, access_token] = [role, token, access_token].map(str::to_owned);
+        let request = rpc::LogInRequest { role, token, access_token, public_key: key.public(), identity: None };
         Ok(key.credential_in(self.security.clone().log_in(request).await?.get_ref())?)
     }
 

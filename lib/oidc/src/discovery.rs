@@ -18,6 +18,8 @@ fn complete(client: &mut OidcClient, found: &Value) -> Result<(), Error> {
     client.authorization_url = url("authorization_endpoint")?;
     client.device_url = url("device_authorization_endpoint")?;
     client.token_url = url("token_endpoint")?;
+    // Logins can work without it.
+    client.userinfo_url = url("userinfo_endpoint").unwrap_or_default();
     if client.scopes.is_empty() {
         let is_listed =
             |scope: &&str| found["scopes_supported"].as_array().is_some_and(|all| all.contains(&(*scope).into()));

@@ -1,6 +1,6 @@
 //! Verifies the tokens of OpenID Connect issuers. jsonwebtoken decodes and validates them, and ring checks the signatures.
 
-use holdfast_proto::security::{OidcIssuer, RoleTrust};
+use holdfast_proto::security::OidcIssuer;
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
@@ -8,14 +8,15 @@ use jsonwebtoken::signature::{Error as BadSignature, Verifier};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header, Validation};
 use ring::signature as ring_signature;
 use serde_json::Value;
-use wildmatch::WildMatch;
+
+use crate::{Claims, Refusal};
 
 /// As in AWS.
 const TOKEN_BYTES_MAX: usize = 20_000;
 /// A token without a key ID is tried with each key.
 const KEYS_MAX: usize = 100;
-/// As in OpenID Connect.
-const SUBJECT_BYTES_MAX: usize = 255;
+/// Its tokens may name it without the scheme.
+const GOOGLE: &str = "https://accounts.google.com";
 
 /// The library's own providers would add a second cryptographic library.
 static RING: CryptoProvider = CryptoProvider {
@@ -59,78 +60,6 @@ impl Verifier<Vec<u8>> for RingVerifier {
 impl JwtVerifier for RingVerifier {
     fn algorithm(&self) -> Algorithm {
         self.0
-    }
-}
-
-/// The reason for refusing a token. No message quotes the token.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages describe the variants")]
-pub enum Refusal {
-    #[error("The token is not a signed JSON Web Token of at most 20,000 bytes.")]
-    Malformed,
-    #[error("The token is not signed by a key of the role's issuer.")]
-    Signature,
-    #[error("The token has expired.")]
-    Expired,
-    #[error("The token is not valid yet; check the clocks.")]
-    Early,
-    #[error("The token names another issuer than the role's.")]
-    Issuer,
-    #[error("The token is for none of the role's audiences.")]
-    Audience,
-    #[error("The token lacks a valid exp, iss, aud or subject.")]
-    Incomplete,
-    #[error("The issuer has not verified the token's email address.")]
-    UnverifiedEmail,
-    #[error("The keys of the issuer cannot be fetched; see the server's log.")]
-    NoKeys,
-}
-
-/// The verified content of a token.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claims {
-    all: Value,
-    /// The value of the issuer's subject claim.
-    pub subject: String,
-    groups: Vec<String>,
-}
-
-impl Claims {
-    fn new(all: Value, issuer: &OidcIssuer) -> Result<Self, Refusal> {
-        let name = Some(issuer.subject_claim.as_str()).filter(|it| !it.is_empty()).unwrap_or("sub");
-        let is_valid = |it: &&str| (1..=SUBJECT_BYTES_MAX).contains(&it.len()) && !it.contains(char::is_control);
-        let subject = all[name].as_str().filter(is_valid).ok_or(Refusal::Incomplete)?.to_owned();
-        let claims = Self { all, subject, groups: Vec::new() };
-        if name == "email" && claims.values("email_verified") == ["false"] {
-            return Err(Refusal::UnverifiedEmail);
-        }
-        Ok(Self { groups: claims.values(&issuer.groups_claim), ..claims })
-    }
-
-    /// Whether a role of its issuer admits it.
-    #[must_use]
-    pub fn is_trusted_by(&self, RoleTrust { audiences, subjects, token_groups, .. }: &RoleTrust) -> bool {
-        self.values("aud").iter().any(|it| audiences.contains(it))
-            && (subjects.is_empty() || subjects.iter().any(|it| WildMatch::new(it).matches(&self.subject)))
-            && (token_groups.is_empty() || token_groups.iter().any(|it| self.groups.contains(it)))
-    }
-
-    /// Its subject and groups, for a person whom no role admits.
-    #[must_use]
-    pub fn describe(&self) -> String {
-        format!("the subject {:?} with the groups {:?}", self.subject, self.groups)
-    }
-
-    /// A name that the token lacks is tried as a path into its objects, such as `kubernetes.io/namespace`.
-    #[must_use]
-    pub fn values(&self, name: &str) -> Vec<String> {
-        let found = self.all.get(name).or_else(|| self.all.pointer(&format!("/{name}"))).unwrap_or(&Value::Null);
-        let text = |value: &Value| match value {
-            Value::String(text) => Some(text.clone()),
-            Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-            _ => None,
-        };
-        found.as_array().map_or(std::slice::from_ref(found), Vec::as_slice).iter().filter_map(text).collect()
     }
 }
 
@@ -185,13 +114,19 @@ impl KeySet {
     /// # Errors
     /// One of them is wrong.
     pub fn verify(&self, token: &str, issuer: &OidcIssuer, audiences: &[String]) -> Result<Claims, Refusal> {
+        Claims::new(self.decode(token, issuer, audiences)?, issuer)
+    }
+
+    /// The content of a token that passes the checks of [`Self::verify`].
+    pub(crate) fn decode(&self, token: &str, issuer: &OidcIssuer, audiences: &[String]) -> Result<Value, Refusal> {
         // It fails once it has been done.
         let _ = RING.install_default();
         let header = header_of(token)?;
         let mut validation = Validation::new(header.alg);
         validation.validate_nbf = true;
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-        validation.set_issuer(&[&issuer.url]);
+        let url = issuer.url.as_str();
+        validation.set_issuer(&[url, if url == GOOGLE { url.trim_start_matches("https://") } else { url }]);
         validation.set_audience(audiences);
         let decoded = self.candidates(&header).map(|key| jsonwebtoken::decode::<Value>(token, key, &validation));
         let mut signed =
@@ -204,7 +139,7 @@ impl KeySet {
             ErrorKind::MissingRequiredClaim(_) | ErrorKind::InvalidClaimFormat(_) => Refusal::Incomplete,
             _ => Refusal::Malformed,
         });
-        Claims::new(claims?.claims, issuer)
+        Ok(claims?.claims)
     }
 }
 
@@ -230,13 +165,17 @@ mod tests {
     }
 
     fn verify(seed: u8, header: &Value, changes: &Value) -> Result<Claims, Refusal> {
+        verify_for(&issuer(), seed, header, changes)
+    }
+
+    fn verify_for(issuer: &OidcIssuer, seed: u8, header: &Value, changes: &Value) -> Result<Claims, Refusal> {
         let mut claims = json!({"iss": "https://sso", "aud": ["other", "s3"], "sub": "ann", "exp": now_s() + 600});
         claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         let message = format!("{}.{}", encoded(header.to_string()), encoded(claims.to_string()));
         let token = format!("{message}.{}", encoded(pair(seed).sign(message.as_bytes())));
         let key = |seed, purpose| json!({"kty": "OKP", "crv": "Ed25519", "kid": format!("k{seed}"), "use": purpose, "x": encoded(pair(seed).public_key())});
         let keys = json!({"keys": [key(1, "sig"), key(2, "sig"), key(3, "enc"), {"kty": "oct", "kid": "k4", "k": "AAAA"}, {"kty": "new"}]});
-        KeySet::parse(keys.to_string().as_bytes()).unwrap().verify(&token, &issuer(), &["s3".into()])
+        KeySet::parse(keys.to_string().as_bytes()).unwrap().verify(&token, issuer, &["s3".into()])
     }
 
     #[test]
@@ -275,20 +214,12 @@ mod tests {
     }
 
     #[test]
-    fn an_email_address_is_a_subject_unless_it_is_unverified() {
-        let issuer = OidcIssuer { subject_claim: "email".into(), ..issuer() };
-        let subject = |all| Claims::new(all, &issuer).map(|it| it.subject);
-        assert_eq!(subject(json!({"sub": "1", "email": "a@b"})), Ok("a@b".into()));
-        assert_eq!(subject(json!({"email": "a@b", "email_verified": false})), Err(Refusal::UnverifiedEmail));
-        assert_eq!(subject(json!({"sub": "1"})), Err(Refusal::Incomplete));
-    }
-
-    #[test]
-    fn a_claim_is_found_by_its_name_or_its_path() {
-        let given = json!({"https://a/b": 7, "kubernetes.io": {"namespace": "ml"}, "groups": ["a", {}, "b"]});
-        let claims = verify(1, &json!({"alg": "EdDSA"}), &given).unwrap();
-        let found =
-            ["https://a/b", "kubernetes.io/namespace", "groups", "kubernetes.io"].map(|it| claims.values(it).join(" "));
-        assert_eq!(found, ["7", "ml", "a b", ""]);
+    fn only_google_may_leave_the_scheme_out_of_its_name() {
+        let verify = |url: &str, name: &str| {
+            let issuer = OidcIssuer { url: url.into(), ..issuer() };
+            verify_for(&issuer, 1, &json!({"alg": "EdDSA"}), &json!({"iss": name})).err()
+        };
+        assert_eq!([GOOGLE, "accounts.google.com"].map(|name| verify(GOOGLE, name)), [None, None]);
+        assert_eq!(verify("https://sso", "sso"), Some(Refusal::Issuer));
     }
 }

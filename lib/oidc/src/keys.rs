@@ -6,11 +6,12 @@ use std::time::Duration;
 use holdfast_common::OrderedMap;
 use holdfast_proto::security::{Definition, OidcIssuer};
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
-use crate::Error;
 use crate::http::get;
-use crate::jwt::{self, Claims, KeySet, Refusal};
+use crate::jwt::{self, KeySet};
+use crate::{AccessToken, Claims, Error, Refusal, userinfo};
 
 /// A key that its issuer has withdrawn is accepted for this long.
 const FRESH: Duration = Duration::from_mins(5);
@@ -77,9 +78,26 @@ impl Issuers {
 
     /// Calls [`KeySet::verify`] with the current keys of the issuer that `definition` describes.
     pub async fn verify(&self, definition: &Definition, token: &str, audiences: &[String]) -> Result<Claims, Refusal> {
+        let all = self.decode(definition, token, audiences).await?;
+        Claims::new(all, definition.issuer.as_ref().ok_or(Refusal::NoKeys)?)
+    }
+
+    /// As [`Self::verify`], for the ID token of a login. If that lacks the groups or the subject, the issuer is asked for them.
+    pub async fn verify_login(
+        &self,
+        definition: &Definition,
+        token: &str,
+        access: AccessToken<'_>,
+        audiences: &[String],
+    ) -> Result<Claims, Refusal> {
+        let all = self.decode(definition, token, audiences).await?;
+        userinfo::complete(all, definition.issuer.as_ref().ok_or(Refusal::NoKeys)?, access).await
+    }
+
+    async fn decode(&self, definition: &Definition, token: &str, audiences: &[String]) -> Result<Value, Refusal> {
         jwt::header_of(token)?;
         let (issuer, cache) = (definition.issuer.clone().unwrap_or_default(), self.cache_of(definition));
-        let verdict = |age_max| cache.keys(age_max).map(|keys| keys.verify(token, &issuer, audiences));
+        let verdict = |age_max| cache.keys(age_max).map(|keys| keys.decode(token, &issuer, audiences));
         if let Some(known) = verdict(FRESH).filter(|it| !matches!(it, Err(Refusal::Signature))) {
             return known;
         }

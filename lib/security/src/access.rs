@@ -177,7 +177,9 @@ fn security(who: Who<'_>, request: &SecurityRequest) -> Verdict {
     match request {
         Request::Enable(it) => (is_admin || (who.is_open() && !it.is_new), "enable security"),
         Request::Enroll(_) => (!who.is_open(), "enroll without TLS"),
-        Request::DescribeLogin(_) | Request::LogIn(_) => (!who.is_open(), "log in without TLS"),
+        Request::DescribeLogin(_) | Request::RelayLogin(_) | Request::LogIn(_) => {
+            (!who.is_open(), "log in without TLS")
+        }
         Request::RenewCredential(it) if it.name.is_empty() => (is_node && it.valid_s == 0, "renew itself"),
         Request::Delegate(it) => (!who.is_admin() && who.manages(&it.volume), "use this volume as a service"),
         Request::Report(_) => (is_node, "report as a node"),

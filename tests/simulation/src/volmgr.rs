@@ -147,6 +147,7 @@ fn response_of(response: VolmgrResponse) -> Response {
         | VolmgrResponse::Backup(_)
         | VolmgrResponse::Issued(_)
         | VolmgrResponse::Login(_)
+        | VolmgrResponse::Relayed(_)
         | VolmgrResponse::Credentials(_)
         | VolmgrResponse::Keys(_)
         | VolmgrResponse::Shutdown(_)

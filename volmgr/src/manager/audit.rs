@@ -167,6 +167,7 @@ fn security_action_of(state: &ClusterState, request: &SecurityRequest) -> Option
         Request::Rewrap(it) => format!("rotate to master key {:016x}", it.master),
         Request::ListKeys(_)
         | Request::DescribeLogin(_)
+        | Request::RelayLogin(_)
         | Request::GetVolumeKey(_)
         | Request::ReloadMasterKeys(_)
         | Request::Delegate(_)

@@ -60,5 +60,7 @@ responses! {
     Report(ReportResponse),
     Keys(KeyList),
     Login(OidcIssuer),
+    /// Empty: the server then asks the issuer.
+    Relayed(holdfast_proto::security::RelayLoginResponse),
     VolumeKey(Secret),
 }

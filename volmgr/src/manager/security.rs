@@ -1,5 +1,6 @@
 //! Decisions about credentials and the security policy. The server signs the certificates that are decided here.
 
+mod issuers;
 mod keys;
 mod overview;
 mod revocation;
@@ -12,7 +13,7 @@ use holdfast_proto::security::claims::Grant;
 use holdfast_proto::security::command::Change;
 use holdfast_proto::security::{
     AuditList, AuditRecord, Certificate, Claims, ClientGrant, CredentialList, EnableRequest, Enrollment, Issued, Login,
-    Mode, OidcIssuer, Renewal, ReportRequest, ReportResponse, RotateRequest,
+    Mode, RelayLoginResponse, Renewal, ReportRequest, ReportResponse, RotateRequest,
 };
 use holdfast_proto::{SecurityRequest, VolmgrRequest};
 use holdfast_security::authority::CLOCK_SKEW_S;
@@ -90,7 +91,7 @@ impl Manager {
             Request::RevokeKey(it) => {
                 return Ok(state.security().keys.contains_key(&it.id).then(|| Change::RevokeKey(it.id.clone())));
             }
-            Request::Define(it) => self.plan_definition(state, it)?,
+            Request::Define(it) => self.plan_definition(state, &self.storable(state, (**it).clone())?)?,
             Request::Undefine(it) => {
                 return Ok(state.security().definitions.get(&it.path).map(|_| Change::Undefine(it.path.clone())));
             }
@@ -159,7 +160,10 @@ impl Manager {
                 return Ok(change.or_else(|| self.take_tick(now, state).then(|| Change::Record(AuditList::default()))));
             }
             Request::Delegate(it) => return self.await_withdrawals(now, state, &it.volume).map(|()| None),
-            Request::DescribeLogin(_) | Request::ListCredentials(_) | Request::ListAudit(_) => return Ok(None),
+            Request::DescribeLogin(_)
+            | Request::RelayLogin(_)
+            | Request::ListCredentials(_)
+            | Request::ListAudit(_) => return Ok(None),
         }))
     }
 
@@ -278,10 +282,10 @@ impl Manager {
             Request::CreateCredential(it) => issued(vec![certificate(credential_id(&it.public_key), it.public_key)]),
             Request::LogIn(it) => issued(vec![certificate(credential_id(&it.public_key), it.public_key)]),
             Request::DescribeLogin(it) => {
-                let OidcIssuer { url, authorities, client, .. } =
-                    security.login_definitions(&it.role)?.1.issuer.clone().unwrap_or_default();
-                VolmgrResponse::Login(OidcIssuer { url, authorities, client, ..OidcIssuer::default() })
+                let issuer = security.login_definitions(&it.role)?.1.issuer.clone().unwrap_or_default();
+                VolmgrResponse::Login(issuers::for_login(issuer))
             }
+            Request::RelayLogin(_) => VolmgrResponse::Relayed(RelayLoginResponse::default()),
             Request::RenewCredential(it) => {
                 issued(vec![certificate(subject(state, &it.name, peer)?.id, it.public_key)])
             }

@@ -9,7 +9,7 @@ use holdfast_node::Duties;
 use holdfast_node::{again, number_of};
 use holdfast_proto::SecurityRequest;
 use holdfast_proto::duties::Duty;
-use holdfast_proto::security::{Issued, RotateRequest};
+use holdfast_proto::security::{Issued, RelayLoginRequest, RotateRequest};
 use holdfast_security::authority::Signer;
 use holdfast_security::{Action, Caller};
 use tokio::task::block_in_place;
@@ -44,7 +44,7 @@ impl Issuer {
     ) -> Result<Response<VolmgrResponse>, Status> {
         use VolmgrRequest::{Backup, ListDuties, ListTasks, ListVolumes, Security, ShowCluster};
         let (caller, mut number) = (caller_of(&request)?, number_of(request.metadata()));
-        let mut request = request.into_inner();
+        let (mut request, mut relayed) = (request.into_inner(), RelayLoginRequest::default());
         match &mut request {
             Security(SecurityRequest::Rotate(it)) if !it.finish => {
                 block_in_place(|| self.prepare_rotation(&caller, it))?
@@ -52,6 +52,7 @@ impl Issuer {
             Security(SecurityRequest::LogIn(it)) => {
                 it.identity = Some(Box::pin(self.tokens.identify(&self.core, &caller, it)).await?)
             }
+            Security(SecurityRequest::RelayLogin(it)) => (relayed, number) = (it.clone(), None),
             // Each of these counts as a new request, so that no backup escapes the audit log.
             Backup(_) | ListDuties(_) | ListTasks | ListVolumes(_) | ShowCluster => number = None,
             _ => {}
@@ -59,6 +60,7 @@ impl Issuer {
         let mut response = self.core.converse(request, caller.clone(), number).await?;
         match &mut response {
             VolmgrResponse::Issued(issued) => block_in_place(|| self.sign(issued))?,
+            VolmgrResponse::Relayed(it) => *it = Box::pin(self.tokens.relay(&self.core, &relayed)).await?,
             VolmgrResponse::Backup(backup) => {
                 backup.state = block_in_place(|| self.core.encoded_state()).into();
                 backup.is_declared_open = self.core.is_declared_open.load(std::sync::atomic::Ordering::Relaxed);

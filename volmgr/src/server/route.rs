@@ -30,9 +30,10 @@ const HEARTBEAT_BYTES_MAX: usize = 64 << 20;
 /// Largest request of a peer that is no node, and of the service `Security`.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 /// The only methods for a peer without a certificate.
-const ANONYMOUS: [&str; 3] = [
+const ANONYMOUS: [&str; 4] = [
     "/holdfast.security.Security/Enroll",
     "/holdfast.security.Security/DescribeLogin",
+    "/holdfast.security.Security/RelayLogin",
     "/holdfast.security.Security/LogIn",
 ];
 /// Header of a forwarded request: its [`Forwarded`] in hexadecimal.

@@ -113,6 +113,7 @@ fn method_at(path: &str) -> Option<Method> {
         "security.Security/Define" => |it| Message::decode(it).map(S::Define).map(V::Security),
         "security.Security/Undefine" => |it| Message::decode(it).map(S::Undefine).map(V::Security),
         "security.Security/DescribeLogin" => |it| Message::decode(it).map(S::DescribeLogin).map(V::Security),
+        "security.Security/RelayLogin" => |it| Message::decode(it).map(S::RelayLogin).map(V::Security),
         "security.Security/LogIn" => |it| Message::decode(it).map(S::LogIn).map(V::Security),
         "security.Security/GetVolumeKey" => |it| Message::decode(it).map(S::GetVolumeKey).map(V::Security),
         "security.Security/ReloadMasterKeys" => |it| Message::decode(it).map(S::ReloadMasterKeys).map(V::Security),

@@ -31,6 +31,7 @@ fn options(it: &Definition) -> Vec<(&'static str, Vec<String>)> {
         all.extend([("jwks-url", one(&issuer.keys_url)), ("groups-claim", one(&issuer.groups_claim))]);
         all.push(("subject-claim", one(&issuer.subject_claim)));
         all.extend(issuer.client.iter().flat_map(|it| [("client-id", one(&it.id)), ("scope", it.scopes.clone())]));
+        all.extend(issuer.client.iter().map(|it| ("device-client-id", one(&it.device_id))));
     }
     all
 }
@@ -43,7 +44,12 @@ fn settings(it: &Definition) -> String {
     let buckets = (!it.buckets.is_empty()).then(|| format!("buckets: {}", it.buckets.join(" ")));
     let credential = it.credential.iter().map(|it| format!("credential: {} ({})", it.kind(), it.scope()));
     let own_ca = it.issuer.iter().filter(|it| !it.authorities.is_empty()).map(|_| "(with --ca-file)".to_owned());
+    let secrets = (it.issuer.iter().flat_map(|it| &it.client))
+        .flat_map(|it| [("client", &it.secret), ("device-client", &it.device_secret)])
+        .filter(|(_, secret)| !secret.is_empty())
+        .map(|(name, _)| format!("(with --{name}-secret-file)"));
     url.chain(own_ca)
+        .chain(secrets)
         .chain(options(it).into_iter().flat_map(option))
         .chain(buckets)
         .chain(credential)
@@ -101,6 +107,9 @@ pub(super) fn json_of(it: &Definition) -> Value {
             "groups_claim": issuer.groups_claim,
             "subject_claim": issuer.subject_claim,
             "client_id": issuer.client.as_ref().map(|it| &it.id),
+            "has_client_secret": issuer.client.as_ref().is_some_and(|it| !it.secret.is_empty()),
+            "device_client_id": issuer.client.as_ref().map(|it| &it.device_id).filter(|id| !id.is_empty()),
+            "has_device_client_secret": issuer.client.as_ref().is_some_and(|it| !it.device_secret.is_empty()),
             "scopes": issuer.client.as_ref().map(|it| &it.scopes),
         }),
         (_, None) => json!({}),

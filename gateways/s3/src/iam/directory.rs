@@ -83,7 +83,8 @@ impl Defined {
         };
         // The holder of a key can sign its sessions, and so write any claim into them.
         let claims = if key.is_some() { &[][..] } else { &session.claims };
-        let variables = Variables { user_name: key.map(|it| it.name.as_str()), user_id: &id, claims };
+        let (user_name, omitted_claims) = (key.map(|it| it.name.as_str()), &session.omitted_claims[..]);
+        let variables = Variables { user_name, user_id: &id, claims, omitted_claims };
         let bind = |(name, policy): (&str, &NamedPolicy)| {
             Ok((name.to_owned(), policy.bind(variables).map_err(|_| Kind::Policy.path(name))?))
         };
@@ -162,7 +163,8 @@ impl Directory {
         let (seal, lifetime_s) =
             self.seal_of(session).filter(|(seal, _)| seal.has_signed(&token)).ok_or_else(invalid_token)?;
         // A denial may depend on a claim that a policy has begun to read.
-        let is_known = |name: &&str| session.claims.iter().any(|it| it.name == *name);
+        let known = || session.claims.iter().map(|it| &it.name).chain(&session.omitted_claims);
+        let is_known = |name: &&str| known().any(|it| it == name);
         let is_outdated = session.key_id.is_empty() && !self.defined.claims_of(&session.role).iter().all(is_known);
         let end_s =
             session.expires_s.min(session.issued_s.saturating_add(if is_outdated { 0 } else { lifetime_s.into() }));

@@ -113,7 +113,7 @@ fn requests_about_credentials() {
         CreateCredential | RenewCredential { name: "web".into() } | RevokeCredential | ListCredentials => "admin",
         RevokeCredential { is_erased: true } => "admin volmgr",
         RevokeCredential { is_erased: true, name: "web".into() } | RevokeCredential { is_erased: true, all_tokens: true } => "admin",
-        Enroll | DescribeLogin | LogIn => &with_tls,
+        Enroll | DescribeLogin | RelayLogin | LogIn => &with_tls,
         RenewCredential | Report => NODES,
         RenewCredential { valid_s: 1 } => "",
         Delegate { volume: NAME.into() } => "service",

@@ -11,6 +11,7 @@ use holdfast_proto::security::{
 };
 use holdfast_security::Peer;
 
+use super::issuers::without_client_secrets;
 use crate::manager::levels::abridged;
 use crate::manager::reports::Reports;
 use crate::manager::{Denial, Manager};
@@ -73,9 +74,10 @@ pub(super) fn list(state: &ClusterState, reports: &Reports, peer: &Peer, request
     let raising = reports.raising_events.iter().filter_map(|(volume, _)| state.volumes().get(volume));
     let raising_events = raising.map(|it| it.name.clone()).filter(|name| is_bucket(name)).collect();
     let digest = if sees_policies { defined.digest() } else { 0 };
+    let disclosed = |it: &Definition| if peer.is_admin() { it.clone() } else { without_client_secrets(it.clone()) };
     let definitions = definitions_digest.filter(|known| *known != digest).map(|_| Definitions {
         digest,
-        all: defined.of_identities().filter(|_| sees_policies).cloned().collect(),
+        all: defined.of_identities().filter(|_| sees_policies).map(disclosed).collect(),
         buckets: named,
     });
     KeyList {

@@ -68,6 +68,7 @@ pub(super) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(
         Request::Define(it) => check_definition(state, it),
         Request::RevokeKey(_)
         | Request::DescribeLogin(_)
+        | Request::RelayLogin(_)
         | Request::Undefine(_)
         | Request::ListKeys(_)
         | Request::GetVolumeKey(_)

@@ -25,6 +25,8 @@ pub(crate) struct Variables<'a> {
     pub(crate) user_name: Option<&'a str>,
     pub(crate) user_id: &'a str,
     pub(crate) claims: &'a [TokenClaim],
+    /// The claims whose values are unknown, because the token has left them out.
+    pub(crate) omitted_claims: &'a [String],
 }
 
 enum Binding<'a> {
@@ -83,6 +85,12 @@ impl Binding<'_> {
         Ok(is_usable.then(|| all.into_iter().flatten().collect()))
     }
 
+    /// A condition on such a claim holds in a Deny, and fails in an Allow.
+    fn is_omitted(&self, key: &str) -> bool {
+        let Self::Caller(caller) = self else { return false };
+        claim_name(key).is_some_and(|name| caller.omitted_claims.iter().any(|it| it == name))
+    }
+
     fn claim_passes(&self, operator: &str, key: &str, values: &Value) -> Result<bool, Error> {
         let condition = Condition::parse(operator, "aws:username", values)?;
         Ok(match self {
@@ -102,7 +110,8 @@ impl Binding<'_> {
                 if key.contains("${") {
                     return Err(invalid("a variable in a condition key"));
                 }
-                match self.substitute_all(values, allows != operator.contains("Not"))? {
+                match self.substitute_all(values, allows != operator.contains("Not"))?.filter(|_| !self.is_omitted(key))
+                {
                     None if allows => return Ok(None),
                     None => {}
                     Some(values) if claim_name(key).is_none() => kept[operator][key] = values,
@@ -235,6 +244,21 @@ mod tests {
             let reads = ["shared/a", "home/ann/a", "team-/a", "team-x/a"].map(|it| decide(email, "GetObject", it));
             assert_eq!(reads, [Some(true), None, None, None], "{email:?}");
             assert_eq!(decide(email, "DeleteObject", "home/ann/a"), Some(false), "{email:?}");
+        }
+    }
+
+    #[test]
+    fn a_condition_on_an_omitted_claim_adds_no_right_and_lifts_no_denial() {
+        let omitted_claims = &["groups".to_owned()];
+        for operator in ["ForAnyValue:StringEquals", "ForAllValues:StringEquals", "StringNotEquals", "StringLike"] {
+            let decide = |effect: &str| {
+                let statement = serde_json::json!({"Effect": effect, "Action": "s3:GetObject", "Resource": "*",
+                    "Condition": {operator: {"jwt:groups": "contractors"}}});
+                let policy: NamedPolicy = format!(r#"{{"Statement": {statement}}}"#).parse().unwrap();
+                let bound = policy.bind(Variables { omitted_claims, ..Variables::default() }).unwrap();
+                bound.decide("role:r", "GetObject", "b/k", &[].into())
+            };
+            assert_eq!(["Allow", "Deny"].map(decide), [None, Some(false)], "{operator}");
         }
     }
 

@@ -1,6 +1,7 @@
 // Single sign-on, with a real issuer and a real gateway. The tests run in order.
 
 /** @import { AddressInfo } from "node:net" */
+/** @import { Page } from "playwright-core" */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -28,11 +29,16 @@ for await (const line of createInterface(issuer.stdout)) if (line === "ready") b
 
 const home = { Effect: "Allow", Action: "s3:*Object", Resource: "arn:aws:s3:::demo/${jwt:preferred_username}/*" };
 const listing = { Effect: "Allow", Action: "s3:ListBucket", Resource: "arn:aws:s3:::demo" };
-writeFileSync(`${cluster.root}/homes.json`, JSON.stringify({ Version: "2012-10-17", Statement: [home, listing] }));
+const Condition = { "ForAnyValue:StringEquals": { "jwt:groups": "contractors" } };
+const denial = { Effect: "Deny", Action: "s3:PutObject", Resource: "arn:aws:s3:::demo/*/payroll/*", Condition };
+const Statement = [home, listing, denial];
+writeFileSync(`${cluster.root}/homes.json`, JSON.stringify({ Version: "2012-10-17", Statement }));
+writeFileSync(`${cluster.root}/secret`, "web s3cret+%\n");
 for (const line of [
-  `issuer sso ${issuerUrl} --client-id holdfast`,
+  `issuer sso ${issuerUrl} --client-id web --client-secret-file secret`,
   "policy homes homes.json",
   "role home --policy homes --issuer sso --token-group staff --token-group ops",
+  "role many --policy homes --issuer sso --subject many-*",
   "role ops --admin --issuer sso --token-group ops",
   "role wall --viewer --issuer sso --token-group wall",
 ])
@@ -48,6 +54,15 @@ async function logInAs(account) {
   await button(page, "Sign-in").click();
   await button(page, "Continue").click();
   return page;
+}
+
+/** @type {(page: Page, prefix: string) => Promise<void>} */
+async function upload(page, prefix) {
+  await page.goto(`${url}/#/objects?${new URLSearchParams({ name: "demo", prefix })}`);
+  await page.waitForFunction((key) => document.querySelector("main")?.dataset.key?.endsWith(key), prefix);
+  const chooser = page.waitForEvent("filechooser");
+  await button(page, "Upload files").click();
+  await (await chooser).setFiles({ name: "notes.txt", mimeType: "text/plain", buffer: Buffer.from("notes") });
 }
 
 describe("single sign-on", () => {
@@ -84,17 +99,18 @@ describe("single sign-on", () => {
   it("browses objects with the policies of a role and the claims of the token", async () => {
     const page = await logInAs("staff-cat");
     await seeRow(page, "demo");
-    /** @param {string} prefix */
-    const upload = async (prefix) => {
-      await page.goto(`${url}/#/objects?${new URLSearchParams({ name: "demo", prefix })}`);
-      await page.waitForFunction((key) => document.querySelector("main")?.dataset.key?.endsWith(key), prefix);
-      const chooser = page.waitForEvent("filechooser");
-      await button(page, "Upload files").click();
-      await (await chooser).setFiles({ name: "notes.txt", mimeType: "text/plain", buffer: Buffer.from("notes") });
-    };
-    await upload("cat/");
+    await upload(page, "cat/payroll/");
     await see(card(page, "Objects"), "notes.txt");
-    await upload("ann/");
+    await upload(page, "ann/");
+    await see(card(page, "Uploads"), /access denied/i);
+  });
+
+  it("applies the denial of a group to a person whose groups the issuer has left out", async () => {
+    const page = await logInAs("many-dan");
+    await seeRow(page, "demo");
+    await upload(page, "dan/");
+    await see(card(page, "Objects"), "notes.txt");
+    await upload(page, "dan/payroll/");
     await see(card(page, "Uploads"), /access denied/i);
   });
 

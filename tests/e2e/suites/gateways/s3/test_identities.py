@@ -213,6 +213,41 @@ def test_expired_foreign_and_untrusted_tokens_are_refused(site, issuer, tmp_path
     until(lambda: outcome(brief.put, "ann/a") == "ExpiredToken")
 
 
+def test_a_token_that_omits_its_groups_escapes_no_denial(site, issuer):
+    contractors = {"ForAnyValue:StringEquals": {"jwt:groups": "contractors"}}
+    everything = statement("Allow", "PutObject", f"{site.name}/*")
+    denial = statement("Deny", "PutObject", f"{site.name}/payroll", Condition=contractors)
+    site.policy(everything, denial)
+    site.set("issuer", issuer.url)
+    site.set("role", "--policy", site.name, "--issuer", site.name, "--audience", AUDIENCE, "--subject", "*")
+    narrowed = statement("Deny", "PutObject", f"{site.name}/drafts", Condition=contractors)
+    for claims, expected in [
+        ({"groups": ["staff"]}, "ok"),
+        ({"groups": [], "at_hash": "a"}, "ok"),
+        ({"groups": ["staff", "contractors"]}, "AccessDenied"),
+        ({"groups": None, "hasgroups": True}, "AccessDenied"),
+        ({"groups": None, "_claim_names": {"groups": "src1"}}, "AccessDenied"),
+        ({"groups": None, "at_hash": "a"}, "AccessDenied"),
+    ]:
+        ann = site.open(site.session(site.log_in(issuer.token(**claims), Policy=document(everything, narrowed))))
+        assert [outcome(ann.put, it) for it in ["notes", "payroll", "drafts"]] == ["ok", expected, expected], claims
+
+
+def test_an_empty_file_or_value_is_not_taken_for_a_missing_option_of_an_issuer(cluster, issuer, tmp_path):
+    (empty := tmp_path / "empty").write_text("\ufeff\n")
+    (other := tmp_path / "other").write_text('{"web": {"client_secret": "s3cret"}}')
+    for options, message in [
+        (["--jwks-file", empty], "is empty"),
+        (["--ca-file", empty], "is empty"),
+        (["--ca-file", other], "certificates in PEM"),
+        (["--client-id", "web", "--client-secret-file", empty], "is empty"),
+        (["--client-id", "web", "--client-secret-file", other], "only the client secret"),
+        *(([name, ""], "a value is required") for name in ["--jwks-url", "--groups-claim", "--subject-claim"]),
+    ]:
+        ended = cluster.run("iam", "set", "issuer", "a", issuer.url, *options, text=True)
+        assert ended.returncode != 0 and message in ended.stderr, ended.stderr
+
+
 @pytest.mark.long
 def test_keys_are_followed_through_a_rotation_and_an_outage_of_the_issuer(site, cluster, tmp_path):
     with Issuer(tmp_path / "keys.json") as issuer:

@@ -137,6 +137,33 @@ def test_an_administrator_acts_under_their_own_name_until_the_role_is_deleted(cl
     assert not list((user.home / ".config/holdfast/logins").iterdir())
 
 
+@pytest.mark.parametrize("client", ["tv", pytest.param("web", marks=pytest.mark.long)])
+def test_a_login_works_with_a_client_secret_that_it_never_learns(cluster, issuer, user, tmp_path_factory, client):
+    """Each client's ID tokens lack the groups. "tv" also requires PKCE."""
+    secret = tmp_path_factory.mktemp("secret") / "secret"
+    separate = ["--client-id", "holdfast", "--device-client-id", "tv", "--device-client-secret-file", secret]
+    options = separate if client == "tv" else ["--client-id", "web", "--client-secret-file", secret]
+
+    def define(text):
+        secret.write_text(text)
+        cluster.ask("iam", "set", "issuer", client, issuer.url, "--groups-claim", "realm_access.roles", *options)
+
+    define("wrong")
+    role = cluster.ask("iam", "set", "role", client, "--viewer", "--issuer", client, "--token-group", "staff")
+    assert "invalid_client" in user.run("login", client, "--fingerprint", role["fingerprint"]).stderr
+    define(f"{client} s3cret+%\r\n")
+    assert user.log_in(role, "staff-ann")["name"].startswith(f"{client}:staff-ann#")
+    assert user.run("login", client, "--renew").stderr == ""
+    # The login was not granted this scope.
+    options += ["--scope", "groups", "--scope", "phone"]
+    define(secret.read_text())
+    assert user.run("login", client, "--renew").stderr == ""
+
+    shown = [cluster.run(*it.split(), text=True).stdout for it in ["iam list", "iam list --json", "audit"]]
+    assert "client-secret-file)" in shown[0]
+    assert "s3cret" not in "".join(shown + [it.read_text() for it in user.home.rglob("*") if it.is_file()])
+
+
 def test_a_token_file_logs_in_without_a_browser_and_a_command_renews_an_expired_login(cluster, issuer, user, role):
     watch = role("watch", "--viewer", "--audience", AUDIENCE, "--max-duration", "6s")
     token = user.home / "token"
@@ -150,6 +177,7 @@ def test_a_token_file_logs_in_without_a_browser_and_a_command_renews_an_expired_
         assert "not signed by a key" in log_in(foreign.token(iss=issuer.url))
     assert "has expired" in log_in(issuer.token(exp=int(time.time()) - 120))
     assert "none of the role's audiences" in log_in(issuer.token(aud="urn:other"))
+    assert "groups are too many" in log_in(issuer.token(groups=None, hasgroups=True))
     assert "gives no credentials" in log_in(issuer.token(), "objects")
     assert "unknown CA" in log_in(issuer.token(), fingerprint="00" * 32)
     assert log_in(f"\ufeff{issuer.token()}\r\n") == ""

@@ -61,6 +61,9 @@ pub(crate) enum IamCommand {
     Import {
         /// The file iam-assets/policies.json of 'mc admin cluster iam export'
         file: std::path::PathBuf,
+        /// Replace different policies that have the same names
+        #[arg(long)]
+        replace: bool,
     },
     /// Show whether a request would be allowed, and why
     #[cfg(feature = "s3")]
@@ -157,7 +160,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<IamComma
             )
         }
         #[cfg(feature = "s3")]
-        IamCommand::Import { file } => Box::pin(policies::import(&admin, &file, args.json)).await,
+        IamCommand::Import { file, replace } => Box::pin(policies::import(&admin, &file, replace, args.json)).await,
         #[cfg(feature = "s3")]
         IamCommand::Explain(question) => explain::run(*question, &admin, &args).await,
     }

@@ -16,11 +16,11 @@ use crate::gateway::Gateway;
 use crate::guard::parameter;
 use crate::iam::{Attempt, Ground, Principal};
 use crate::operation::continues_upload;
-use crate::settings::policy::Policy;
 use crate::settings::policy::actions::{VERSIONED, has_key};
 use crate::settings::policy::conditions::{
     CREATION_FACTS, DEFERRED, EXISTING_TAGS, Facts, LOCK_FACTS, REQUEST_TAGS, VERSION_ID,
 };
+use crate::settings::policy::{Policy, minio};
 use crate::store::{Bucket, Entry};
 
 /// The sender of a request.
@@ -28,6 +28,7 @@ use crate::store::{Bucket, Entry};
 pub(crate) struct Caller {
     pub(crate) principal: Arc<Principal>,
     facts: Facts<'static>,
+    minio: minio::Request,
     /// The ID of the upload that the request continues.
     upload: Option<String>,
 }
@@ -46,9 +47,10 @@ impl Caller {
         headers: &HeaderMap,
     ) -> Self {
         let time = SystemTime::now();
-        let facts =
-            facts::Request { principal: &principal, proof, address, has_tls, time, operation, uri, headers }.facts();
-        Self { principal, facts, upload: parameter(uri, "uploadId").filter(|_| continues_upload(operation)) }
+        let request = facts::Request { principal: &principal, proof, address, has_tls, time, operation, uri, headers };
+        let facts = request.facts();
+        let minio = request.for_minio(&facts);
+        Self { principal, facts, minio, upload: parameter(uri, "uploadId").filter(|_| continues_upload(operation)) }
     }
 
     /// Supplies the facts that were deferred.
@@ -81,6 +83,13 @@ impl Caller {
         let mut caller = self.clone();
         caller.facts.remove(VERSION_ID);
         caller.facts.extend(version.map(|id| (VERSION_ID, id.to_owned())));
+        caller
+    }
+
+    /// For the read that a condition on an ETag implies.
+    pub(crate) fn for_comparison(&self, version: Option<&str>) -> Self {
+        let mut caller = self.with_version(version);
+        caller.minio.is_comparison = true;
         caller
     }
 
@@ -127,15 +136,27 @@ impl Caller {
     }
 
     fn attempt<'a>(&'a self, action: &'a str, resource: &'a str) -> Attempt<'a> {
-        Attempt { action, resource, facts: &self.facts }
+        Attempt { action, resource, facts: &self.facts, minio: &self.minio }
     }
 
     /// Whether `ListBuckets` shows all buckets. Otherwise it shows those that the caller may list.
     pub(crate) fn lists_all_buckets(&self) -> Result<bool> {
         let (allows, ground) = self.principal.judge(&Policy::default(), self.attempt("ListAllMyBuckets", ""));
-        let is_denied = !allows && !matches!(ground, Ground::Nothing | Ground::OutsideSessionPolicy);
+        let is_denied =
+            !allows && !matches!(ground, Ground::Nothing | Ground::OutsideSessionPolicy | Ground::Imported(..));
         require!(!is_denied && !self.principal.is_anonymous(), AccessDenied);
         Ok(allows && ground != Ground::Key)
+    }
+
+    /// Whether `ListBuckets` shows this bucket to a caller that may not list all.
+    pub(crate) fn sees(&self, bucket: &str) -> bool {
+        let is_granted = |action| {
+            matches!(
+                self.principal.judge(&Policy::default(), self.attempt(action, bucket)),
+                (true, Ground::Imported(..))
+            )
+        };
+        self.principal.may_use(bucket, "ListBucket") || is_granted("ListBucket") || is_granted("GetBucketLocation")
     }
 
     pub(crate) fn permit(&self, policy: &Policy, action: &str, bucket: &str, key: Option<&str>) -> Result<()> {

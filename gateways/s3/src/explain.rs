@@ -60,7 +60,7 @@ pub struct Explanation {
 impl Question {
     fn principal(&self, directory: &Directory) -> Result<Principal, String> {
         if !self.session_policy.is_empty() {
-            NamedPolicy::validate(&self.session_policy, ACTIONS).map_err(|error| error.to_string())?;
+            NamedPolicy::validate_for_session(&self.session_policy, ACTIONS).map_err(|error| error.to_string())?;
         }
         let session = S3Session { policy: self.session_policy.clone(), ..S3Session::default() };
         match &self.subject {
@@ -109,6 +109,7 @@ impl Question {
                 fact_of(key, value).ok_or_else(|| Error::Impossible(format!("unknown condition key {key}")))?;
             facts.insert(key, value);
         }
+        let minio = &request.for_minio(&facts);
         let is_bucket = admin.keys(true).await?.buckets.iter().any(|it| it.name == opener.volume);
         let mut settings = Arc::default();
         if is_bucket {
@@ -117,8 +118,8 @@ impl Question {
             holdfast_volume::close(&bucket.fs).await;
         }
         let (is_allowed, ground) =
-            principal.judge(&settings.policy, Attempt { action, resource: &self.resource, facts: &facts });
-        let policies = principal.policies.iter().map(|(name, _)| name.clone()).collect();
+            principal.judge(&settings.policy, Attempt { action, resource: &self.resource, facts: &facts, minio });
+        let policies = principal.policies.iter().chain(&principal.imported).map(|(name, _)| name.clone()).collect();
         Ok(Explanation { is_allowed, reason: ground.to_string(), policies })
     }
 }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use holdfast_proto::pattern_covers;
 use holdfast_proto::security::AccessKey;
 
-use crate::settings::policy::Policy;
 use crate::settings::policy::actions::{BYPASS_GOVERNANCE, is_exempt};
 use crate::settings::policy::conditions::Facts;
+use crate::settings::policy::{Policy, minio};
 
 /// A cluster is one account.
 pub(crate) const ACCOUNT: &str = "000000000000";
@@ -31,6 +31,8 @@ pub(crate) struct Principal {
     pub(crate) validity_s: Option<Range<i64>>,
     /// The attached policies, with their names.
     pub(crate) policies: Vec<(String, Arc<Policy>)>,
+    /// Those in MinIO's dialect, which decide together.
+    pub(crate) imported: Vec<(String, Arc<Policy>)>,
     session_policy: Option<Arc<Policy>>,
     /// A definition that it depends on is missing, lost or unreadable.
     unusable: Option<String>,
@@ -42,6 +44,7 @@ pub(crate) enum Ground<'a> {
     Unusable(&'a str),
     BucketPolicy(usize),
     Named(&'a str, usize),
+    Imported(&'a str, usize),
     SessionPolicy(usize),
     OutsideSessionPolicy,
     Key,
@@ -53,7 +56,9 @@ impl fmt::Display for Ground<'_> {
         match self {
             Self::Unusable(path) => write!(to, "{path} is lost or unreadable; see 'holdfast iam list'"),
             Self::BucketPolicy(number) => write!(to, "statement {number} of the bucket policy"),
-            Self::Named(name, number) => write!(to, "statement {number} of policy '{name}'"),
+            Self::Named(name, number) | Self::Imported(name, number) => {
+                write!(to, "statement {number} of policy '{name}'")
+            }
             Self::SessionPolicy(number) => write!(to, "statement {number} of the session policy"),
             Self::OutsideSessionPolicy => to.write_str("the session policy does not allow it"),
             Self::Key => to.write_str("the key's own rights"),
@@ -69,6 +74,8 @@ pub(crate) struct Attempt<'a> {
     /// `BUCKET` or `BUCKET/KEY`.
     pub(crate) resource: &'a str,
     pub(crate) facts: &'a Facts<'a>,
+    /// For imported policies.
+    pub(crate) minio: &'a minio::Request,
 }
 
 impl Principal {
@@ -107,20 +114,22 @@ impl Principal {
     /// Whether its own rights or policies allow the action on some part of a bucket, under some condition.
     pub(crate) fn may_use(&self, bucket: &str, action: &str) -> bool {
         let allows = |policy: &Policy| policy.may_allow_in(action, bucket);
+        // MinIO answers DeleteObjects for each key, even if it denies them all.
+        let is_open = action == "DeleteObject" && !self.imported.is_empty();
         self.unusable.is_none()
-            && (self.owns(bucket, action) || self.policies.iter().any(|(_, policy)| allows(policy)))
+            && (is_open || self.owns(bucket, action) || self.policies.iter().any(|(_, policy)| allows(policy)))
             && self.session_policy.as_deref().is_none_or(allows)
     }
 
     /// See [`Policy::denies_by_name`].
     pub(crate) fn is_denied_by_name(&self, bucket_policy: &Policy, attempt: Attempt<'_>) -> bool {
-        let Attempt { action, resource, facts } = attempt;
+        let Attempt { action, resource, facts, .. } = attempt;
         self.all_policies().chain([bucket_policy]).any(|it| it.denies_by_name(&self.name, action, resource, facts))
     }
 
     /// Whether a request is allowed, and why. Any Deny wins, and a session policy only narrows.
     pub(crate) fn judge(&self, bucket_policy: &Policy, attempt: Attempt<'_>) -> (bool, Ground<'_>) {
-        let Attempt { action, resource, facts } = attempt;
+        let Attempt { action, resource, facts, minio } = attempt;
         if let Some(path) = &self.unusable {
             return (false, Ground::Unusable(path));
         }
@@ -139,6 +148,8 @@ impl Principal {
             .policies
             .iter()
             .filter_map(|(name, policy)| rule(policy).map(|(allows, number)| (allows, Ground::Named(name, number))));
+        let imported = minio.decide(&self.imported, action, resource);
+        let named = named.chain(imported.map(|(allows, name, number)| (allows, Ground::Imported(name, number))));
         let bucket = resource.split('/').next().unwrap_or_default();
         let own = self.owns(bucket, action).then_some((true, Ground::Key));
         named.chain(own).chain(of_bucket).min_by_key(|(allows, _)| *allows).unwrap_or((false, Ground::Nothing))

@@ -32,6 +32,19 @@ const DEFAULT_DURATION_S: u32 = 3600;
 const PARAMETERS: [&str; 7] =
     ["Action", "Version", "RoleArn", "RoleSessionName", "DurationSeconds", "Policy", "WebIdentityToken"];
 
+/// Whether a parameter can change no right. No policy or role can depend on a session's tags or on an external ID.
+/// The SDKs send an empty list as its name without a value.
+fn is_without_effect(name: &str, value: &str) -> bool {
+    match name.split_once(".member.") {
+        Some((list, _)) => matches!(list, "Tags" | "TransitiveTagKeys"),
+        None => {
+            name == "ExternalId"
+                || (value.is_empty()
+                    && matches!(name, "Tags" | "TransitiveTagKeys" | "PolicyArns" | "ProvidedContexts"))
+        }
+    }
+}
+
 fn invalid(message: impl Into<String>) -> Failure {
     custom(StatusCode::BAD_REQUEST, "ValidationError", message)
 }
@@ -67,11 +80,14 @@ impl Parameters {
         let mut all = OrderedMap::new();
         for (name, value) in [query.as_bytes(), body].into_iter().flat_map(|it| form_urlencoded::parse(it).into_owned())
         {
-            // To ignore a tag, an external ID or a further policy could give more rights than the caller expects.
+            if is_without_effect(&name, &value) {
+                continue;
+            }
+            // To ignore a further policy or an MFA code could give more rights than the caller expects.
             let problem = match PARAMETERS.iter().find(|known| **known == name) {
                 Some(known) if all.insert(name, value).is_some() => format!("The parameter {known} occurs twice."),
                 Some(_) => continue,
-                None => format!("Only these parameters are supported: {}.", PARAMETERS.join(", ")),
+                None => format!("Only these parameters are supported: {}, ExternalId and tags.", PARAMETERS.join(", ")),
             };
             return Err(invalid(problem));
         }
@@ -96,7 +112,7 @@ impl Parameters {
     fn session_policy(&self) -> Result<Option<NamedPolicy>> {
         let policy = Some(self.get("Policy"))
             .filter(|_| self.0.contains_key("Policy"))
-            .map(|it| NamedPolicy::validate(it, ACTIONS));
+            .map(|it| NamedPolicy::validate_for_session(it, ACTIONS));
         policy
             .transpose()
             .map_err(|error| custom(StatusCode::BAD_REQUEST, "MalformedPolicyDocument", error.to_string()))

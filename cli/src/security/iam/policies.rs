@@ -15,12 +15,15 @@ use crate::common::output::listing;
 
 pub(super) fn policy(name: &str, document: String) -> Result<Definition> {
     let parsed = NamedPolicy::validate(&document, ACTIONS)?;
+    for resource in parsed.resources_without_bucket() {
+        let (name, resource) = (name.escape_debug(), resource.escape_debug());
+        eprintln!("holdfast: warning: no bucket can match {resource} in policy {name}; it applies only to blobs");
+    }
     let (buckets, claims) = (parsed.buckets(), parsed.claims().map(str::to_owned).collect());
     Ok(Definition { path: Kind::Policy.path(name), document, buckets, claims, ..Definition::default() })
 }
 
-/// A different policy with the same name is not replaced.
-pub(super) async fn import(admin: &Admin, file: &Path, json: bool) -> Result<()> {
+pub(super) async fn import(admin: &Admin, file: &Path, replace: bool, json: bool) -> Result<()> {
     let exported = holdfast_s3::policies_of_minio(&read(file)?, holdfast_s3::ACTIONS);
     let exported =
         exported.with_context(|| format!("{} is not the policies.json of a MinIO export", file.display()))?;
@@ -29,7 +32,7 @@ pub(super) async fn import(admin: &Admin, file: &Path, json: bool) -> Result<()>
         let outcome = async {
             let policy = policy(&name, document?)?;
             let differs = known.iter().any(|it| it.path == policy.path && it.document != policy.document);
-            ensure!(!differs, "a different policy with this name exists; delete it first");
+            ensure!(replace || !differs, "a different policy with this name exists; to replace it, give --replace");
             Ok(admin.define(policy).await?)
         };
         outcomes.push((outcome.await.err().map(|error| format!("{error:#}")), name));

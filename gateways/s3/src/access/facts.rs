@@ -16,6 +16,7 @@ use crate::settings::policy::conditions::{
     CREATION_FACTS, DEFERRED, Facts, LOCK_DATE, LOCK_DAYS, LOCK_FACTS, LOCK_HOLD, LOCK_MODE, REQUEST_TAGS, VERSION_ID,
     request_facts,
 };
+use crate::settings::policy::minio;
 
 /// A header or parameter counts only where the operation obeys it. Otherwise a caller could add it just to meet a condition.
 fn obeys(operation: &str, key: &str) -> bool {
@@ -73,6 +74,23 @@ impl Request<'_> {
             .filter_map(|key| Some((key, self.fact(key)?)))
             .chain([(DEFERRED, deferred.join(" "))])
             .collect()
+    }
+
+    /// Its form for imported policies. Empty if the caller has none.
+    pub(crate) fn for_minio(&self, facts: &Facts<'static>) -> minio::Request {
+        if self.principal.imported.is_empty() {
+            return minio::Request::default();
+        }
+        let mut facts = facts.clone();
+        if self.principal.validity_s.is_some() {
+            facts.insert("aws:principaltype", "AssumedRole".to_owned());
+        }
+        let source =
+            header(self.headers, "x-amz-copy-source").filter(|_| obeys(self.operation, "s3:x-amz-copy-source"));
+        if let Some(Ok(CopySource::Bucket { version_id: Some(id), .. })) = source.map(CopySource::parse) {
+            facts.insert(VERSION_ID, id.into());
+        }
+        minio::Request { operation: self.operation.to_owned(), facts, is_comparison: false }
     }
 
     /// The facts that come from the body, the source of a copy, or the upload.

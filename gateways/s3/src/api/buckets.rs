@@ -19,10 +19,11 @@ pub(super) async fn list(context: &Context<'_>, input: dto::ListBucketsInput) ->
     require!(count > 0, InvalidArgument, "max-buckets must be positive.");
     let mut all = context.gateway.admin.keys(true).await?.buckets;
     let lists_all = context.caller().lists_all_buckets()?;
+    all.retain(|it| (lists_all || context.caller().sees(&it.name)) && s3s::path::check_bucket_name(&it.name));
+    // MinIO refuses a caller that sees no bucket.
+    require!(lists_all || !all.is_empty() || context.caller().principal.imported.is_empty(), AccessDenied);
     all.retain(|it| {
-        (lists_all || context.caller().principal.may_use(&it.name, "ListBucket"))
-            && s3s::path::check_bucket_name(&it.name)
-            && input.prefix.iter().all(|prefix| it.name.starts_with(prefix))
+        input.prefix.iter().all(|prefix| it.name.starts_with(prefix))
             && Some(&it.name) > input.continuation_token.as_ref()
     });
     all.order_by(|a, b| a.name.cmp(&b.name));

@@ -84,22 +84,40 @@ impl Defined {
         // The holder of a key can sign its sessions, and so write any claim into them.
         let claims = if key.is_some() { &[][..] } else { &session.claims };
         let (user_name, omitted_claims) = (key.map(|it| it.name.as_str()), &session.omitted_claims[..]);
-        let variables = Variables { user_name, user_id: &id, claims, omitted_claims };
+        let groups = key.map_or(&[][..], |key| self.groups_of(key));
+        let variables = Variables { user_name, user_id: &id, claims, groups, omitted_claims };
         let bind = |(name, policy): (&str, &NamedPolicy)| {
             Ok((name.to_owned(), policy.bind(variables).map_err(|_| Kind::Policy.path(name))?))
         };
-        let policies = self.policies_of(&holder).and_then(|all| all.into_iter().map(bind).collect());
+        let policies = self.policies_of(&holder).and_then(|all| {
+            let of_dialect = |is_minio: bool| -> std::result::Result<Vec<_>, String> {
+                all.iter().copied().filter(|(_, it)| it.is_minio == is_minio).map(bind).collect()
+            };
+            Ok((of_dialect(false)?, of_dialect(true)?))
+        });
         let narrowing = Some(&session.policy).filter(|it| !it.is_empty());
         let narrowing = narrowing.map(|text| text.parse::<NamedPolicy>()?.bind(variables)).transpose();
-        let (policies, session_policy, unusable) = match (policies, narrowing) {
+        let ((policies, imported), session_policy, unusable) = match (policies, narrowing) {
             (Ok(policies), Ok(narrowing)) => (policies, narrowing, None),
-            (policies, _) => (Vec::new(), None, Some(policies.err().unwrap_or_else(|| "the session policy".into()))),
+            (policies, _) => {
+                (Default::default(), None, Some(policies.err().unwrap_or_else(|| "the session policy".into())))
+            }
         };
         let arn = match key {
             Some(key) => format!("arn:aws:iam::{ACCOUNT}:user/{}", key.name),
             None => format!("arn:aws:sts::{ACCOUNT}:assumed-role/{}/{}", session.role, session.name),
         };
-        Principal { name, id, arn, key: key.cloned(), policies, session_policy, unusable, ..Principal::default() }
+        Principal {
+            name,
+            id,
+            arn,
+            key: key.cloned(),
+            policies,
+            imported,
+            session_policy,
+            unusable,
+            ..Principal::default()
+        }
     }
 }
 

@@ -53,7 +53,7 @@ fn token(role: &str, key_id: &str, policy: &str) -> String {
 
 /// One character for each operation.
 fn rights(principal: &Principal) -> String {
-    let (policy, facts) = (BUCKET_POLICY.parse().unwrap(), Facts::new());
+    let (policy, facts, minio) = (BUCKET_POLICY.parse().unwrap(), Facts::new(), &minio::Request::default());
     let operations = [
         ("GetObject", "b/public/a"),
         ("GetObject", "b/for-key"),
@@ -65,7 +65,8 @@ fn rights(principal: &Principal) -> String {
         ("PutBucketPolicy", "b"),
         (BYPASS_GOVERNANCE, "b/public/a"),
     ];
-    let is_allowed = |(action, resource)| principal.judge(&policy, Attempt { action, resource, facts: &facts }).0;
+    let is_allowed =
+        |(action, resource)| principal.judge(&policy, Attempt { action, resource, facts: &facts, minio }).0;
     operations.into_iter().map(|it| if is_allowed(it) { '+' } else { '-' }).collect()
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod actions;
 pub(crate) mod conditions;
 pub(crate) mod minio;
 pub(crate) mod named;
+mod pattern;
 mod resources;
 mod validation;
 
@@ -11,10 +12,10 @@ use std::str::FromStr;
 
 use serde::de::Error as _;
 use serde_json::{Error, Map, Value};
-use wildmatch::WildMatch;
 
 use conditions::{Condition, DEFERRED, Facts};
 use named::NamedPolicy;
+use pattern::{Mode, Pattern};
 
 const POLICY_BYTES_MAX: usize = 20 << 10;
 
@@ -35,7 +36,7 @@ struct Statement {
 
 #[derive(Debug)]
 struct Patterns {
-    patterns: Vec<WildMatch>,
+    patterns: Vec<Pattern>,
     is_negated: bool,
 }
 
@@ -49,7 +50,7 @@ fn one_or_more(value: &Value) -> &[Value] {
 
 fn texts(value: &Value) -> Result<Vec<String>, Error> {
     let text = |value: &Value| match value {
-        Value::String(text) if !text.contains("${") => Ok(text.clone()),
+        Value::String(text) if !pattern::has_variable(text) => Ok(text.clone()),
         Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
         _ => Err(invalid(&value.to_string())),
     };
@@ -70,28 +71,30 @@ fn is_account(principal: &str) -> bool {
 }
 
 /// A role is `role:NAME`, which no key can be called.
-fn principal_of(text: &str) -> Option<WildMatch> {
+fn principal_of(text: &str) -> Option<Pattern> {
     let (prefix, name) = match (text.split_once(":user/"), text.split_once(":role/")) {
         (Some((_, name)), _) => ("", name),
         (None, Some((_, name))) => ("role:", name),
         (None, None) => ("", text),
     };
     let is_valid = text == "*" || is_account(text) || !(name.is_empty() || name.contains([':', '*', '?']));
-    is_valid.then(|| WildMatch::new(&format!("{prefix}{name}")))
+    is_valid.then(|| Pattern::new(&format!("{prefix}{name}")))
 }
 
-fn statements_of(text: &str) -> Result<Vec<Value>, Error> {
+/// The statements, and the dialect if the document names one.
+fn statements_of(text: &str) -> Result<(Vec<Value>, Option<Value>), Error> {
     if text.len() > POLICY_BYTES_MAX {
         return Err(invalid("more than 20 KiB"));
     }
     let document = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
-    let statements = object(&document, &["Version", "Id", "Statement"])?.get("Statement");
-    Ok(one_or_more(statements.ok_or_else(|| invalid("no Statement"))?).to_vec())
+    let fields = object(&document, &["Version", "Id", "Statement", "Dialect"])?;
+    let statements = fields.get("Statement").ok_or_else(|| invalid("no Statement"))?;
+    Ok((one_or_more(statements).to_vec(), fields.get("Dialect").cloned()))
 }
 
 impl Patterns {
     /// Reads the field `name`, or its negation.
-    fn parse(statement: &Value, name: &str, pattern_of: fn(&str) -> Option<WildMatch>) -> Result<Self, Error> {
+    fn parse(statement: &Value, name: &str, pattern_of: fn(&str) -> Option<Pattern>) -> Result<Self, Error> {
         let (plain, negated) = (statement.get(name), statement.get(format!("Not{name}")));
         let mut value =
             plain.xor(negated).ok_or_else(|| invalid(&format!("a statement needs either {name} or Not{name}")))?;
@@ -129,6 +132,11 @@ impl Statement {
             && self.conditions.iter().all(holds)
     }
 
+    fn set_mode(&mut self, mode: Mode) {
+        self.actions.patterns.iter_mut().chain(&mut self.resources.patterns).for_each(|it| it.mode = mode);
+        self.conditions.iter_mut().for_each(|it| it.set_mode(mode));
+    }
+
     fn denies_by_name(&self, principal: &str, action: &str, resource: &str, facts: &Facts<'_>) -> bool {
         !self.allows && !self.actions.is_negated && self.applies(principal, action, resource, facts)
     }
@@ -163,10 +171,10 @@ impl Statement {
             },
             principals: Patterns::parse(value, "Principal", principal_of)?,
             actions: Patterns::parse(value, "Action", |text| {
-                text.strip_prefix("s3:").or((text == "*").then_some(text)).map(WildMatch::new_case_insensitive)
+                text.strip_prefix("s3:").or((text == "*").then_some(text)).map(Pattern::ignoring_case)
             })?,
             resources: Patterns::parse(value, "Resource", |text| {
-                text.strip_prefix("arn:aws:s3:::").or((text == "*").then_some(text)).map(WildMatch::new)
+                text.strip_prefix("arn:aws:s3:::").or((text == "*").then_some(text)).map(Pattern::new)
             })?,
             conditions,
         })
@@ -178,11 +186,10 @@ impl FromStr for Policy {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        (1..)
-            .zip(&statements_of(text)?)
-            .map(|(number, it)| Statement::parse(number, it))
-            .collect::<Result<_, _>>()
-            .map(Self)
+        let (statements, None) = statements_of(text)? else {
+            return Err(invalid("a Dialect; only named policies have one"));
+        };
+        (1..).zip(&statements).map(|(number, it)| Statement::parse(number, it)).collect::<Result<_, _>>().map(Self)
     }
 }
 

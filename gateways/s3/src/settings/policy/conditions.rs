@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use s3s::dto::{Timestamp, TimestampFormat};
 use serde_json::{Error, Value};
-use wildmatch::WildMatch;
 
+use super::pattern::{Mode, Pattern, unescape};
 use super::{invalid, texts};
 use crate::settings::lifecycle::seconds_of;
 
@@ -106,7 +106,7 @@ pub(super) enum Test {
     Equals(String),
     /// The text is in lower case.
     EqualsIgnoringCase(String),
-    Like(WildMatch),
+    Like(Pattern),
     Within(IpNet),
     IsAbsent(bool),
     Number(fn(Ordering) -> bool, i64),
@@ -135,11 +135,11 @@ fn comparison(name: &str) -> Option<fn(Ordering) -> bool> {
 impl Test {
     fn parse(operator: &str, text: &str) -> Option<Self> {
         match operator {
-            "StringEquals" | "StringNotEquals" => Some(Self::Equals(text.to_owned())),
+            "StringEquals" | "StringNotEquals" => Some(Self::Equals(unescape(text))),
             "StringEqualsIgnoreCase" | "StringNotEqualsIgnoreCase" => {
-                Some(Self::EqualsIgnoringCase(text.to_lowercase()))
+                Some(Self::EqualsIgnoringCase(unescape(text).to_lowercase()))
             }
-            "StringLike" | "StringNotLike" => Some(Self::Like(WildMatch::new(text))),
+            "StringLike" | "StringNotLike" => Some(Self::Like(Pattern::new(text))),
             "IpAddress" | "NotIpAddress" => {
                 text.parse().ok().or(text.parse::<IpAddr>().ok().map(IpNet::from)).map(Self::Within)
             }
@@ -212,6 +212,14 @@ impl Condition {
             is_negated: name.contains("Not"),
             if_exists: name.ends_with("IfExists"),
         })
+    }
+
+    pub(super) fn set_mode(&mut self, mode: Mode) {
+        for test in &mut self.tests {
+            if let Test::Like(pattern) = test {
+                pattern.mode = mode;
+            }
+        }
     }
 
     fn values(&self, fact: &str) -> Vec<String> {

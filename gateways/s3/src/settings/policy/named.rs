@@ -10,8 +10,10 @@ use holdfast_proto::security::TokenClaim;
 use serde_json::{Error, Map, Value};
 
 use super::conditions::Condition;
+use super::pattern::Mode;
 use super::{Policy, Statement, invalid, object, one_or_more, statements_of};
 
+pub(super) const MINIO_DIALECT: &str = "MinIO";
 const CLAIM_PREFIX: &str = "jwt:";
 /// Limit on the expanded variables of one policy, because a caller controls both its session policy and some values.
 const EXPANSION_BYTES_MAX: usize = 16 << 10;
@@ -25,14 +27,42 @@ pub(crate) struct Variables<'a> {
     pub(crate) user_name: Option<&'a str>,
     pub(crate) user_id: &'a str,
     pub(crate) claims: &'a [TokenClaim],
+    /// The groups of a key. Only MinIO's dialect reads them, as `jwt:groups`.
+    pub(crate) groups: &'a [String],
     /// The claims whose values are unknown, because the token has left them out.
     pub(crate) omitted_claims: &'a [String],
 }
 
-enum Binding<'a> {
+enum Values<'a> {
     Caller(Variables<'a>),
     /// Every variable has a value, and every condition on a claim holds. It notes the names that are read.
     Sample(&'a RefCell<OrderedSet<String>>),
+}
+
+struct Binding<'a> {
+    values: Values<'a>,
+    is_minio: bool,
+}
+
+/// Iceberg catalogs allow the use of KMS keys, which no request here needs. A Deny stays, and is refused: it may guard data.
+fn without_kms_grants(mut statement: Value) -> Option<Value> {
+    let is_kms = |it: &Value| {
+        it.as_str()
+            .is_some_and(|it| it.starts_with("kms:") || (it.starts_with("arn:") && it.split(':').nth(2) == Some("kms")))
+    };
+    let actions = one_or_more(&statement["Action"]);
+    if statement["Effect"] != "Allow" || !actions.iter().any(is_kms) {
+        return Some(statement);
+    }
+    if actions.iter().all(is_kms) {
+        return None;
+    }
+    for field in ["Action", "Resource", "NotResource"] {
+        if let Some(list) = statement.get_mut(field) {
+            *list = one_or_more(list).iter().filter(|it| !is_kms(it)).cloned().collect();
+        }
+    }
+    Some(statement)
 }
 
 fn claim_name(key: &str) -> Option<&str> {
@@ -47,22 +77,30 @@ impl Variables<'_> {
 }
 
 impl Binding<'_> {
-    /// `None` if the caller lacks it. A value must not act as a wildcard, or make a prefix match everyone's files.
-    fn value(&self, variable: &str) -> Result<Option<&str>, Error> {
+    /// The text for `${variable}`. `None` if the caller lacks it. A value must not act as a wildcard, or make a prefix match everyone's files.
+    fn value(&self, variable: &str) -> Result<Option<String>, Error> {
+        if matches!(variable, "*" | "?" | "$") {
+            return Ok(Some(format!("${{{variable}}}")));
+        }
         let (claim, lower) = (claim_name(variable), variable.to_ascii_lowercase());
         if claim.is_none() && lower != "aws:username" && lower != "aws:userid" {
             return Err(invalid(&format!("the variable ${{{variable}}}")));
         }
-        let value = match (self, claim) {
-            (Self::Sample(read), _) => {
+        let all: Vec<&str> = match (&self.values, claim) {
+            (Values::Sample(read), _) => {
                 read.borrow_mut().insert(variable.to_owned());
-                Some("x")
+                vec!["name"]
             }
-            (Self::Caller(it), Some(name)) => Some(it.claim(name)).filter(|all| all.len() == 1).map(|all| &all[0][..]),
-            (Self::Caller(it), None) if lower == "aws:username" => it.user_name,
-            (Self::Caller(it), None) => Some(it.user_id),
+            (Values::Caller(it), Some(name)) => it.claim(name).iter().map(String::as_str).collect(),
+            (Values::Caller(it), None) if lower == "aws:username" => it.user_name.into_iter().collect(),
+            (Values::Caller(it), None) => vec![it.user_id],
         };
-        Ok(value.filter(|it| !it.is_empty() && !it.contains(['*', '?', '$'])))
+        Ok(match all[..] {
+            [it] if !it.is_empty() && !it.contains(['*', '?', '$']) => Some(it.to_owned()),
+            // MinIO leaves the variable's own text in its place.
+            [] | [""] if self.is_minio && !self.is_omitted(variable) => Some(format!("${{$}}{{{variable}}}")),
+            _ => None,
+        })
     }
 
     fn substitute(&self, value: &Value) -> Result<Option<Value>, Error> {
@@ -71,7 +109,7 @@ impl Binding<'_> {
         while let Some((before, after)) = rest.split_once("${") {
             let (variable, after) = after.split_once('}').ok_or_else(|| invalid(rest))?;
             let Some(value) = self.value(variable)? else { return Ok(None) };
-            text.extend([before, value]);
+            text.extend([before, value.as_str()]);
             rest = after;
         }
         Ok(Some((text + rest).into()))
@@ -87,15 +125,21 @@ impl Binding<'_> {
 
     /// A condition on such a claim holds in a Deny, and fails in an Allow.
     fn is_omitted(&self, key: &str) -> bool {
-        let Self::Caller(caller) = self else { return false };
+        let Values::Caller(caller) = &self.values else { return false };
         claim_name(key).is_some_and(|name| caller.omitted_claims.iter().any(|it| it == name))
     }
 
     fn claim_passes(&self, operator: &str, key: &str, values: &Value) -> Result<bool, Error> {
-        let condition = Condition::parse(operator, "aws:username", values)?;
-        Ok(match self {
-            Self::Caller(it) => condition.holds_for(it.claim(&key[CLAIM_PREFIX.len()..])),
-            Self::Sample(read) => {
+        let (mut condition, name) = (Condition::parse(operator, "aws:username", values)?, &key[CLAIM_PREFIX.len()..]);
+        if self.is_minio {
+            condition.set_mode(Mode::Bytes);
+        }
+        Ok(match &self.values {
+            Values::Caller(it) if self.is_minio && it.user_name.is_some() && name == "groups" => {
+                condition.holds_for(it.groups)
+            }
+            Values::Caller(it) => condition.holds_for(it.claim(name)),
+            Values::Sample(read) => {
                 read.borrow_mut().insert(key.to_owned());
                 true
             }
@@ -140,18 +184,25 @@ impl Binding<'_> {
             let Some(kept) = self.conditions(all, allows)? else { return Ok(None) };
             *all = kept;
         }
-        Statement::parse(number, &fields.into()).map(Some)
+        let mut statement = Statement::parse(number, &fields.into())?;
+        if self.is_minio {
+            statement.set_mode(Mode::Bytes);
+        }
+        Ok(Some(statement))
     }
 
-    fn policy(&self, statements: &[Value]) -> Result<Policy, Error> {
-        let bound = (1..).zip(statements).filter_map(|(number, it)| self.statement(number, it).transpose());
+    fn policy(&self, statements: &[(usize, Value)]) -> Result<Policy, Error> {
+        let bound = statements.iter().filter_map(|(number, it)| self.statement(*number, it).transpose());
         bound.collect::<Result<_, _>>().map(Policy)
     }
 }
 
 /// A policy without principals, which may have variables.
 pub struct NamedPolicy {
-    statements: Vec<Value>,
+    /// With their numbers.
+    pub(super) statements: Vec<(usize, Value)>,
+    /// It has MinIO's dialect, and so another evaluator.
+    pub(crate) is_minio: bool,
     /// The policy of every caller, if no variable or claim is read.
     pub(super) sample: Arc<Policy>,
     read: OrderedSet<String>,
@@ -162,10 +213,16 @@ impl std::str::FromStr for NamedPolicy {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let (statements, read) = (statements_of(text)?, RefCell::default());
-        let sample = Arc::new(Binding::Sample(&read).policy(&statements)?);
-        let variables_count = statements.iter().map(|it| it.to_string().matches("${").count()).sum();
-        Ok(Self { statements, sample, read: read.into_inner(), variables_count })
+        let ((given, dialect), read) = (statements_of(text)?, RefCell::default());
+        let is_minio = dialect.is_some();
+        if let Some(other) = dialect.filter(|it| it != MINIO_DIALECT) {
+            return Err(invalid(&format!("the Dialect {other}")));
+        }
+        let statements =
+            Vec::from_iter((1..).zip(given).filter_map(|(number, it)| Some((number, without_kms_grants(it)?))));
+        let sample = Arc::new(Binding { values: Values::Sample(&read), is_minio }.policy(&statements)?);
+        let variables_count = statements.iter().map(|(_, it)| it.to_string().matches("${").count()).sum();
+        Ok(Self { statements, is_minio, sample, read: read.into_inner(), variables_count })
     }
 }
 
@@ -178,7 +235,7 @@ impl NamedPolicy {
         if self.variables_count * single.fold(variables.user_id.len(), usize::max) > EXPANSION_BYTES_MAX {
             return Err(invalid("variables of more than 16 KiB"));
         }
-        Binding::Caller(variables).policy(&self.statements).map(Arc::new)
+        Binding { values: Values::Caller(variables), is_minio: self.is_minio }.policy(&self.statements).map(Arc::new)
     }
 
     /// The names of the token claims that it reads.
@@ -193,6 +250,7 @@ impl NamedPolicy {
         let grants = self
             .statements
             .iter()
+            .map(|(_, it)| it)
             .filter(|it| it["Effect"] == "Allow" && !one_or_more(&it["Action"]).iter().all(is_global));
         let pattern = |resource: &Value| {
             let path = resource.as_str().unwrap_or("*").trim_start_matches("arn:aws:s3:::");
@@ -263,6 +321,20 @@ mod tests {
     }
 
     #[test]
+    fn escapes_are_literal_and_grants_of_kms_keys_are_skipped() {
+        let text = r#"{"Statement": [
+            {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*", "Condition": {"StringLike": {"kms:ViaService": "s3.*"}}},
+            {"Effect": "Allow", "Action": ["kms:Encrypt", "s3:GetObject"],
+             "Resource": ["arn:aws:kms:r:0:key/k", "arn:aws:s3:::b/${*}${$}{aws:userid}/${aws:userid}*"]}]}"#;
+        let policy = NamedPolicy::validate(text, &[]).unwrap();
+        assert_eq!(policy.buckets(), ["b"]);
+        let bound = policy.bind(Variables { user_id: "ann", ..Variables::default() }).unwrap();
+        let found = ["b/*${aws:userid}/ann/a", "b/a${aws:userid}/ann/a", "b/*ann/ann/a"]
+            .map(|it| bound.deciding_statement("", "GetObject", it, &[].into()));
+        assert_eq!(found, [Some((true, 2)), None, None]);
+    }
+
+    #[test]
     fn long_values_do_not_multiply_a_policy() {
         let policy: NamedPolicy = HOMES.replace("${aws:username}", &"${aws:userid}".repeat(100)).parse().unwrap();
         let binds = |length| policy.bind(Variables { user_id: &"a".repeat(length), ..Variables::default() }).is_ok();
@@ -277,7 +349,9 @@ mod tests {
         for (from, to) in [
             ("aws:username", "ldap:user"),
             ("aws:username}", "aws:username"),
-            ("aws:username", "*"),
+            ("aws:username", "**"),
+            ("s3:DeleteObject", "kms:Decrypt"),
+            (r#"{"Statement""#, r#"{"Dialect": "Ceph", "Statement""#),
             ("ForAnyValue:StringEquals", "Resembles"),
             (r#""Effect": "Deny""#, r#""Principal": "*", "Effect": "Deny""#),
             (r#""Effect": "Deny""#, r#""NotPrincipal": "a", "Effect": "Deny""#),

@@ -1,25 +1,43 @@
 //! Which resources of a bucket a pattern can match.
 
-use wildmatch::WildMatch;
-
+use super::pattern::Pattern;
 use crate::key;
 
+const VOLUME_NAME_BYTES_MAX: usize = 63;
+
+/// Whether the name of a volume or an access key can have this character.
+pub(super) fn is_in_name(character: char) -> bool {
+    matches!(character, 'a'..='z' | '0'..='9' | '.' | '_' | '-')
+}
+
+/// The fixed start of the bucket's name, and whether a wildcard follows it.
+pub(super) fn bucket_start(pattern: &str) -> (&str, bool) {
+    let (start, rest) = pattern.split_at(pattern.find(['/', '*', '?']).unwrap_or(pattern.len()));
+    (start, rest.starts_with(['*', '?']))
+}
+
+/// Whether it begins as the name of some volume does.
+pub(super) fn can_name_volume(pattern: &str) -> bool {
+    let (start, is_open) = bucket_start(pattern);
+    (is_open || !start.is_empty()) && start.len() <= VOLUME_NAME_BYTES_MAX && start.chars().all(is_in_name)
+}
+
 /// Whether it can match an object of the bucket.
-pub(super) fn reaches_objects(pattern: &WildMatch, bucket: &str) -> bool {
-    let (text, start) = (pattern.to_string(), format!("{bucket}/"));
-    let (fixed, is_open) = text.split_once('*').map_or((&text[..], false), |(fixed, _)| (fixed, true));
+pub(super) fn reaches_objects(pattern: &Pattern, bucket: &str) -> bool {
+    let (text, start) = (pattern.text(), format!("{bucket}/"));
+    let (fixed, is_open) = text.split_once('*').map_or((text, false), |(fixed, _)| (fixed, true));
     let key = fixed.get(start.len()..).unwrap_or_default();
     fixed.chars().zip(start.chars()).all(|(given, wanted)| given == wanted || given == '?')
         && if is_open { key::is_prefix(key) } else { key::check(key).is_ok() }
 }
 
 /// Whether its part before the key matches the bucket.
-pub(super) fn names_bucket(pattern: &WildMatch, bucket: &str) -> bool {
-    let text = pattern.to_string();
-    WildMatch::new(text.split_inclusive(['/', '*']).next().unwrap_or_default().trim_end_matches('/')).matches(bucket)
+pub(super) fn names_bucket(pattern: &Pattern, bucket: &str) -> bool {
+    let text = pattern.text();
+    Pattern::new(text.split_inclusive(['/', '*']).next().unwrap_or_default().trim_end_matches('/')).matches(bucket)
 }
 
 /// The same keys in this bucket.
-pub(super) fn rebase(pattern: &WildMatch, bucket: &str) -> WildMatch {
-    WildMatch::new(&format!("{bucket}{}", pattern.to_string().trim_start_matches(|it| !matches!(it, '/' | '*'))))
+pub(super) fn rebase(pattern: &Pattern, bucket: &str) -> Pattern {
+    Pattern::new(&format!("{bucket}{}", pattern.text().trim_start_matches(|it| !matches!(it, '/' | '*'))))
 }

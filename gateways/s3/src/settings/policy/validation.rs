@@ -1,17 +1,23 @@
 //! Refuses a new policy with a part that can never apply. Stored policies are not validated, so these rules can become stricter.
 
+mod named;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 
+use holdfast_proto::definitions::Kind;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Error, Value};
-use wildmatch::WildMatch;
 
 use super::conditions::{Condition, EXISTING_TAGS, LOCK_DATE, LOCK_DAYS, LOCK_HOLD, LOCK_MODE, REQUEST_TAGS, Test};
-use super::resources::{reaches_objects, rebase};
-use super::{NamedPolicy, Policy, Statement, actions, invalid, is_account, one_or_more};
+use super::pattern::Pattern;
+use super::resources::{can_name_volume, is_in_name, reaches_objects, rebase};
+use super::{Policy, Statement, actions, invalid, is_account, one_or_more};
 use crate::key;
+
+const CANNED_ACLS: &str = "private public-read public-read-write authenticated-read aws-exec-read bucket-owner-read \
+    bucket-owner-full-control log-delivery-write";
 
 fn ensure(holds: bool, problem: impl fmt::Display) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(invalid(&problem.to_string())) }
@@ -97,7 +103,7 @@ impl Test {
                 return matches!(key, LOCK_DATE | "aws:currenttime" | "aws:epochtime" | EXISTING_TAGS | REQUEST_TAGS);
             }
             Self::Equals(text) | Self::EqualsIgnoringCase(text) => (text.clone(), true),
-            Self::Like(pattern) => (pattern.to_string(), !pattern.to_string().contains(['*', '?'])),
+            Self::Like(pattern) => (pattern.to_string(), !pattern.text().contains(['*', '?'])),
         };
         let passes_one = |values: &[&str]| values.iter().any(|value| self.passes(Some(value)));
         match key {
@@ -109,11 +115,14 @@ impl Test {
             LOCK_HOLD => passes_one(&["ON", "OFF"]),
             "aws:principaltype" => passes_one(&["User", "AssumedRole", "Anonymous"]),
             "s3:x-amz-storage-class" => passes_one(&[text.to_uppercase().as_str()]),
+            "s3:x-amz-server-side-encryption" => passes_one(&["AES256", "aws:kms", "aws:kms:dsse", "aws:fsx"]),
+            "s3:x-amz-acl" => CANNED_ACLS.split(' ').any(|value| self.passes(Some(value))),
+            "aws:username" => text.chars().all(|it| is_in_name(it) || (!is_exact && matches!(it, '*' | '?'))),
             "s3:if-none-match" => passes_one(&["*"]),
             "aws:sourceip" if is_exact => text.parse().is_ok_and(|it: IpAddr| it.to_canonical().to_string() == text),
             "aws:sourceip" => !text.contains('/'),
             "s3:max-keys" if is_exact => text.parse().is_ok_and(|count: u32| count.to_string() == text),
-            "s3:x-amz-copy-source" => key::is_prefix(&text) && !text.starts_with('/') && !text.starts_with("arn:"),
+            "s3:x-amz-copy-source" => key::is_prefix(&text) && can_name_volume(&text),
             _ => true,
         }
     }
@@ -125,7 +134,7 @@ impl Statement {
         let has_resource = match (actions::is_on_objects(action), self.resources.is_negated) {
             (false, _) => self.resources.matches(bucket),
             (true, false) => patterns.any(|it| reaches_objects(it, bucket)),
-            (true, true) => !patterns.any(|it| it.to_string().ends_with('*') && it.matches(&format!("{bucket}/"))),
+            (true, true) => !patterns.any(|it| it.text().ends_with('*') && it.matches(&format!("{bucket}/"))),
         };
         has_resource && !actions::is_exempt(action) && self.conditions.iter().all(|it| actions::has_key(action, it.key))
     }
@@ -155,20 +164,20 @@ impl Statement {
     }
 
     fn check(&self, bucket: &str) -> Result<(), Error> {
-        let is_in_name = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
-        for name in self.principals.patterns.iter().map(WildMatch::to_string) {
+        for name in self.principals.patterns.iter().map(Pattern::text) {
             let is_valid = if name == "*" {
                 !self.principals.is_negated
             } else {
-                name.bytes().all(is_in_name) || name.starts_with("role:")
+                name.chars().all(is_in_name)
+                    || name.strip_prefix("role:").is_some_and(|it| Kind::split(&Kind::Role.path(it)).is_some())
             };
             // A grant to nobody is harmless, but a denial would not protect.
             ensure(
-                is_valid || (self.allows && is_account(&name)),
-                format_args!("the principal {name} is not a valid name of an access key"),
+                is_valid || (self.allows && is_account(name)),
+                format_args!("the principal {name} is not a valid name of an access key or role"),
             )?;
         }
-        let is_local = |it: &&WildMatch| it.matches(bucket) || reaches_objects(it, bucket);
+        let is_local = |it: &&Pattern| it.matches(bucket) || reaches_objects(it, bucket);
         let (local, others): (Vec<_>, Vec<_>) = self.resources.patterns.iter().partition(is_local);
         for pattern in others {
             // A resource may be repeated for the bucket's replicas.
@@ -177,25 +186,6 @@ impl Statement {
                 format_args!("the resource {pattern} matches nothing in this bucket"),
             )?;
         }
-        self.check_conditions()
-    }
-
-    /// For a named policy, which may cover any bucket. Published ones list actions of unsupported features.
-    fn check_named(&self, served: &[&str]) -> Result<(), Error> {
-        let supported = || actions::supported(served);
-        for pattern in &self.actions.patterns {
-            let is_known =
-                supported().any(|it| pattern.matches(it)) || actions::tolerated().any(|it| pattern.matches(&it));
-            ensure(is_known, format_args!("unknown action s3:{pattern}"))?;
-        }
-        let texts = || self.resources.patterns.iter().map(WildMatch::to_string);
-        let fits = |action: &str| match actions::is_on_objects(action) {
-            true => texts().any(|it| it.contains(['/', '*'])),
-            false => texts().any(|it| !it.contains('/')),
-        };
-        let named = Vec::from_iter(supported().filter(|action| self.actions.matches(action)));
-        let applies = self.resources.is_negated || named.is_empty() || named.into_iter().any(fits);
-        ensure(applies, format_args!("no action of statement {} applies to its resources", self.number))?;
         self.check_conditions()
     }
 
@@ -216,15 +206,6 @@ impl Policy {
         let policy: Self = text.parse()?;
         check_document(text.trim_start_matches('\u{feff}'))?;
         policy.0.iter().try_for_each(|statement| statement.check(bucket).and(statement.check_actions(bucket, served)))
-    }
-}
-
-impl NamedPolicy {
-    /// Checks a new policy. `served` has the actions of the supported operations.
-    pub fn validate(text: &str, served: &[&str]) -> Result<Self, Error> {
-        let policy: Self = text.parse()?;
-        check_document(text.trim_start_matches('\u{feff}'))?;
-        policy.sample.0.iter().try_for_each(|it| it.check_named(served)).map(|()| policy)
     }
 }
 
@@ -250,6 +231,7 @@ mod tests {
             (r#""Sid": """#, r#""Condition": {"Typo": {}}"#),
             (r#""Sid": """#, r#""Condition": {"StringLike": {"s3:prefix": "a"}}"#),
             ("app", "HFAKIA0123456789"),
+            (r#""app""#, r#""arn:aws:iam:::role/path/app""#),
             ("PutObjectAcl", "PutObjekt"),
             ("PutObjectAcl", "ListBucket"),
             (r#"GetObject", "s3:PutObjectAcl"#, "GetObjectTorrent"),

@@ -7,8 +7,6 @@ import shutil
 import subprocess
 import sys
 import time
-import uuid
-import zipfile
 
 import boto3
 import minio
@@ -18,6 +16,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from minio.credentials import AssumeRoleProvider
 
+import minio_policies
 import peer
 from issuer import AUDIENCE, SCRIPTS, Issuer
 from support import NO_RETRIES, Bucket, Cluster, Gateway, refused, until
@@ -324,7 +323,11 @@ def test_the_sdks_get_and_renew_sessions_by_themselves(site, cluster, issuer, tm
 def test_bad_definitions_are_refused(site, cluster, issuer, tmp_path):
     site.role_for(issuer)
     (tmp_path / "bucket.json").write_text(document(statement("Deny", "GetObject", site.name)))
+    (tmp_path / "capitals.json").write_text(document(statement("Deny", "GetObject", "Demo/*")))
+    (tmp_path / "blobs.json").write_text(document(statement("Deny", "GetObject", "my_files/*")))
+    assert b"warning: no bucket" in cluster.run("iam", "set", "policy", "blobs", tmp_path / "blobs.json").stderr
     for arguments, message in [
+        (["policy", "a", tmp_path / "capitals.json"], "Demo/* matches no bucket"),
         (["policy", "a", tmp_path / "bucket.json"], "no action of statement 1 applies"),
         (["policy", "a/b", tmp_path / "policy.json"], "invalid name"),
         (["key", "a", "--policy", "missing"], "policy/missing does not exist"),
@@ -340,44 +343,47 @@ def test_bad_definitions_are_refused(site, cluster, issuer, tmp_path):
     assert "a" not in [it["name"] for it in cluster.ask("iam", "list")]
 
 
+def test_a_catalog_hands_out_a_session_for_one_table(site, cluster):
+    name = site.name
+    site.policy(statement("Allow", "*", name, f"{name}/*"))
+    request = {"RoleArn": site.set("role", "--policy", name, "--key", "up")["arn"], "RoleSessionName": "catalog_a@b.c"}
+    request |= {"ExternalId": "lake", "Tags": [{"Key": "polaris:table", "Value": "t"}]}
+    request |= {"TransitiveTagKeys": ["polaris:table"], "PolicyArns": []}
+    sts, path = site.sts(**cluster.gateway.secrets), "db/${$}{t}${*}${?}"
+    keys = {"Effect": "Allow", "Action": ["kms:Decrypt", "kms:DescribeKey"], "Resource": "arn:aws:kms:r:0:key/*"}
+    policy = document(
+        statement("Allow", "GetObject GetObjectVersion PutObject DeleteObject", f"{name}/{path}/*"),
+        statement("Allow", "ListBucket", name, Condition={"StringLike": {"s3:prefix": [path, f"{path}/*"]}}),
+        statement("Allow", "GetBucketLocation", name),
+        keys,
+    )
+    table = site.open(site.session(sts.assume_role(**request, Policy=policy)))
+    for folder, expected in [("db/${t}*?/", "ok"), ("db/${t}a?/", "AccessDenied"), ("db/${t}*a/", "AccessDenied")]:
+        assert [outcome(table.put, f"{folder}a"), outcome(table.names, Prefix=folder)] == [expected] * 2
+    assert outcome(sts.assume_role, **request | {"Tags": [], "TransitiveTagKeys": []}) == "ok"
+    assert outcome(sts.assume_role, **request, Policy=document(keys | {"Effect": "Deny"})) == "MalformedPolicyDocument"
+
+
+def test_an_imported_policy_decides_by_the_rules_of_minio(site, cluster, tmp_path):
+    name = site.name
+    grant = statement("Allow", "ListBucket PutObject DeleteObjectVersion", f"{name}/*", "demo")
+    policy = {"Statement": [grant, statement("Deny", "*", "demo/")]}
+    (tmp_path / "policies.json").write_text(json.dumps({name: policy}))
+    cluster.ask("iam", "import", tmp_path / "policies.json")
+    site.set("key", "--policy", name)
+    own = site.open(cluster.with_key(name))
+    own.put("a", Tagging="a=b", IfNoneMatch="*")
+    own.put("a", IfMatch=site.bucket.head_object(Key="a")["ETag"])
+    assert own.list_object_versions()["Versions"]
+    assert [it["Name"] for it in own.client.list_buckets()["Buckets"]] == [name]
+    assert outcome(Bucket(own.client, "demo").names) == "AccessDenied"
+    assert outcome(own.put_object_tagging, Key="a", Tagging={"TagSet": []}) == "AccessDenied"
+    assert outcome(own.delete_object, Key="a", VersionId="null") == "AccessDenied"
+    assert site.explain("--key", name, "s3:ListBucket", "demo") == (False, f"statement 2 of policy '{name}'")
+
+
 @pytest.mark.long
 @pytest.mark.skipif(not shutil.which("minio"), reason="MinIO is not installed")
-def test_a_policy_that_minio_has_exported_decides_as_it_does_there(site, cluster, tmp_path):
-    name, secret = site.name, uuid.uuid4().hex
-    policy = document(
-        statement("Allow", "ListBucket GetObject", f"{name}/*"),
-        statement("Allow", "PutObject", f"{name}/${{aws:username}}/*"),
-        statement("Deny", "GetObject", f"{name}/private/*"),
-    )
-    (tmp_path / "team.json").write_text(policy)
-
-    def decisions(owner, user):
-        for key in ["a", "private/a"]:
-            site.open(owner).put(key)
-        it = site.open(user)
-        calls = [(it.names,), (it.get, "a"), (it.get, "private/a"), (it.put, "ann/a"), (it.put, "bob/a")]
-        return [outcome(*call) for call in calls]
-
+def test_generated_policies_decide_as_in_minio_or_are_refused(site, cluster, tmp_path):
     with peer.minio(tmp_path) as source:
-        alias = {"MC_HOST_old": source.url.replace("//", f"//{peer.KEY}:{peer.KEY}@"), "HOME": str(tmp_path)}
-        alias |= {"MC_UPDATE": "off", "MINIO_UPDATE": "off"}
-        for line in [
-            f"mb old/{name}",
-            "admin policy create old team team.json",
-            f"admin user add old ann {secret}",
-            "admin policy attach old team --user ann",
-            "admin cluster iam export old",
-        ]:
-            subprocess.run(["mc", *line.split()], env=os.environ | alias, cwd=tmp_path, check=True, capture_output=True)
-        expected = decisions(source, Gateway(source.url, {"access_key_id": "ann", "secret_access_key": secret}))
-    exported = zipfile.ZipFile(tmp_path / "old-iam-info.zip").extract("iam-assets/policies.json", tmp_path)
-    ended = cluster.run("iam", "import", exported, "--json")
-    imported = {it["name"]: it["imported"] for it in json.loads(ended.stdout.splitlines()[0])}
-    assert ended.returncode == 1 and not imported["consoleAdmin"]
-    assert all(imported[it] for it in ["team", "readonly", "readwrite", "writeonly"])
-    cluster.ask("iam", "set", "key", "ann", "--policy", "team")
-    assert (
-        decisions(cluster.gateway, cluster.with_key("ann"))
-        == expected
-        == ["ok", "ok", "AccessDenied", "ok", "AccessDenied"]
-    )
+        minio_policies.compare(cluster, source, site.name, tmp_path)

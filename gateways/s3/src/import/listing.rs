@@ -70,7 +70,16 @@ fn ordered(listed: Vec<Version>) -> Vec<Version> {
     let mut all: Vec<_> = merged.map(|(_, it)| it).filter(|it| seen.insert(it.id.clone())).collect();
     // SeaweedFS marks a replaced null version as the latest too.
     all.order_by_key(|it| std::cmp::Reverse(it.is_latest.then_some(it.time_ns)));
+    sink_null(&mut all);
     all
+}
+
+/// Such a null version is also listed first, so only its time tells its place.
+fn sink_null(versions: &mut [Version]) {
+    let Some(position) = versions.iter().skip(1).position(|it| it.id == NULL && it.is_latest) else { return };
+    let rest = &mut versions[position + 1..];
+    let last_newer = rest.iter().rposition(|it| it.time_ns >= rest[0].time_ns).unwrap_or(0);
+    rest[..=last_newer].rotate_left(1);
 }
 
 /// Whether the flags and the times agree on the latest version.
@@ -82,6 +91,7 @@ pub(super) fn is_latest_certain(versions: &[Version]) -> bool {
 /// Makes this version the latest.
 pub(super) fn promote(versions: &mut [Version], position: usize) {
     versions[..=position].rotate_right(1);
+    sink_null(versions);
     versions.iter_mut().enumerate().for_each(|(position, it)| it.is_latest = position == 0);
 }
 
@@ -258,6 +268,24 @@ mod tests {
     fn the_newer_of_two_latest_versions_comes_first() {
         let latest = |time_ns: i64| Version { id: time_ns.to_string(), time_ns, is_latest: true, ..Version::default() };
         assert_eq!(ordered(vec![latest(1), latest(2)])[0].id, "2");
+    }
+
+    #[test]
+    fn a_replaced_null_version_that_is_listed_as_the_latest_is_placed_by_its_time() {
+        let version =
+            |id: &str, time_ns, is_latest| Version { id: id.into(), time_ns, is_latest, ..Version::default() };
+        for (times, expected) in [
+            ([1, 6, 4, 2], "c b a null"),
+            ([3, 6, 4, 2], "c b null a"),
+            ([5, 6, 4, 2], "c null b a"),
+            ([1; 4], "c b a null"),
+        ] {
+            let listed = [NULL, "c", "b", "a"].into_iter().zip(times).zip([true, true, false, false]);
+            let mut all = ordered(listed.map(|((id, time_ns), is_latest)| version(id, time_ns, is_latest)).collect());
+            let served = all.iter().position(|it| it.id == "c").unwrap();
+            promote(&mut all, served);
+            assert_eq!(Vec::from_iter(all.iter().map(|it| &*it.id)).join(" "), expected);
+        }
     }
 
     #[test]

@@ -12,9 +12,10 @@ install -D -m 755 -t root/DEBIAN "$deploy/debian/postinst" "$deploy/debian/prerm
 # dpkg-shlibdeps wants to be in a source package. It prints nothing for a static binary.
 mkdir debian && touch debian/control
 libraries=$(dpkg-shlibdeps -O root/usr/bin/holdfast)
+# The tilde sorts a release candidate before its release.
 cat > root/DEBIAN/control <<END
 Package: holdfast
-Version: $("$program" --version | cut -d ' ' -f 2)
+Version: $("$program" --version | cut -d ' ' -f 2 | tr - '~')
 Architecture: $(dpkg --print-architecture)
 Maintainer: The Holdfast developers
 Section: admin

@@ -33,3 +33,11 @@ pub fn parse_volume(text: &str) -> Result<VolumeAddress> {
 fn volume<'de, D: Deserializer<'de>>(from: D) -> Result<VolumeAddress, D::Error> {
     parse_volume(&String::deserialize(from)?).map_err(serde::de::Error::custom)
 }
+
+/// The name of a volume of the host's own cluster.
+pub(super) fn local_volume<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    match volume(from)? {
+        VolumeAddress { volmgr: None, volume, .. } => Ok(volume),
+        _ => Err(serde::de::Error::custom("expected a volume name; give addresses with 'volmgrs'")),
+    }
+}

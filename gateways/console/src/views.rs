@@ -66,12 +66,16 @@ fn overview(seen: &Observation) -> Value {
     })
 }
 
-/// Within a grade, those of nodes and disks come first: one of them can cause a problem in every volume.
+/// Offline nodes come first, and within a grade all nodes and disks: one of them can cause a graver problem in every volume.
 fn problems(seen: &Observation, query: &Query) -> Result<Value> {
     let all = seen.status.problems.iter();
     let mut problems: Vec<_> = all.filter(|it| query.covers_volume(it.volume.as_deref().unwrap_or_default())).collect();
-    problems.sort_by_key(|it| (std::cmp::Reverse(it.grade), it.volume.is_some()));
-    let host_of = |id| seen.status.cluster.nodes.iter().find(|node| node.node == id).map(|node| &*node.host);
+    let node_of = |id| seen.status.cluster.nodes.iter().find(|node| node.node == id);
+    problems.sort_by_cached_key(|it| {
+        let is_offline = it.grade > Grade::Note && it.node.and_then(node_of).is_some_and(|node| !node.alive);
+        (!is_offline, std::cmp::Reverse(it.grade), it.volume.is_some())
+    });
+    let host_of = |id| node_of(id).map(|node| &*node.host);
     Listing::of(problems)
         .searched("text", |it| &*it.text)
         .field("grade", |it| it.grade.name())

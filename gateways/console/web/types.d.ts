@@ -123,6 +123,8 @@ export interface VolumeDetails extends Volume {
   classes: number;
   metanodes: number[];
   leader: number;
+  /** Rises with each change of the volume's table; 0 without a leader. */
+  applied: number;
 }
 
 /** A limit of 0 is none. */

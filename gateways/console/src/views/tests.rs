@@ -85,6 +85,14 @@ fn searching_and_sorting_cover_all_rows_and_not_only_a_page() {
 }
 
 #[test]
+fn an_offline_node_precedes_the_graver_problems_of_volumes() {
+    let cluster = Cluster { nodes: (41..=43).map(datanode).collect(), ..Cluster::default() };
+    let volumes = (1..=9).map(|id| Volume { unreadable_groups: 1, ..volume(id) }).collect();
+    let rows = get(&Observation::new(cluster, volumes, Vec::new(), 0), "problems", "size=5")["rows"].clone();
+    assert_eq!([&rows[0]["host"], &rows[1]["grade"]], ["store-042", "out_of_reach"]);
+}
+
+#[test]
 fn the_pages_have_every_row_once_even_if_the_sort_keys_are_equal() {
     let (seen, mut ids) = (large(), BTreeSet::new());
     for page in 0..1000 / PAGE_ROWS_MAX {

@@ -46,6 +46,7 @@ pub(super) fn details(seen: &Observation, query: &Query) -> Result<Value> {
         .field("is_encrypted", |it| storage_of(it).is_encrypted)
         .field("classes", |it| storage_of(it).live_classes().count())
         .field("metanodes", |it| it.metanodes.iter().map(|it| it.node).collect::<Value>())
+        .field("applied", |it| it.applied)
         .field("leader", |it| it.leader_node);
     Ok(fields.render(seen.volume(query.volume.as_deref().unwrap_or_default())?))
 }

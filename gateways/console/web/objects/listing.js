@@ -40,7 +40,11 @@ export function turnPage(cursor) {
 /** @param {Listing} listing A late response changes only its own, which is no longer shown. */
 function load(listing) {
   void fetchPage(listing.scope, listing.trail.at(-1))
-    .then((page) => Object.assign(listing, page, { error: undefined }))
+    .then((page) => {
+      // The entries of the last page may all have been deleted.
+      if (listing === current && listing.trail.length > 0 && !page.entries?.length && !page.next) turnPage();
+      else Object.assign(listing, page, { error: undefined });
+    })
     .catch((error) => (listing.error = messageOf(error)))
     .then(redraw);
   return (current = listing);

@@ -79,9 +79,25 @@ const REPLICATIONS = {
   ],
 };
 
-/** The volume that the user has reloaded on this visit, and that may therefore be woken. Each count makes a new request. */
+/** The cards of a volume that keeps changing are read at most this often. */
+const REFRESH_MS = 4000;
+
+/** The volume that was reloaded on this visit, and that may therefore be woken. Each count makes a new request. */
 let reloaded = { name: "", count: 0 };
-addEventListener("hashchange", () => (reloaded.name = ""));
+/** The state of the table that the cards show. */
+let followed = { name: "", applied: 0, at: 0 };
+addEventListener("hashchange", () => (reloaded.name = followed.name = ""));
+
+/**
+ * Reloads the cards after a change. Polling them would keep the volume from sleeping.
+ * @type {(name: string, applied: number) => void}
+ */
+function follow(name, applied) {
+  const isSame = followed.name === name;
+  if (!applied || (isSame && (followed.applied === applied || performance.now() < followed.at + REFRESH_MS))) return;
+  if (isSame) reloaded = { name, count: reloaded.count + 1 };
+  followed = { name, applied, at: performance.now() };
+}
 
 /** @returns {View} */
 export function volume() {
@@ -89,6 +105,7 @@ export function volume() {
   const scope = { volume: name };
   const { data, error } = use("volume", scope);
   if (!data) return { title: name, content: placeholder(error) };
+  follow(name, data.applied);
   const reload = () => {
     reloaded = { name, count: reloaded.count + 1 };
     redraw();

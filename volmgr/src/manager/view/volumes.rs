@@ -65,6 +65,7 @@ impl View<'_> {
             trash_count: report.trash_count,
             trash_bytes: report.trash_bytes,
             snapshots_count: report.snapshots_count,
+            applied: report.applied,
             lagging_replicas: self.manager.lags.of(id, info, |node| self.is_alive(node)),
             groups_count: info.groups.len() as u64,
             created_ns: u64::try_from(info.created_ns).unwrap_or(0),

@@ -85,6 +85,15 @@ export async function confirm(page, verb, fields = {}) {
   await button(dialog, verb).click();
 }
 
+/**
+ * Whether an element can be seen whole without scrolling sideways.
+ * @param {Locator} element
+ */
+export const isUncut = (element) =>
+  element.evaluate(
+    (it) => it.getBoundingClientRect().right <= (it.closest(".scroller")?.getBoundingClientRect().right ?? 0),
+  );
+
 /** @type {(page: Page, count: number) => Promise<void>} */
 export async function refreshes(page, count) {
   for (let done = 0; done < count; done++) await page.waitForResponse(/api\/session/);

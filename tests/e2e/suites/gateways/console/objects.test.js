@@ -4,9 +4,21 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { after, describe, it } from "node:test";
-import { browser, button, card, confirm, incidents, logIn, open, see, seeRow, watchDownloads } from "./browser.js";
+import {
+  browser,
+  button,
+  card,
+  confirm,
+  incidents,
+  isUncut,
+  logIn,
+  open,
+  see,
+  seeRow,
+  watchDownloads,
+} from "./browser.js";
 import { Cluster, until } from "./cluster.js";
 
 const MARKUP = '<img src=x onerror="document.title=1">';
@@ -143,9 +155,17 @@ describe("the object browser", () => {
     }
     await press("Previous");
     await row("a+ 100").waitFor();
-    await page.locator("[type=search]").fill("a+ 203");
-    await row("a+ 203").waitFor();
-    assert.equal(await row("a+").count(), 1);
+    await press("Current");
+    await row("a+ 199").waitFor();
+    await press("Next");
+    await row("a+ 204").waitFor();
+    for (let index = 100; index < 105; index++)
+      renameSync(`${cluster.mount}/many/a+ ${index + 100}`, `${cluster.mount}/many/a+ ${index}`);
+    await press("Reload");
+    await row("a+ 199").waitFor();
+    await page.locator("[type=search]").fill("a+ 103");
+    await until(async () => (await row("a+").count()) === 1);
+    await row("a+ 103").waitFor();
   });
 
   it("uploads in parts, shows the progress, and repeats a lost part", async () => {
@@ -242,6 +262,7 @@ describe("the object browser", () => {
     await confirm(page, "Delete");
     await see(objects, "This folder is empty");
     await button(page, "Versions").click();
+    assert.ok(await isUncut(button(page, "Undelete")));
     await button(page, "Undelete").click();
     await see(page, "Restored notes/a");
     assert.equal(curl("/demo/notes/a"), "retained");

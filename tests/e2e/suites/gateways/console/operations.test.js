@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { after, describe, it } from "node:test";
-import { browser, button, card, confirm, go, incidents, open, refreshes, see, seeRow } from "./browser.js";
+import { browser, button, card, confirm, go, incidents, isUncut, open, refreshes, see, seeRow } from "./browser.js";
 import { Cluster, until } from "./cluster.js";
 
 const MARKUP = `<img src=x onerror="alert('&amp;')">`;
@@ -77,6 +77,8 @@ describe("an admin", () => {
     for (const text of ["0 items, 0 B, kept for 7 d", "90,000/s", "no retained version"])
       await see(card(page, "Protection and limits"), text);
     await seeRow(page, "schedule 'yearly'");
+    cluster.ask("snapshot create demo elsewhere");
+    await seeRow(page, "elsewhere", "manual");
     await button(page, "Take snapshot").click();
     await confirm(page, "Take snapshot", { Name: "a/b" });
     await see(page, "The name must be a file name");
@@ -111,6 +113,7 @@ describe("an admin", () => {
 
   it("drains a disk, and watches the cluster degrade and heal when its successor dies", async () => {
     await go(page, "Disks");
+    assert.ok(await isUncut(button(page, "Drain disk 1")));
     await button(page, "Drain disk 1").click();
     await button(page, "Cancel").click();
     const successor = await cluster.addDatanode("successor");

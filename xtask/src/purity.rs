@@ -66,7 +66,7 @@ const ROOMS: &[Room] = &[
         also: &["std::time", "Mutex"],
     },
     Room {
-        modules: &["metanode/src/core", "metanode/src/machine", "metanode/table/src"],
+        modules: &["metanode/src/core", "metanode/src/machine", "lib/table/src"],
         // Applying an entry must give the same table on every replica, so that not even a float is let in.
         also: &["std::time", "random", "f64", "static", "Mutex", "records_read"],
     },
@@ -128,7 +128,7 @@ mod tests {
         for name in ["lib/client/src/core.rs", "lib/client/src/core/deep/down.rs", "datanode/src/store/commit.rs"] {
             assert_eq!(wrongs(name, text), ["3: a pure module must not name 'Instant'"], "{name}");
         }
-        assert_eq!(wrongs("metanode/table/src/lib.rs", text).len(), 2, "not even a duration");
+        assert_eq!(wrongs("lib/table/src/lib.rs", text).len(), 2, "not even a duration");
         for elsewhere in
             ["lib/client/src/shell.rs", "lib/client/src/core_like.rs", "lib/client/src/core/tests/bench.rs"]
         {
@@ -146,7 +146,7 @@ mod tests {
                 }
             }
         }
-        assert_eq!(wrongs("metanode/table/src/lib.rs", "fn f() { 1.0f64; }").len(), 1);
+        assert_eq!(wrongs("lib/table/src/lib.rs", "fn f() { 1.0f64; }").len(), 1);
         assert_eq!(wrongs("datanode/src/store.rs", "fn f(x: &'static str) {}"), Vec::<String>::new());
     }
 

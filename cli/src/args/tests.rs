@@ -225,7 +225,7 @@ fn every_remedy_of_status_is_a_complete_command() {
         host/src/gateways/nbd.rs host/src/replication/sender.rs lib/node/src/file_scrub.rs lib/node/src/security.rs \
         lib/node/src/witness.rs metanode/src/core/duties.rs metanode/src/core/schedules.rs \
         volmgr/src/server/backups.rs volmgr/src/server/issuing.rs";
-    let health = std::fs::read_dir(top.join("lib/admin/src/health")).unwrap().map(|it| it.unwrap().path());
+    let health = std::fs::read_dir(top.join("services/admin/src/health")).unwrap().map(|it| it.unwrap().path());
     let (mut count, mut faults) = (0, Vec::new());
     for file in
         health.chain(duties.split(' ').map(|it| top.join(it))).filter(|it| it.is_file() && !it.ends_with("tests.rs"))

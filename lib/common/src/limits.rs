@@ -46,7 +46,7 @@ pub const USE_PERIOD_S_MAX: u32 = 60;
 pub const LINKS_MAX: u32 = 1 << 20;
 /// Largest file: the largest offset that fits Linux's signed 64-bit loff_t, rounded down to a page.
 pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
-/// The highest feature level of tables that this build knows; `metanode/table/src/level.rs` says what each brings.
+/// The highest feature level of tables that this build knows; `lib/table/src/level.rs` says what each brings.
 pub const FEATURE_LEVEL: u32 = 25;
 /// Protocol level of this build, in every role; `docs/internals/protocol.md` lists the levels. A build that reports none has level 0.
 pub const PROTOCOL_LEVEL: u32 = 8;

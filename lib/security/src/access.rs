@@ -1,7 +1,7 @@
 //! Authorization of every request to every server. Pure.
 //!
 //! The matches over requests have no wildcard, so a new method does not compile until it is decided here. What depends on a table's contents
-//! (sessions, directories, root squash) is decided in `metanode/table/src/guards/access.rs`.
+//! (sessions, directories, root squash) is decided in `lib/table/src/guards/access.rs`.
 
 use holdfast_common::{InodeId, Rights};
 use holdfast_proto::control::Role;

@@ -66,8 +66,8 @@ fn the_manual_has_every_problem_and_duty_and_each_timed_row_is_tested(_: &mut Ro
 
     let compact = |directories: &[&str]| code_in(directories).replace(char::is_whitespace, "");
     let (health, all) = (
-        compact(&["lib/admin/src/health"]),
-        compact(&["cli", "datanode", "gateways", "host", "lib", "metanode", "proto", "volmgr"]),
+        compact(&["services/admin/src/health"]),
+        compact(&["cli", "datanode", "gateways", "host", "lib", "metanode", "proto", "services", "volmgr"]),
     );
     let mut reported = &names(&health, ".of(\"", "\"") | &names(&all, "Duty::new(\"", "\"");
     reported.extend(names(&health, "\"", "\"").into_iter().filter(|it| it.contains('_') && *it != "out_of_reach"));

@@ -40,7 +40,7 @@ fn each_injected_bug_is_found_by_its_cached_seed_or_a_bounded_search() {
 fn only_the_simulation_enables_injected_bugs_and_no_crate_depends_on_it() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
     let mentioning = |text: &str| {
-        let folders = ["", "gateways", "lib", "metanode", "tests", "tests/e2e"]
+        let folders = ["", "gateways", "lib", "services", "tests", "tests/e2e"]
             .map(|folder| std::fs::read_dir(root.join(folder)).unwrap());
         let mentions = |entry: &std::fs::DirEntry| {
             let manifest = std::fs::read_to_string(entry.path().join("Cargo.toml")).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Computes from the cache what the table will make of a change (decision 23). Pure.
 //!
 //! Only the common, successful cases are predicted; the table decides everything else, and every error. The rules must be those of
-//! `metanode/table/src`: the simulation compares the two.
+//! `lib/table/src`: the simulation compares the two.
 
 mod content;
 mod xattrs;

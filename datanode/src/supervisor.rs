@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_common::{DiskId, Pauses};
+use holdfast_common::{Backoff, DiskId};
 use holdfast_node::StartError::Own;
 use holdfast_node::{
     Complaint, DiskWatch, EVENT_TARGET, NodeSuperblock, VolumeManager, remaining_files, until_settled,
@@ -99,7 +99,7 @@ impl Supervisor {
     }
 
     async fn supervise(&mut self, mut claim: Claim) -> Infallible {
-        let mut pauses = Pauses::new(CHECK_INTERVAL, LOAD_PAUSE_MAX);
+        let mut pauses = Backoff::new(CHECK_INTERVAL, LOAD_PAUSE_MAX);
         loop {
             if let Err(error) = self.attempt(claim).await {
                 let was_loading = matches!(error, Own(DiskError::Disk { .. }));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::BoxFuture;
 use holdfast_client_fuse::{cluster_id, volume_id};
-use holdfast_common::{ClusterId, Pauses, VolumeId};
+use holdfast_common::{Backoff, ClusterId, VolumeId};
 use holdfast_control::{Duties, Outcome, Periodic};
 use holdfast_outbound::Sink;
 use holdfast_process::identity::MountIdentity;
@@ -25,7 +25,7 @@ use crate::service::{Context, Service};
 const AUDIT_TRAIL: Duty = Duty::new("audit_trail", "sending the audit trail").tolerating_ms(15_000);
 const REMEDY: &str =
     "start the receiver, or correct 'holdfast audit-trail --to'; the volume keeps only its last 65,536 events";
-const RETRY_PAUSES: Pauses = Pauses::from_ms(500, 5_000);
+const RETRY_PAUSES: Backoff = Backoff::from_ms(500, 5_000);
 /// Gateways store their position here after each delivery of events.
 const DELIVERY: &str = ".s3/delivery";
 /// A batch takes no further page beyond this.

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use backon::Retryable;
 use holdfast_admin::security::enroll;
 use holdfast_admin::{Admin, Error, former_admins};
-use holdfast_control::{Volmgrs, retry_while};
+use holdfast_common::Backoff;
+use holdfast_control::Volmgrs;
 use holdfast_node::security::{self, CREDENTIAL_FILE};
 use holdfast_node::superblock::SuperblockError;
 use holdfast_process::identity::{self, ADMIN_FILE};
@@ -249,8 +251,8 @@ impl LocalAuthority {
     /// Connects with a certificate that it signs for itself.
     pub async fn admin(&self, volmgrs: &str) -> Result<Admin> {
         let keyring = self.keyring()?;
-        let (pause, connect) = (Duration::from_millis(200), || Admin::connect(volmgrs, &keyring));
-        Ok(retry_while(PICKUP_WAIT, pause, connect, |it| matches!(it, Err(Error::Denied(_)))).await?)
+        let connect = || Admin::connect(volmgrs, &keyring);
+        Ok(connect.retry(Backoff::PROMPT.within(PICKUP_WAIT)).when(|it| matches!(it, Error::Denied(_))).await?)
     }
 
     /// The path of the first admin credential.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use holdfast_metanode::{RecoverConfig, RecoverFailed, Recovered, recover};
 
 use crate::roles::RoleConfig;
@@ -29,7 +29,7 @@ pub(crate) async fn until_back(role: &RoleConfig) {
 
 /// Tries again while there is something to wait for. `tell` hears each reason once.
 pub async fn until_decided(config: RecoverConfig, tell: impl Fn(&str)) -> Result<Recovered, RecoverFailed> {
-    let (mut pauses, mut told) = (Pauses::new(PAUSE, PAUSE_MAX), String::new());
+    let (mut pauses, mut told) = (Backoff::new(PAUSE, PAUSE_MAX), String::new());
     loop {
         match recover(config.clone()).await {
             Err(RecoverFailed::NotYet(why)) if why == told => {}

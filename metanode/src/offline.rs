@@ -8,7 +8,6 @@ use holdfast_node::NodeSuperblock;
 use holdfast_storage::{DirectoryLock, LockError};
 
 use crate::directory::{CONSENSUS_DIRECTORY, KIND};
-use crate::injected::empty_machine;
 use crate::machine::{TableMachine, volume_of};
 use crate::server::StartError;
 use holdfast_table::Table;
@@ -92,7 +91,7 @@ pub fn find_locked_volume(directory: &Path) -> Result<Option<String>, OfflineErr
     };
     let mut unreadable = Vec::new();
     for group in &groups {
-        match group.replay(group.last_index(), empty_machine) {
+        match group.replay(group.last_index(), TableMachine::default) {
             Ok(rebuilt) if rebuilt.state.table().locked_count() > Some(0) => {
                 return Ok(Some(rebuilt.state.table().configuration().map(|it| it.name.clone()).unwrap_or_default()));
             }
@@ -127,7 +126,7 @@ fn find<'a>(
         if matches!(wanted, StoredVolume::Id(other) if other != id) {
             continue;
         }
-        let rebuilt = match group.replay(last.unwrap_or(group.last_index()), empty_machine) {
+        let rebuilt = match group.replay(last.unwrap_or(group.last_index()), TableMachine::default) {
             Ok(rebuilt) => rebuilt,
             Err(error) => {
                 seen.push(format!("ID {id}: {error}"));

@@ -7,6 +7,7 @@ use crate::core::ownership::{self, Standing};
 use crate::core::{NotLed, mutating, reading};
 use crate::hosted::{Context, Hosted, Seat};
 use crate::platform::{Platform, Replica};
+use crate::sabotage::Sabotage;
 use futures::future::join_all;
 use holdfast_common::{Incarnation, NodeId, SessionId, Term, VolumeId};
 use holdfast_consensus::{Advice, ProposeError, ReadError};
@@ -16,7 +17,7 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::security::Limits;
 use holdfast_security::Peer;
-use holdfast_table::{Denial, Sabotage, Table, refusal};
+use holdfast_table::{Denial, Table, refusal};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -6,12 +6,12 @@ use crate::core::patience::Patience;
 use crate::directory::{CONSENSUS_DIRECTORY, KIND};
 use crate::heartbeat;
 use crate::hosted::Context;
-use crate::injected::empty_machine;
 use crate::leading;
 use crate::machine::TableMachine;
 use crate::neighbours::Neighbours;
 use crate::outbox::RaftOutbox;
 use crate::platform::real::RealPlatform;
+use crate::sabotage::Sabotage;
 use crate::service::MetaService;
 use holdfast_common::{ClusterId, NodeId};
 use holdfast_consensus::{ExpectedLog, Node, NodeConfig, OpenError, format_log, release_reserve};
@@ -24,7 +24,6 @@ use holdfast_proto::control::Role;
 use holdfast_security::Keyring;
 use holdfast_serving::task::spawn_blocking;
 use holdfast_storage::{DirectoryLock, is_no_space};
-use holdfast_table::Sabotage;
 use holdfast_transport::{Client, ClientLimits, Server, ServerLimits};
 use std::future::ready;
 use std::io;
@@ -205,7 +204,7 @@ fn open_log(
     carrier: Arc<RaftOutbox>,
     budget: Arc<Budget>,
 ) -> Result<Node<TableMachine>, OpenError> {
-    Node::open(config, path, carrier, move |_| empty_machine().within(budget.share()))
+    Node::open(config, path, carrier, move |_| TableMachine::default().within(budget.share()))
 }
 
 /// Serves no table any more and stops the log. Everything answered is durable anyway.

@@ -8,10 +8,11 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use backon::Retryable;
 use holdfast_client::handover::{Ledger, Standby};
 use holdfast_client::{Error, FileSystem, NodeKind};
-use holdfast_common::InodeId;
-use holdfast_control::{host_name, retry_while};
+use holdfast_common::{Backoff, InodeId};
+use holdfast_control::host_name;
 use holdfast_process::identity::MountIdentity;
 use holdfast_volume::CacheConfig;
 use holdfast_volume::{Lookalike, Opener, SessionKind, Tenure, names_within_grant};
@@ -259,8 +260,7 @@ pub struct Mounted {
 
 /// Repeats `bind` while the former mount still has the address.
 pub(crate) async fn bind_after_former<T, F: Future<Output = io::Result<T>>>(bind: impl Fn() -> F) -> io::Result<T> {
-    let is_taken = |bound: &io::Result<T>| bound.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);
-    retry_while(FORMER_EXIT_MAX, Duration::from_millis(10), bind, is_taken).await
+    bind.retry(Backoff::LOCAL.within(FORMER_EXIT_MAX)).when(|error| error.kind() == io::ErrorKind::AddrInUse).await
 }
 
 impl Mounted {

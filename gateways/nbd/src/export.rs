@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_client::OpenMode;
 use holdfast_client::store_waits::StoreMemory;
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
@@ -28,7 +28,7 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Longest final flush. The roles of a host stop afterwards, and the service manager allows 30 s for all.
 const CLOSE_FLUSH_MAX: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const REOPEN_PAUSES: Pauses = Pauses::from_ms(250, 5_000);
+const REOPEN_PAUSES: Backoff = Backoff::from_ms(250, 5_000);
 
 /// What clients may do with an export.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use futures::future::BoxFuture;
 use holdfast_admin::Admin;
 use holdfast_admin::survey::{foreign_volmgr, survey, two_clusters};
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use holdfast_datanode::Process;
 use holdfast_node::until_settled;
 use holdfast_security::Keyring;
@@ -71,7 +71,7 @@ impl RoleService {
 
     /// Repeats [`Self::live`] for as long as the role's directory is what ends it.
     async fn keep_running(&self, context: &Context) -> Result<()> {
-        let (mut pauses, mut logged) = (Pauses::new(PAUSE, PAUSE_MAX), None);
+        let (mut pauses, mut logged) = (Backoff::new(PAUSE, PAUSE_MAX), None);
         loop {
             let ended = Box::pin(self.live(context)).await;
             let has_company = self.roster.active_count.fetch_sub(1, Ordering::Relaxed) > 1;

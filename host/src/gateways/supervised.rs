@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::BoxFuture;
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use holdfast_control::{Duties, Outcome, Periodic};
 use holdfast_proto::duties::{Duty, Severity};
 use holdfast_security::Keyring;
@@ -23,7 +23,7 @@ const STOPPED: Duty = Duty::new("gateway_stopped", "the gateway").tolerating_ms(
 const STOPPED_REMEDY: &str = "if it is still needed, run 'systemctl start holdfast' on that host";
 const DIED_REMEDY: &str = "if it is still needed, run 'systemctl start holdfast' on that host; \
     otherwise this counts as a problem for an hour, or until its credential is revoked";
-const RETRY_PAUSES: Pauses = Pauses::from_ms(500, 10_000);
+const RETRY_PAUSES: Backoff = Backoff::from_ms(500, 10_000);
 /// A gateway that has failed while serving must last this long before its restart counts as a success.
 const PROBATION: Duration = Duration::from_secs(60);
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use futures::future::BoxFuture;
 use holdfast_client::FileSystem;
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use holdfast_control::{Duties, Outcome, Periodic};
 use holdfast_mirror::replication::{record_failure, replicate};
 use holdfast_mirror::{Error, Job, policy};
@@ -24,7 +24,7 @@ use crate::job;
 use crate::service::{Context, Service};
 
 const REPLICATION: Duty = Duty::new("replication", "replication").tolerating_ms(60_000);
-const RETRY_PAUSES: Pauses = Pauses::from_ms(1_000, 30_000);
+const RETRY_PAUSES: Backoff = Backoff::from_ms(1_000, 30_000);
 /// Recording a failure is a courtesy, and the source may be its cause.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result};
 use futures::future::BoxFuture;
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use holdfast_datanode::Process;
 use holdfast_node::superblock;
 use holdfast_security::Keyring;
@@ -17,7 +17,7 @@ use crate::roles::{Lost, Role, RoleConfig, RoleKind, keyring_in};
 use crate::service::{Context, Service};
 
 /// Pauses before a role that died is started again.
-const RESTART_PAUSES: Pauses = Pauses::from_ms(1000, 30_000);
+const RESTART_PAUSES: Backoff = Backoff::from_ms(1000, 30_000);
 
 /// One running role, as the ready line shows it.
 #[derive(Clone, Debug)]

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use backon::Retryable;
 use holdfast_admin::{Admin, Error};
-use holdfast_control::retry_while;
+use holdfast_common::Backoff;
 use holdfast_node::{security, superblock};
 use holdfast_proto::security::{Mode, Overview};
 
@@ -16,7 +17,6 @@ use crate::enrollment::{self, LocalAuthority};
 
 /// Longest wait until the nodes and tables have reported their levels, or have confirmed a mode.
 const STEP_WAIT: Duration = Duration::from_secs(20);
-const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// How a cluster starts.
 #[derive(Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ pub(super) async fn secure(admin: &Admin, roles: &[RoleInfo], progress: &Progres
         None => {
             let enable = || Box::pin(LocalAuthority::enable(&dirs[0], admin));
             let is_early = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(Error::Volmgr(..)));
-            retry_while(STEP_WAIT, POLL_PAUSE, enable, |it| it.as_ref().is_err_and(is_early)).await?
+            enable.retry(Backoff::PROMPT.within(STEP_WAIT)).when(is_early).await?
         }
     };
     // No other volume manager may have a certificate yet.

@@ -3,9 +3,6 @@
 //! Each crate lists its bugs in an enum whose first variant is `None`, and tests for one with `==` or `!=`, never with a
 //! pattern. Without the feature `injected-bugs` such a comparison is a constant, so the compiler removes the faulty code.
 
-/// Whether this build contains the injected bugs. Only the simulation and the metanode's tests enable the feature.
-pub const COMPILED_IN: bool = cfg!(feature = "injected-bugs");
-
 /// Compares two discriminants. A bug that is compiled out equals nothing, not even itself.
 #[inline(always)]
 #[must_use]
@@ -14,7 +11,7 @@ pub const fn equal(is_compiled_in: bool, left: usize, right: usize) -> bool {
 }
 
 /// Declares an enum of injected bugs, or implements `PartialEq` for an existing one.
-/// The unit tests of the enum's own crate always have the bugs.
+/// The enum's crate has them in its unit tests, and with its own feature `injected-bugs`, which only the simulation enables.
 #[macro_export]
 macro_rules! injected_bugs {
     ($(#[$doc:meta])* pub enum $bugs:ident { $(#[$none:meta])* None, $($(#[$about:meta])* $bug:ident,)* }) => {
@@ -40,7 +37,7 @@ macro_rules! injected_bugs {
         impl PartialEq for $bugs {
             #[inline(always)]
             fn eq(&self, other: &Self) -> bool {
-                $crate::injected::equal(cfg!(test) || $crate::injected::COMPILED_IN, *self as usize, *other as usize)
+                $crate::injected::equal(cfg!(any(test, feature = "injected-bugs")), *self as usize, *other as usize)
             }
         }
     };

@@ -1,7 +1,8 @@
-//! Ids, offsets, units, limits, checksums, proofs, pauses and random numbers: what every part of Holdfast shares.
+//! Ids, offsets, units, limits, checksums, proofs, backoff and random numbers: what every part of Holdfast shares.
 //!
 //! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
+mod backoff;
 mod buffer;
 pub mod build;
 pub mod checksum;
@@ -17,7 +18,6 @@ pub mod name_service;
 mod number;
 mod offset;
 mod pager;
-mod pauses;
 pub mod proof;
 mod raft;
 mod random;
@@ -25,6 +25,7 @@ pub mod switches;
 pub mod test_size;
 mod uncompared;
 
+pub use backoff::Backoff;
 pub use buffer::Buffer;
 pub use cores::cores_count;
 pub use flags::{AclKind, InodeFlags, Rights};
@@ -34,7 +35,6 @@ pub use ids::{
 };
 pub use offset::FileOffset;
 pub use pager::Pager;
-pub use pauses::Pauses;
 pub use raft::{LogIndex, RaftGroupId, Term};
 pub use random::{Random, Streams, random_bytes};
 pub use uncompared::Uncompared;

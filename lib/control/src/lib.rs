@@ -35,7 +35,7 @@ use dial::Resolver;
 pub use dial::{connect_tcp, look_up};
 pub use duties::{Duties, host_name};
 pub use patient::{Patient, again, number_of};
-pub use periodic::{Outcome, Periodic, retry_while};
+pub use periodic::{Outcome, Periodic, poll_until};
 pub use stop::Stop;
 pub use volume_address::{Address, AddressError, ShortForm, VolumeAddress, volmgrs_of};
 

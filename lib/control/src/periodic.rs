@@ -1,11 +1,14 @@
 //! Runs background work in rounds: the pauses, retries, cancellation, logging and duty reports (decision 10).
 
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::Poll;
 use std::time::Duration;
 
-use holdfast_common::Pauses;
+use backon::Retryable;
+use futures::FutureExt;
+use holdfast_common::Backoff;
 use holdfast_proto::duties::Key;
 
 use crate::{Duties, EVENT_TARGET, Stop};
@@ -62,9 +65,9 @@ pub struct Periodic {
     duties: Duties,
     stop: Stop,
     interval: Duration,
-    retries: Pauses,
+    retries: Backoff,
     /// What is left of `retries` during consecutive failures.
-    backoff: Pauses,
+    backoff: Backoff,
     has_failed: bool,
     /// Replaces the interval once.
     pause: Option<Duration>,
@@ -74,13 +77,13 @@ impl Periodic {
     /// The first round begins at once, and each other one `interval` after the end of the last.
     #[must_use]
     pub fn new(duties: &Duties, interval: Duration) -> Self {
-        let (duties, retries, pause) = (duties.clone(), Pauses::new(interval, interval), Some(Duration::ZERO));
+        let (duties, retries, pause) = (duties.clone(), Backoff::new(interval, interval), Some(Duration::ZERO));
         Self { duties, stop: Stop::default(), interval, retries, backoff: retries, has_failed: false, pause }
     }
 
     /// Sets the pauses after rounds with a failure.
     #[must_use]
-    pub fn retrying(self, retries: Pauses) -> Self {
+    pub fn retrying(self, retries: Backoff) -> Self {
         Self { retries, backoff: retries, ..self }
     }
 
@@ -123,20 +126,15 @@ impl Periodic {
     }
 }
 
-/// Repeats an attempt while its outcome `is_pending`, until `limit` has passed. Returns the last outcome.
-pub async fn retry_while<T, F: Future<Output = T>>(
-    limit: Duration,
-    pause: Duration,
-    attempt: impl Fn() -> F,
-    is_pending: impl Fn(&T) -> bool,
-) -> T {
-    let begun = tokio::time::Instant::now();
-    loop {
-        match attempt().await {
-            outcome if !is_pending(&outcome) || begun.elapsed() >= limit => return outcome,
-            _ => tokio::time::sleep(pause).await,
-        }
-    }
+/// Repeats `query` until its value `is_done` or the pauses end, and returns the last value. An error ends it at once.
+pub async fn poll_until<T, E, F: Future<Output = Result<T, E>>>(
+    pauses: impl backon::Backoff,
+    mut query: impl FnMut() -> F,
+    is_done: impl Fn(&T) -> bool,
+) -> Result<T, E> {
+    let attempt = || query().map(Err::<Infallible, _>);
+    let Err(last) = attempt.retry(pauses).when(|found| found.as_ref().is_ok_and(|value| !is_done(value))).await;
+    last
 }
 
 #[cfg(test)]
@@ -152,7 +150,7 @@ mod tests {
     #[tokio::test]
     async fn failures_are_reported_and_retried_with_growing_pauses_until_they_end() {
         let duties = Duties::default();
-        let mut periodic = Periodic::new(&duties, Duration::from_millis(60)).retrying(Pauses::from_ms(1, 3));
+        let mut periodic = Periodic::new(&duties, Duration::from_millis(60)).retrying(Backoff::from_ms(1, 3));
         assert_eq!(periodic.take_pause(), Duration::ZERO);
         for (result, pause_ms, is_failing) in [
             (Err("full"), 1, true),
@@ -165,6 +163,17 @@ mod tests {
         ] {
             periodic.run(WORK, "", ready(result)).await;
             assert_eq!((periodic.take_pause().as_millis(), duties.is_failing(WORK)), (pause_ms, is_failing));
+        }
+    }
+
+    #[tokio::test]
+    async fn polling_ends_with_the_wanted_value_an_error_or_the_last_pause() {
+        for (answers, expected) in
+            [([Ok(1), Ok(9), Ok(3)], Ok(9)), ([Ok(1), Err("down"), Ok(9)], Err("down")), ([Ok(1), Ok(2), Ok(3)], Ok(3))]
+        {
+            let mut answers = answers.into_iter();
+            let query = || ready(answers.next().unwrap());
+            assert_eq!(poll_until(Backoff::LOCAL.take(2), query, |value| *value == 9).await, expected);
         }
     }
 

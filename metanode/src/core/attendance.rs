@@ -8,10 +8,11 @@ mod waiting_uses;
 
 use super::leases::{Leases, Lessor, SharedLessor};
 use super::zones::SurvivingZone;
+use crate::sabotage::Sabotage;
 use holdfast_common::limits::{BROKEN_PATHS_MAX, SESSION_TIMEOUT_S};
 use holdfast_common::{DiskId, InodeId, SessionId, Term};
 use holdfast_proto::network::BrokenPath;
-use holdfast_table::{Sabotage, Table};
+use holdfast_table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use waiting_uses::WaitingUses;

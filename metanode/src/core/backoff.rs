@@ -1,12 +1,12 @@
 //! When disks are asked again that did not answer, or refused.
 
 use super::patience::{PAUSE_MS_MIN, Patience};
-use holdfast_common::{DiskId, Pauses};
+use holdfast_common::{Backoff, DiskId};
 use std::collections::BTreeMap;
 
 /// The pauses of disks that failed and did not do what was asked since.
 #[derive(Debug, Default)]
-pub(crate) struct Backoff {
+pub(crate) struct DiskBackoffs {
     pauses: BTreeMap<DiskId, Pause>,
     patience: Patience,
 }
@@ -16,17 +16,17 @@ struct Pause {
     /// Time of the first failure.
     since_ms: u64,
     until_ms: u64,
-    pauses: Pauses,
+    pauses: Backoff,
 }
 
-impl Backoff {
+impl DiskBackoffs {
     pub(crate) fn new(patience: Patience) -> Self {
         Self { pauses: BTreeMap::new(), patience }
     }
 
     /// It did not answer, or refused: the next pause is twice as long.
     pub(crate) fn failed(&mut self, disk: DiskId, now_ms: u64) {
-        let pauses = Pauses::from_ms(PAUSE_MS_MIN, self.patience.pause_ms_max);
+        let pauses = Backoff::from_ms(PAUSE_MS_MIN, self.patience.pause_ms_max);
         let pause = self.pauses.entry(disk).or_insert(Pause { since_ms: now_ms, until_ms: now_ms, pauses });
         pause.until_ms = now_ms + pause.pauses.next_ms();
     }
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_a_minute_and_end_with_an_answer() {
-        let (mut backoff, disk) = (Backoff::default(), DiskId(1));
+        let (mut backoff, disk) = (DiskBackoffs::default(), DiskId(1));
         let mut now_ms = 5;
         for pause_ms in [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000] {
             backoff.failed(disk, now_ms);

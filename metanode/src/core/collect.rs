@@ -18,11 +18,12 @@ mod scope;
 mod suspects;
 mod visit;
 
-use super::backoff::Backoff;
+use super::backoff::DiskBackoffs;
 use super::known::Known;
 use super::marks::Marks;
 use super::patience::Patience;
 use super::view::View;
+use crate::sabotage::Sabotage;
 use compared::{Compared, Grounds};
 use findings::Findings;
 use holdfast_common::proof::ClusterSecret;
@@ -34,7 +35,7 @@ use holdfast_proto::data::{
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse, RaiseFloor, Swept};
 use holdfast_proto::stores::is_store;
-use holdfast_table::{Member, Sabotage, Table, Wanting};
+use holdfast_table::{Member, Table, Wanting};
 use pass::Pass;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -136,9 +137,9 @@ pub(crate) struct Collector {
     suspects: Suspects,
     pass: Option<Pass>,
     asked: BTreeSet<Member>,
-    backoff: Backoff,
+    backoff: DiskBackoffs,
     /// Disks that got nothing of what they lack.
-    fruitless: Backoff,
+    fruitless: DiskBackoffs,
     /// Beginning of the term: what a former leader has ordered may come until a deadline later.
     begun_ms: Option<u64>,
     /// No store has an object from this chunk on. Only leaders upload, so other writes cost no listing.
@@ -152,8 +153,8 @@ pub(crate) struct Collector {
 impl Collector {
     pub(crate) fn new(patience: Patience, sabotage: Sabotage) -> Self {
         let pause_ms_max = patience.raise_interval_ms * FRUITLESS_INTERVALS_MAX;
-        let fruitless = Backoff::new(Patience { pause_ms_max, ..patience });
-        Self { backoff: Backoff::new(patience), fruitless, patience, sabotage, ..Self::default() }
+        let fruitless = DiskBackoffs::new(Patience { pause_ms_max, ..patience });
+        Self { backoff: DiskBackoffs::new(patience), fruitless, patience, sabotage, ..Self::default() }
     }
 
     /// Whether no chunk id is above the floor, and every disk was compared with all that is known. A table that never gave out one has nothing to compare.

@@ -13,6 +13,7 @@ use super::duties::{self, REBUILD};
 use super::known::Known;
 use super::patience::Patience;
 use super::view::View;
+use crate::sabotage::Sabotage;
 use care::Care;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{DiskId, Epoch, GroupId, NodeId, Term};
@@ -20,7 +21,7 @@ use holdfast_proto::control::{ReplaceMemberRequest, ReplaceMemberResponse, SlotM
 use holdfast_proto::data::{ProbeResponse, RebuildShardsRequest, RebuildShardsResponse, RepackRequest, RepackResponse};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, MutateResponse};
-use holdfast_table::{Cause, HEALING_LEVEL, Sabotage, SlotKey, Table, Wound};
+use holdfast_table::{Cause, HEALING_LEVEL, SlotKey, Table, Wound};
 use queue::{Lane, Phase, Priority, Queue, Ticket};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

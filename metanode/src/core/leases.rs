@@ -38,6 +38,7 @@ pub(crate) use limit::LeaseLimit;
 pub(crate) use shared::{LeaseAccess, SharedLessor};
 
 use crate::lease_records::{Lease, Records};
+use crate::sabotage::Sabotage;
 use bytes::Bytes;
 use contests::Contests;
 use directories::Directories;
@@ -46,7 +47,7 @@ use holdfast_common::{InodeId, Rights, SessionId, Term};
 use holdfast_proto::advisory_locks::LockTable;
 use holdfast_proto::lease::{ByteRange, LockAnswer, Recall, RecallKind, Unsettled};
 use holdfast_proto::meta::Kind;
-use holdfast_table::{Need, Sabotage, Table};
+use holdfast_table::{Need, Table};
 use ranges::Ranges;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,7 @@
 //! The last start of each node: an older one is not heard (R28).
 
+use crate::sabotage::Sabotage;
 use holdfast_common::NodeId;
-use holdfast_table::Sabotage;
 use std::collections::BTreeMap;
 
 /// The highest generation heard of each node.

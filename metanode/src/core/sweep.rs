@@ -4,10 +4,11 @@
 //! A chunk is deleted [`FREED_CHUNK_DELAY_MS`] after it was freed, by this leader's monotonic clock (R5): a reader that
 //! got its location before has had its deadline. Deleting twice is harmless, so a new leader simply starts over.
 
-use super::backoff::Backoff;
+use super::backoff::DiskBackoffs;
 use super::marks::Marks;
 use super::patience::Patience;
 use super::view::View;
+use crate::sabotage::Sabotage;
 use holdfast_common::limits::FREED_CHUNK_DELAY_MS;
 use holdfast_common::proof::{Claim, ClusterSecret, ShardName};
 use holdfast_common::{ChunkId, DiskId, GroupId, Incarnation, Nonce, Term, VolumeId};
@@ -15,7 +16,7 @@ use holdfast_proto::data::{self, DeleteShardsRequest, DeleteShardsResponse, Proo
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{ForgetChunks, MutateResponse};
 use holdfast_proto::stores::is_store;
-use holdfast_table::{Freed, FreedChunk, Member, OWED_LEVEL, REFUSAL_LEVEL, Sabotage, Table};
+use holdfast_table::{Freed, FreedChunk, Member, OWED_LEVEL, REFUSAL_LEVEL, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Pause between a leader's rounds.
@@ -83,7 +84,7 @@ pub(crate) struct Sweep {
     /// Chunks that only silent members have not confirmed, and these.
     owing: (Vec<(ChunkId, u64)>, BTreeSet<DiskId>),
     feature_level: u32,
-    backoff: Backoff,
+    backoff: DiskBackoffs,
     patience: Patience,
     sabotage: Sabotage,
 }
@@ -131,7 +132,7 @@ pub(crate) fn issued(volume: VolumeId, mac: [u8; 32]) -> Proof {
 
 impl Sweep {
     pub(crate) fn new(patience: Patience, sabotage: Sabotage) -> Self {
-        Self { backoff: Backoff::new(patience), patience, sabotage, ..Self::default() }
+        Self { backoff: DiskBackoffs::new(patience), patience, sabotage, ..Self::default() }
     }
 
     /// Whether no freed chunk is left.

@@ -2,7 +2,7 @@
 
 use crate::core::reading;
 use crate::hosted::{Context, Hosted};
-use crate::injected::empty_machine;
+use crate::machine::TableMachine;
 use crate::platform::Platform;
 use crate::platform::real::RealPlatform;
 use crate::table_jobs::{Job, POLL_WAIT, Polled, Progress};
@@ -114,7 +114,7 @@ fn has_failed_entry(hosted: &Hosted<RealPlatform>) -> bool {
 /// The table that the replica's checkpoint and log give, up to the first entry that fails.
 async fn from_disk(platform: &RealPlatform, hosted: &Hosted<RealPlatform>) -> Option<Table> {
     let stored = platform.node.stored(hosted.group.id()).await?;
-    let replay = move || stored.replay(stored.last_index(), empty_machine);
+    let replay = move || stored.replay(stored.last_index(), TableMachine::default);
     let rebuilt = spawn_blocking(replay).await.ok()?;
     let rebuilt = rebuilt.inspect_err(|error| tracing::error!(%error, "cannot rebuild a stopped replica")).ok()?;
     Some(rebuilt.state.table().clone())

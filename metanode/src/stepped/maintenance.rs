@@ -8,12 +8,12 @@ use crate::core::repack::{self, Repacker};
 use crate::core::reporting::table_report;
 use crate::core::sweep::{self, Sweep};
 use crate::machine::{TableMachine, raft_group};
+use crate::sabotage::Sabotage;
 use holdfast_common::Incarnation;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_consensus::{GroupStatus, Role};
 use holdfast_proto::control::TableReport;
 use holdfast_proto::data::{RepackRequest, RepackResponse};
-use holdfast_table::Sabotage;
 
 const SECRET: ClusterSecret = ClusterSecret([0; 32]);
 

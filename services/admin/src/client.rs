@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use backon::Retryable;
 use futures::future::BoxFuture;
-use holdfast_control::{Patient, Volmgrs, retry_while};
+use holdfast_common::Backoff;
+use holdfast_control::{Patient, Volmgrs, poll_until};
 use holdfast_proto::control::admin_client::AdminClient;
 use holdfast_proto::control::{self as rpc, Cluster, Healing, Node, Task, Volume};
 use holdfast_proto::duty::{ListDutiesRequest, Reporter};
@@ -25,8 +27,6 @@ const BACKUP_BYTES_MAX: usize = 2 << 30;
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long a membership change is retried: the leader may be the one that is being removed.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-const CHANGE_PAUSE: Duration = Duration::from_millis(500);
-const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// A connection to the volume managers of a cluster.
 #[derive(Clone, Debug)]
@@ -96,7 +96,7 @@ impl Admin {
 
     /// The cluster once it satisfies `is_done`, or after `limit`.
     pub async fn await_cluster(&self, limit: Duration, is_done: impl Fn(&Cluster) -> bool) -> Result<Cluster> {
-        retry_while(limit, POLL_PAUSE, || self.cluster(), |found| found.as_ref().is_ok_and(|it| !is_done(it))).await
+        poll_until(Backoff::PROMPT.within(limit), || self.cluster(), is_done).await
     }
 
     /// The cluster state, with the CA keys.
@@ -197,7 +197,9 @@ impl Admin {
             let mut fresh = Self::connect(&addresses, &self.keyring).await?;
             Ok(fresh.rpc.change_volmgrs(request.clone()).await?.into_inner())
         };
-        retry_while(CHANGE_TIMEOUT, CHANGE_PAUSE, change, |it| matches!(it, Err(Error::Volmgr(Code::Unavailable, _))))
+        change
+            .retry(Backoff::STEADY.within(CHANGE_TIMEOUT))
+            .when(|it| matches!(it, Error::Volmgr(Code::Unavailable, _)))
             .await
     }
 }

@@ -22,7 +22,8 @@ mod stores;
 
 use std::time::Duration;
 
-use holdfast_control::retry_while;
+use holdfast_common::Backoff;
+use holdfast_control::poll_until;
 use holdfast_proto::control::{Cluster, Role, Task, TaskState, Volume};
 
 pub use self::devices::{DiskState, Health};
@@ -39,7 +40,6 @@ use crate::text::counted;
 
 /// Longest wait for a volume's leader to be elected, or to be reported to a volume manager that has just started.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
-const LEADER_PAUSE: Duration = Duration::from_millis(200);
 /// Longest wait for listed addresses that the cluster does not know.
 const SURVEY_LIMIT: Duration = Duration::from_secs(1);
 
@@ -96,8 +96,7 @@ impl Status {
 
     /// Like [`Self::query`], but waits briefly for elections to finish.
     pub async fn query_settled(admin: &Admin) -> Result<Self> {
-        retry_while(LEADER_WAIT, LEADER_PAUSE, || Self::query(admin), |it| it.as_ref().is_ok_and(Self::is_electing))
-            .await
+        poll_until(Backoff::PROMPT.within(LEADER_WAIT), || Self::query(admin), |it| !it.is_electing()).await
     }
 
     /// Adds the problems of the caller's list of volume managers: outdated entries, or those of another cluster.

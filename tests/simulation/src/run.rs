@@ -93,7 +93,7 @@ pub(crate) fn work(seed: u64, options: Options) -> World {
     world.truth.lock().sharing.is_pressed = world.plan.presses_leases || features.has(Feature::Echoes);
     world.truth.lock().sharing.has_regions = features.has(Feature::Regions);
     world.truth.lock().pages_logs = world.plan.pages_logs;
-    let shared_bug = Some(options.sabotage.metanode()).filter(|it| *it == holdfast_table::Sabotage::PastExtentsDropped);
+    let shared_bug = Some(options.sabotage.table()).filter(|it| *it == holdfast_table::Sabotage::PastExtentsDropped);
     world.truth.lock().log = Log::new(features, shared_bug.unwrap_or_default());
     cluster::build(&mut world, options.sabotage, demands);
     wait(&mut world, "all clients mount", MOUNT_NS_MAX, |world| world.truth.lock().mounted() == CLIENTS);

@@ -3,7 +3,8 @@
 use holdfast_client::Sabotage as Client;
 use holdfast_consensus::Sabotage as Consensus;
 use holdfast_datanode::Sabotage as Datanode;
-use holdfast_table::Sabotage as Metanode;
+use holdfast_metanode::Sabotage as Metanode;
+use holdfast_table::Sabotage as Table;
 use holdfast_volmgr::Sabotage as Volmgr;
 
 /// A rule that a run breaks.
@@ -16,6 +17,8 @@ pub enum Sabotage {
     Consensus(Consensus),
     /// One of the metanodes.
     Metanode(Metanode),
+    /// One of the tables.
+    Table(Table),
     /// One of the datanodes.
     Datanode(Datanode),
     /// One of the volume manager.
@@ -32,7 +35,17 @@ impl Sabotage {
 
     /// Its value in a metanode's options.
     pub(crate) fn metanode(self) -> Metanode {
-        if let Self::Metanode(sabotage) = self { sabotage } else { Metanode::None }
+        match self {
+            Self::Metanode(sabotage) => sabotage,
+            // Both the leader and the table check this rule.
+            Self::Table(Table::SweptClearsAll) => Metanode::SweptClearsAll,
+            _ => Metanode::None,
+        }
+    }
+
+    /// Its value in a table.
+    pub(crate) fn table(self) -> Table {
+        if let Self::Table(sabotage) = self { sabotage } else { Table::None }
     }
 
     /// Its value in a datanode's options.
@@ -54,11 +67,12 @@ impl Sabotage {
     #[must_use]
     pub fn all() -> Vec<Self> {
         let consensus = Consensus::ALL.into_iter().map(Self::Consensus);
-        let metanode = Metanode::ALL.into_iter().filter(|bug| *bug != Metanode::RenamePanics).map(Self::Metanode);
+        let metanode = Metanode::ALL.into_iter().filter(|bug| *bug != Metanode::SweptClearsAll).map(Self::Metanode);
+        let table = Table::ALL.into_iter().map(Self::Table);
         let datanode = Datanode::ALL.into_iter().map(Self::Datanode);
         let volmgr = Volmgr::ALL.into_iter().map(Self::Volmgr);
         let client = Client::ALL.into_iter().map(Self::Client);
-        consensus.chain(metanode).chain(datanode).chain(volmgr).chain(client).collect()
+        consensus.chain(metanode).chain(table).chain(datanode).chain(volmgr).chain(client).collect()
     }
 
     /// The names of all.
@@ -74,6 +88,7 @@ impl Sabotage {
             Self::None => "none".to_owned(),
             Self::Consensus(sabotage) => format!("consensus-{sabotage:?}"),
             Self::Metanode(sabotage) => format!("metanode-{sabotage:?}"),
+            Self::Table(sabotage) => format!("table-{sabotage:?}"),
             Self::Datanode(sabotage) => format!("datanode-{sabotage:?}"),
             Self::Volmgr(sabotage) => format!("volmgr-{sabotage:?}"),
             Self::Client(sabotage) => format!("client-{sabotage:?}"),

@@ -1,6 +1,6 @@
 //! Scheduled backups of a running volume manager.
 
-use holdfast_common::{NodeId, Pauses};
+use holdfast_common::{Backoff, NodeId};
 use std::error::Error;
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -73,7 +73,7 @@ impl BackupSchedule {
         let remedy =
             format!("make {} writable, and meanwhile run 'holdfast volmgr backup FILE'", self.directory.display());
         let retry = RETRY_INTERVAL.min(self.interval);
-        let mut periodic = Periodic::new(&duties, self.interval).retrying(Pauses::new(retry, retry));
+        let mut periodic = Periodic::new(&duties, self.interval).retrying(Backoff::new(retry, retry));
         let mut saved_authorities = None;
         periodic.set_pause(Some(POLL_INTERVAL));
         loop {

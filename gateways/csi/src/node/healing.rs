@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use holdfast_client_fuse::MountEntry;
 use holdfast_client_fuse_daemon::processes::Custody;
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -85,7 +85,7 @@ impl Volume {
     }
 
     async fn heal(&self) {
-        let mut pauses = Pauses::new(PAUSE_MIN, PAUSE_MAX);
+        let mut pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         for attempt in 1.. {
             let had_mounter = mounter::is_running(&self.stager.config.mounter_dir).await;
             let repairing = repair(Arc::clone(&self.stager), self.staged.path.clone()).boxed();

@@ -16,7 +16,7 @@ use super::{Effects, Members, Moment, Note, RequestId, Response, Sabotage};
 use crate::{CallFailed, Error};
 use denials::Denials;
 use holdfast_common::limits::SESSION_IN_FLIGHT_MAX;
-use holdfast_common::{Incarnation, NodeId, Pauses, SessionId, VolumeId};
+use holdfast_common::{Backoff, Incarnation, NodeId, SessionId, VolumeId};
 use holdfast_proto::meta::{Code, MutateRequest, Mutation, ReadRequest, mutation, read_request};
 use holdfast_proto::verdict::{Verdict, judge};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -56,7 +56,7 @@ struct Request<A> {
     session: SessionId,
     /// Its session is not this mount's, and never changes.
     is_foreign: bool,
-    pauses: Pauses,
+    pauses: Backoff,
     retry_at: Option<Moment>,
     attempts: u32,
     /// When the leader first said that it is reclaiming quota for it.
@@ -172,7 +172,7 @@ impl<A> Requests<A> {
             sequence: None,
             session: SessionId(0),
             is_foreign: false,
-            pauses: Pauses::new(RETRY_PAUSE, RETRY_PAUSE_MAX),
+            pauses: Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX),
             retry_at: None,
             attempts: 0,
             postponed_at: None,

@@ -4,7 +4,7 @@ use super::{FileHandle, FileSystem, missing};
 use crate::Error;
 use crate::core::effects::{Answer, Call};
 use crate::runtime::within;
-use holdfast_common::{InodeId, Pauses};
+use holdfast_common::{Backoff, InodeId};
 use holdfast_proto::advisory_locks::{ASK_AGAIN_MS, RELEASE_DELAY_MS_MAX};
 use holdfast_proto::lease::{Lock, LockAction, LockAnswer, LockRequest, LockVerdict};
 use std::time::Duration;
@@ -108,7 +108,7 @@ impl FileSystem {
     /// Asks again while a lock in the way may be about to go with its handle, or a silent mount has the right to lock the file locally.
     async fn ask_patiently(&self, action: LockAction, lock: Lock) -> Result<LockAnswer, Error> {
         let runtime = &self.mounted.shell.runtime;
-        let (began, mut pauses) = (runtime.now(), Pauses::new(Duration::from_millis(1), RELEASE_DELAY_MAX / 8));
+        let (began, mut pauses) = (runtime.now(), Backoff::new(Duration::from_millis(1), RELEASE_DELAY_MAX / 8));
         loop {
             let waited = runtime.now() - began;
             let answer =

@@ -4,7 +4,6 @@ use super::namespace::{Cause, with_attr};
 use super::versions::Leaving;
 use crate::guards::crossing::crossed_quotas;
 use crate::records::{Body, Dentry, NameProbe, dentry_probe};
-use crate::sabotage::Sabotage;
 use crate::{Broken, Outcome, Table, broken};
 use bytes::Bytes;
 use holdfast_common::InodeId;
@@ -75,7 +74,6 @@ impl Table {
         self.keep_names(|| vec![from.leaving(None, Some(to))], now_ns)?;
         self.before_version_return(source.inode, from.parent, to.parent)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
-        assert!(!self.breaks(Sabotage::RenamePanics), "injected bug");
         self.add_name(to.parent, to.probe.to_key(), source.inode, source.kind, now_ns)?;
         self.note_version_move(source.inode, from.parent, to.parent)?;
         self.moved(source.inode, to.parent, now_ns)

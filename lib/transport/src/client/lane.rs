@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use holdfast_proto::security::Mode;
 use holdfast_security::{Dialed, Keyring};
 use parking_lot::Mutex;
@@ -48,7 +48,7 @@ enum State {
     Resting {
         error: RpcError,
         retry_at: Instant,
-        pauses: Pauses,
+        pauses: Backoff,
     },
     Connecting {
         outcome: watch::Receiver<Outcome>,
@@ -151,7 +151,7 @@ impl Shared {
             }
             State::Resting { pauses, .. } => *pauses,
             State::Up(..) | State::Down | State::Connecting { .. } => {
-                Pauses::new(self.limits.backoff_min, self.limits.backoff_max)
+                Backoff::new(self.limits.backoff_min, self.limits.backoff_max)
             }
         };
         if matches!(&*state, State::Up(link, _) if !link.is_open()) {
@@ -164,7 +164,7 @@ impl Shared {
         Current::Connecting(outcome)
     }
 
-    async fn connect(self: Arc<Self>, outcome: watch::Sender<Outcome>, mut pauses: Pauses) {
+    async fn connect(self: Arc<Self>, outcome: watch::Sender<Outcome>, mut pauses: Backoff) {
         let attempt = async {
             let (stream, dialed) = self.keyring.connect(self.dial().await?, Mode::Mixed).await?;
             Ok((connection::greet(stream, self.identity, self.limits.server_level_min).await?, dialed))

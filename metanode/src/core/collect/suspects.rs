@@ -7,7 +7,7 @@ use crate::core::patience::PAUSE_MS_MIN;
 use crate::core::rebuild::{self, Lost, ORDER_SHARDS_MAX};
 use crate::core::view::View;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{ChunkId, DiskId, Pauses};
+use holdfast_common::{Backoff, ChunkId, DiskId};
 use holdfast_proto::data::Status;
 use holdfast_proto::store::Loss;
 use holdfast_proto::stores::is_store;
@@ -26,7 +26,7 @@ struct Suspect {
     /// The last conclusive answer.
     verdict: Option<Status>,
     due_ms: u64,
-    pauses: Pauses,
+    pauses: Backoff,
 }
 
 impl Suspect {
@@ -72,7 +72,8 @@ impl Collector {
         self.suspects.by_page.retain(|(chunk, _), it| !is_cleared(it) && is_needed(it.store, *chunk));
         for store in self.stores() {
             for named in view.known(|known| known.suspects(store.1.0, view.volume())) {
-                let (chunk, pauses) = (ChunkId(named.chunk), Pauses::from_ms(PAUSE_MS_MIN, self.patience.pause_ms_max));
+                let (chunk, pauses) =
+                    (ChunkId(named.chunk), Backoff::from_ms(PAUSE_MS_MIN, self.patience.pause_ms_max));
                 let is_known = self.suspects.faults(store.1).any(|(known, _)| known == chunk);
                 if self.suspects.by_page.len() < SUSPECTS_MAX && !is_known && is_needed(store, chunk) {
                     let new = Suspect { store, verdict: None, due_ms: now_ms, pauses };

@@ -12,12 +12,13 @@ use crate::core::patience::Patience;
 use crate::core::rebuild::{self, Lost, ORDER_BYTES_MAX, ORDER_SHARDS_MAX};
 use crate::core::sweep::{deletion, issued};
 use crate::core::view::View;
+use crate::sabotage::Sabotage;
 use holdfast_common::proof::{Claim, ClusterSecret, ShardName};
 use holdfast_common::{ChunkId, Incarnation, Nonce};
 use holdfast_proto::data::{
     DamagedChunks, ListShardsRequest, ListShardsResponse, RebuildShardsRequest, SetFloorRequest, ShardSummary,
 };
-use holdfast_table::{HEALING_LEVEL, Member, Placed, Sabotage, SlotKey, Table, Wanting};
+use holdfast_table::{HEALING_LEVEL, Member, Placed, SlotKey, Table, Wanting};
 use std::collections::BTreeSet;
 
 /// Pages after which a comparison lets the shorter ones go first.

@@ -5,13 +5,14 @@ use crate::core::known::Known;
 use crate::core::patience::{PAUSE_MS_MIN, Patience};
 use crate::core::rebuild::{ORDER_BYTES_MAX, ORDER_SHARDS_MAX};
 use crate::core::view::View;
+use crate::sabotage::Sabotage;
 use holdfast_common::proof::ClusterSecret;
-use holdfast_common::{ChunkId, DiskId, Epoch, NodeId, Pauses};
+use holdfast_common::{Backoff, ChunkId, DiskId, Epoch, NodeId};
 use holdfast_proto::control::{ReplaceMemberRequest, ReplaceMemberResponse};
 use holdfast_proto::data::{ProbeResponse, RebuildShardsResponse, Status};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{AssignSlot, ChunkRecord, FillSlot, VacateSlot};
-use holdfast_table::{Cause, Health, Member, PageLimits, Sabotage, SlotPage, Wound};
+use holdfast_table::{Cause, Health, Member, PageLimits, SlotPage, Wound};
 
 /// Chunks of one order.
 const ORDER_MAX: PageLimits = PageLimits { chunks: ORDER_SHARDS_MAX, bytes: ORDER_BYTES_MAX };
@@ -72,7 +73,7 @@ pub(super) struct Care {
     /// It got nowhere when it was tried last.
     stuck: bool,
     until_ms: u64,
-    pauses: Pauses,
+    pauses: Backoff,
     sabotage: Sabotage,
 }
 
@@ -81,7 +82,7 @@ impl Care {
     /// turn.
     pub(super) fn new(wound: &Wound, former: Option<Self>, patience: Patience, sabotage: Sabotage) -> Self {
         let given_up = former.as_ref().and_then(|care| care.given_up);
-        let pauses = || Pauses::from_ms(PAUSE_MS_MIN, patience.pause_ms_max);
+        let pauses = || Backoff::from_ms(PAUSE_MS_MIN, patience.pause_ms_max);
         Self {
             since_epoch: wound.state.since_epoch,
             asked: None,

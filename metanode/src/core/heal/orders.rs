@@ -3,12 +3,13 @@
 use super::{Question, Want};
 use crate::core::rebuild::{self, Lost};
 use crate::core::view::View;
+use crate::sabotage::Sabotage;
 use holdfast_common::GroupId;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_proto::control::{GroupMember, ReplaceMemberRequest};
 use holdfast_proto::data::RebuildShardsRequest;
 use holdfast_proto::meta::{ChunkRecord, GroupSlot};
-use holdfast_table::{Cause, Member, Sabotage, Wound};
+use holdfast_table::{Cause, Member, Wound};
 
 /// Asks the volume manager for a disk that was not given up, apart from all that the group's other slots have, are to get, or had and may have again;
 /// or tells it of the one that takes the slot now.

@@ -1,10 +1,11 @@
 //! Waits until all sessions have committed what they accepted before a barrier (decision 26).
 
 use super::{BLOCKED_LANE, Leases, Lessor};
+use crate::sabotage::Sabotage;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::control::FlushReport;
 use holdfast_proto::lease::Barriers;
-use holdfast_table::{Sabotage, Table};
+use holdfast_table::Table;
 
 /// The flush for the last outage notice (decision 11).
 #[derive(Clone, Copy, Debug, Default)]

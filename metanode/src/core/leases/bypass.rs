@@ -5,10 +5,11 @@
 
 use super::{LeaseAccess, Leases, Lessor};
 use crate::lease_records::{NotedInodes, READING};
+use crate::sabotage::Sabotage;
 use holdfast_common::{InodeId, Rights, SessionId, Term};
 use holdfast_proto::lease::Attach;
 use holdfast_proto::meta::MarkSessions;
-use holdfast_table::{Sabotage, Table};
+use holdfast_table::Table;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]

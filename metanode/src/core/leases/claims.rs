@@ -7,6 +7,7 @@ use super::appends::commits_of;
 use super::directories::STALL_MS;
 use super::mappings;
 use super::{BLOCKED_LANE, Lessor, recall_of};
+use crate::sabotage::Sabotage;
 use bytes::Bytes;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{ByteRange, Recall, RecallKind};
@@ -14,7 +15,7 @@ use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Grants, Kind, MutateResponse};
 use holdfast_proto::volume::Manage;
 use holdfast_proto::volume::manage::Change;
-use holdfast_table::{Need, Sabotage, needs_of};
+use holdfast_table::{Need, needs_of};
 use std::collections::BTreeMap;
 
 /// Leave to propose an entry. Others get no lease on what it changes, until it is [concluded](Lessor::conclude).

@@ -11,12 +11,12 @@ const WANTED_MS: u64 = 150;
 
 /// A time without caching.
 #[derive(Debug, Default)]
-pub(super) struct Backoff {
+pub(super) struct GrantBackoff {
     until_ms: u64,
     period_ms: u64,
 }
 
-impl Backoff {
+impl GrantBackoff {
     pub(super) fn extend(&mut self, now_ms: u64) {
         if self.is_over(now_ms) {
             self.period_ms = (2 * self.period_ms).clamp(PERIOD_MS_MIN, PERIOD_MS_MAX);
@@ -38,7 +38,7 @@ impl Backoff {
 struct Contest {
     /// The only session that has changed it: that one may cache on.
     winner: Option<SessionId>,
-    backoff: Backoff,
+    backoff: GrantBackoff,
 }
 
 /// Each entry stands for a recall of the last minute, or a request that waits.
@@ -52,7 +52,8 @@ pub(super) struct Contests {
 impl Contests {
     /// A change waits for the inode.
     pub(super) fn contest(&mut self, by: SessionId, inode: InodeId, now_ms: u64) {
-        let contest = self.changed.entry(inode).or_insert(Contest { winner: Some(by), backoff: Backoff::default() });
+        let contest =
+            self.changed.entry(inode).or_insert(Contest { winner: Some(by), backoff: GrantBackoff::default() });
         contest.backoff.extend(now_ms);
         contest.winner = contest.winner.filter(|winner| *winner == by);
         self.want(by, inode, now_ms);

@@ -1,12 +1,12 @@
 //! The right DEFER: a session changes inodes in its memory, and sends the changes later (R21, decision 23).
 
 use super::Lessor;
+use crate::sabotage::Sabotage;
 use holdfast_common::limits::ACQUIRED_MAX;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{Acquire, Place, RecallKind};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Batch, DirectoryEntry, Grant, Grants, Kind, Prefetch};
-use holdfast_table::Sabotage;
 
 /// Places with a name. A rename has two.
 const NAMED_MAX: usize = 2;

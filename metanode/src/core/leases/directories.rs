@@ -2,7 +2,7 @@
 //!
 //! This is policy only: whatever a session caches is recalled before it changes.
 
-use super::contests::Backoff;
+use super::contests::GrantBackoff;
 use holdfast_common::limits::NAMES_WITHHELD_MS;
 use holdfast_common::{InodeId, SessionId};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(super) const STALL_MS: u64 = 200;
 struct Recalled {
     window_ends_ms: u64,
     cost_ms: u64,
-    uncached: Backoff,
+    uncached: GrantBackoff,
     /// For other names, and for those of subdirectories. Paths lead through the latter, so they are withheld only if they stall.
     withheld_until_ms: [u64; 2],
 }

@@ -1,12 +1,12 @@
 //! Leases that ride beside answers. No request waits for one (R18).
 
 use super::{LeaseAccess, Lessor};
+use crate::sabotage::Sabotage;
 use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, SESSION_LEASES_MAX};
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Grant, Grants, Kind, ReadRequest};
-use holdfast_table::Sabotage;
 
 /// Names of a listing's first page. A program waits for that one, and the mount fetches the next while it looks at these.
 pub(super) const FIRST_LISTED_MAX: usize = LISTED_MAX / 4;

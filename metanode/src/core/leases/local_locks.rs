@@ -4,12 +4,12 @@
 //! The session returns the right together with its present locks. The right of a suspended session is *revoked* once the table
 //! has marked it, and the session resumes only if its return shows that it held no lock.
 
-use super::contests::Backoff;
+use super::contests::GrantBackoff;
 use super::{Leases, Lessor};
+use crate::sabotage::Sabotage;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::advisory_locks::LOCAL_FILES_MAX;
 use holdfast_proto::lease::{LockAction, LockRequest, LockVerdict, RecallKind, ReturnedLocks};
-use holdfast_table::Sabotage;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A holder that has not answered a recall within this is taken for silent, and requests are no longer kept waiting for it.
@@ -30,7 +30,7 @@ struct Right {
 #[derive(Debug, Default)]
 struct Contention {
     last_asker: SessionId,
-    backoff: Backoff,
+    backoff: GrantBackoff,
 }
 
 #[derive(Debug, Default)]

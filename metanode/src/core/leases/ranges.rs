@@ -4,9 +4,9 @@
 //! leader knows every byte that its kernel can cache. A writer may buffer the bytes that no other session can show.
 
 use super::{Leases, Lessor, Pending, recall_of};
+use crate::sabotage::Sabotage;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{ByteRange, Recall, RecallKind};
-use holdfast_table::Sabotage;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ranges {

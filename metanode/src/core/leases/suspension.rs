@@ -5,11 +5,11 @@
 
 use super::{Lease, Leases, Lessor};
 use crate::lease_records::READING;
+use crate::sabotage::Sabotage;
 use holdfast_common::limits::SESSION_LEASE_MS;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::{SessionInfo, SessionKind};
-use holdfast_table::Sabotage;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -3,13 +3,13 @@
 use super::local_locks::Recalling;
 use super::ranges::Ranges;
 use super::{LAPSE_MS, Lease, Lessor, Waited, lane_of, recall_of};
+use crate::sabotage::Sabotage;
 use holdfast_common::limits::CACHE_VALIDITY_MS;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{
     Attach, Kept, Lock, LockAction, LockAnswer, LockRequest, LockVerdict, Recall, RecallKind, Watch, Watched,
 };
 use holdfast_proto::meta::Kind;
-use holdfast_table::Sabotage;
 
 /// A watch without recalls is answered after this.
 const RENEWAL_MS: u64 = 300;

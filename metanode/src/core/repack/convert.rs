@@ -16,7 +16,7 @@ use crate::core::known::Known;
 use crate::core::patience::{PAUSE_MS_MIN, Patience};
 use crate::core::view::View;
 use holdfast_common::limits::CHUNK_BYTES_MAX;
-use holdfast_common::{ChunkId, Pauses};
+use holdfast_common::{Backoff, ChunkId};
 use holdfast_proto::storage::Conversion;
 use holdfast_proto::stores::Lane;
 use holdfast_table::{LogPosition, Table};
@@ -117,7 +117,7 @@ struct Pass {
 /// The wait of a lane whose passes fail.
 #[derive(Debug)]
 struct Retry {
-    pauses: Pauses,
+    pauses: Backoff,
     at_ms: u64,
     /// Of the last pass.
     route: Route,
@@ -367,7 +367,7 @@ impl Converter {
             self.next_survey_ms = if is_exhausted { 0 } else { self.next_survey_ms };
             return duties::complete_pass(view, CONVERSION);
         }
-        let mut pauses = former.map_or_else(|| Pauses::from_ms(PAUSE_MS_MIN, patience.pause_ms_max), |it| it.pauses);
+        let mut pauses = former.map_or_else(|| Backoff::from_ms(PAUSE_MS_MIN, patience.pause_ms_max), |it| it.pauses);
         let at_ms = now_ms + pauses.next_ms();
         self.retries.insert(route.lane, Retry { pauses, at_ms, route });
         self.next_survey_ms = match (route.lane == Lane::DISKS, is_exhausted) {

@@ -5,7 +5,7 @@
 
 use crate::core::patience::Patience;
 use crate::core::view::View;
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use holdfast_common::limits::CHUNK_BYTES_MAX;
 use holdfast_table::Fill;
 use std::ops::RangeInclusive;
@@ -35,8 +35,8 @@ pub(super) struct Outcome {
 pub(super) struct Pacing {
     pub(super) next_survey_ms: u64,
     is_recovering: bool,
-    failed_pauses: Option<Pauses>,
-    no_space_pauses: Option<Pauses>,
+    failed_pauses: Option<Backoff>,
+    no_space_pauses: Option<Backoff>,
     /// During a pause: the least waste, and the least free space, seen in it.
     lowest: Option<(u64, u64)>,
 }
@@ -96,14 +96,14 @@ impl Pacing {
             (self.failed_pauses, self.no_space_pauses) = (None, None);
         }
         let pauses = if outcome.is_out_of_space {
-            self.no_space_pauses.get_or_insert_with(|| Pauses::from_ms(interval_ms / NO_SPACE_PART, interval_ms))
+            self.no_space_pauses.get_or_insert_with(|| Backoff::from_ms(interval_ms / NO_SPACE_PART, interval_ms))
         } else if outcome.has_repacked {
             if self.is_recovering {
                 self.next_survey_ms = now_ms;
             }
             return self.is_recovering;
         } else {
-            self.failed_pauses.get_or_insert_with(|| Pauses::from_ms(interval_ms, interval_ms * FAILED_INTERVALS_MAX))
+            self.failed_pauses.get_or_insert_with(|| Backoff::from_ms(interval_ms, interval_ms * FAILED_INTERVALS_MAX))
         };
         (self.next_survey_ms, self.lowest) = (now_ms + pauses.next_ms(), Some((u64::MAX, u64::MAX)));
         false

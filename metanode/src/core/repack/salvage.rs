@@ -6,7 +6,7 @@
 use super::URGENT_PART;
 use crate::core::patience::Patience;
 use holdfast_common::limits::ENCODED_BYTES_MAX;
-use holdfast_common::{ChunkId, InodeId, Pauses};
+use holdfast_common::{Backoff, ChunkId, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Move};
 use holdfast_table::{Health, PageLimits, Remnant, Run, SlotKey, Table, Wanting};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,11 +28,11 @@ pub(super) struct Salvager {
     /// The version of the block groups at the last search, and its time.
     searched: Option<(u64, u64)>,
     /// While groups are beyond repair: the time of the next search, since a pass may fail, and the pauses after it.
-    retry: Option<(u64, Pauses)>,
+    retry: Option<(u64, Backoff)>,
     /// The shards that are damaged or missing on disks that serve.
     pub(super) wanting: Arc<Wanting>,
     /// The chunks that lack too many shards with those, each with the time of its next attempt and the pauses after it.
-    damaged: BTreeMap<ChunkId, (u64, Pauses)>,
+    damaged: BTreeMap<ChunkId, (u64, Backoff)>,
     next_look_ms: u64,
 }
 
@@ -65,7 +65,7 @@ impl Salvager {
         self.damaged.retain(|chunk, _| chunks.contains(chunk));
         let mut due = Vec::new();
         for chunk in chunks {
-            let first = || (now_ms + pause_ms, Pauses::from_ms(pause_ms, interval_ms * DAMAGE_INTERVALS_MAX));
+            let first = || (now_ms + pause_ms, Backoff::from_ms(pause_ms, interval_ms * DAMAGE_INTERVALS_MAX));
             let (at_ms, _) = *self.damaged.entry(chunk).or_insert_with(first);
             due.extend((at_ms <= now_ms).then_some((at_ms, chunk)));
         }
@@ -89,7 +89,7 @@ impl Salvager {
         self.slots = vacant.filter(|it| it.of_group > groups.parity_of(it.slot.0)).map(|it| it.slot).collect();
         let mut pauses = match self.retry.take().filter(|_| !has_changed) {
             Some((_, pauses)) => pauses,
-            None => Pauses::from_ms(pause_ms, interval_ms * PAUSE_INTERVALS_MAX),
+            None => Backoff::from_ms(pause_ms, interval_ms * PAUSE_INTERVALS_MAX),
         };
         self.retry = (!self.slots.is_empty()).then(|| (now_ms + pauses.next_ms(), pauses));
     }

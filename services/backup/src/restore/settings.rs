@@ -5,8 +5,8 @@ use crate::error::{Error, Result, shown};
 use holdfast_admin::Admin;
 use holdfast_admin::volume::storage_of;
 use holdfast_client::FileSystem;
-use holdfast_common::InodeId;
-use holdfast_control::retry_while;
+use holdfast_common::{Backoff, InodeId};
+use holdfast_control::poll_until;
 use holdfast_mirror::settings::{self, Precedence};
 use holdfast_proto::control::{ChangeStorageRequest, ClassChange, SetVolumeRequest};
 use holdfast_proto::dedupe::change::Step;
@@ -15,8 +15,6 @@ use holdfast_proto::volume::{AccountKind, Mode, PathQuota, Policy, Settings, Sna
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The table learns of the volume managers' settings with a heartbeat.
-const POLL_PAUSE: Duration = Duration::from_millis(100);
 const POLL_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Configuration<'a> {
@@ -126,7 +124,7 @@ impl Configuration<'_> {
             }
         }
         let has_arrived = || async { self.fs.refresh_storage().await.map(|it| it.version >= own.version) };
-        let is_current = retry_while(POLL_LIMIT, POLL_PAUSE, has_arrived, |it| matches!(it, Ok(false))).await?;
+        let is_current = poll_until(Backoff::PROMPT.within(POLL_LIMIT), has_arrived, |it| *it).await?;
         if is_current { Ok(warnings) } else { Err(Error::SettingsPending) }
     }
 

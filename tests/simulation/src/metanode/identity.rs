@@ -85,7 +85,7 @@ impl MetanodeIdentity {
             consensus: NodeConfig { identity, log, ..consensus },
             // With the short delays, the floor would overtake chunks that wait for a saturated link.
             patience: if self.features.has(Feature::Bulk) { Patience::default() } else { PATIENCE },
-            sabotage: sabotage.metanode(),
+            sabotage,
         }
     }
 }

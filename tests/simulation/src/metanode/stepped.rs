@@ -12,12 +12,13 @@ use executor::Task;
 use holdfast_common::limits::PROTOCOL_LEVEL;
 use holdfast_common::{NodeId, RaftGroupId, SessionId, VolumeId};
 use holdfast_consensus::{DamagedFile, GroupStatus, LogFailed, NodeConfig, OpenError, SteppedNode, Turn};
+use holdfast_metanode::Sabotage;
 use holdfast_metanode::platform::{Platform, within};
 use holdfast_metanode::{Context, Known, Reporter, Reporting, Starts, TableMachine};
 use holdfast_metanode::{leading, orders, requests, volume_of};
 use holdfast_proto::metanode::Neighbours;
 use holdfast_storage::Directory;
-use holdfast_table::{FEATURE_LEVEL, Sabotage, Table};
+use holdfast_table::{FEATURE_LEVEL, Table};
 use platform::SteppedPlatform;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,6 +65,7 @@ impl SteppedMetanode {
         snapshots: Arc<dyn Directory>,
     ) -> Result<Self, OpenError> {
         let MetanodeOptions { cluster, node, generation, secret, patience, sabotage, features, volume, .. } = options;
+        let (sabotage, table_bug) = (sabotage.metanode(), sabotage.table());
         assert!(patience.is_ordered(), "times out of order: {patience:?}");
         let reporter = Reporter { cluster, node, generation, feature_level: FEATURE_LEVEL };
         let consensus = NodeConfig { node, ..options.consensus };
@@ -71,7 +73,7 @@ impl SteppedMetanode {
         let paged_bytes_min = [256, 256, 1024, 16 << 10, u64::MAX][(consensus.seed % 5) as usize];
         let make = move |group| {
             let features = if volume_of(group) == volume { features } else { Scenario::default() };
-            empty_table(features, sabotage).paged_from(paged_bytes_min)
+            empty_table(features, table_bug).paged_from(paged_bytes_min)
         };
         let node = SteppedNode::open(consensus, log, snapshots, make)?;
         let (groups, platform) = (node.groups(), SteppedPlatform::new(node, generation));

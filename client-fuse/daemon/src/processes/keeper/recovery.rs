@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use tokio::time::{sleep, timeout};
 
 use super::Keeper;
@@ -77,7 +77,7 @@ impl Keeper {
     }
 
     async fn take_over(&mut self, connection: &Connection, mut is_started: bool) -> Result<()> {
-        let mut pauses = Pauses::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        let mut pauses = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         while let Err(error) = self.try_takeover(connection, std::mem::take(&mut is_started)).await {
             ensure!(self.can_continue(), error);
             self.prepare_retry(&error, &mut pauses).await?;
@@ -101,7 +101,7 @@ impl Keeper {
     }
 
     async fn remount(&mut self, former: &Connection) -> Result<()> {
-        let mut pauses = Pauses::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        let mut pauses = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         while let Err(error) = self.try_remount(former).await {
             ensure!(former.is_mounted(), "it was unmounted");
             self.prepare_retry(&error, &mut pauses).await?;
@@ -124,7 +124,7 @@ impl Keeper {
         Ok(())
     }
 
-    async fn prepare_retry(&mut self, error: &anyhow::Error, pauses: &mut Pauses) -> Result<()> {
+    async fn prepare_retry(&mut self, error: &anyhow::Error, pauses: &mut Backoff) -> Result<()> {
         ensure!(!error.is::<Unrecoverable>(), "{error}");
         tracing::warn!("cannot start a new worker: {error:#}");
         self.worker.kill();

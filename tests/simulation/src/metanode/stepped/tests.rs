@@ -4,9 +4,11 @@ mod messages;
 mod world;
 
 use super::*;
+use crate::sabotage::Sabotage;
 use bytes::Bytes;
 use holdfast_common::{ChunkId, Incarnation, InodeId, NodeId, Random};
 use holdfast_consensus::GroupMessage;
+use holdfast_metanode::Sabotage as Bug;
 use holdfast_metanode::raft_group;
 use holdfast_proto::data::ShardSummary;
 use holdfast_proto::meta::mutation::Op;
@@ -117,7 +119,7 @@ fn an_orphan_is_kept_while_the_create_that_opens_it_is_answered_late() {
         (0..40).for_each(|_| world.step());
         world.table(leader).get_attr(inode).is_ok()
     };
-    assert_eq!([Sabotage::None, Sabotage::ReapedUnderCreates].map(is_kept), [true, false]);
+    assert_eq!([Sabotage::None, Sabotage::Metanode(Bug::ReapedUnderCreates)].map(is_kept), [true, false]);
 }
 
 /// Interleaving: a leader without a quorum logs a create, its disk gets full, the client asks again, the quorum comes back.
@@ -254,7 +256,7 @@ fn a_leader_tells_the_disks_its_floor_and_deletes_what_nobody_committed_below_it
 
 #[test]
 fn a_refused_node_says_nothing_any_more_and_the_others_go_on() {
-    for sabotage in [Sabotage::None, Sabotage::RefusedServesOn] {
+    for sabotage in [Sabotage::None, Sabotage::Metanode(Bug::RefusedServesOn)] {
         let mut world = World::new(sabotage);
         let session = open_session(&mut world);
         let former = world.leader().unwrap();
@@ -262,7 +264,7 @@ fn a_refused_node_says_nothing_any_more_and_the_others_go_on() {
         world.ask(former, |_| Event::Refused);
         let ticket = world.ask(former, |ticket| Event::Read { ticket, request });
         (0..100).for_each(|_| world.step());
-        assert_eq!(world.reads.contains_key(&ticket), sabotage == Sabotage::RefusedServesOn);
+        assert_eq!(world.reads.contains_key(&ticket), sabotage == Sabotage::Metanode(Bug::RefusedServesOn));
         world.kill(former);
         assert_eq!(world.mutate(session, create(b"g", false)).code(), Code::Ok);
     }
@@ -281,14 +283,14 @@ fn a_node_hears_no_older_start_of_another() {
     assert!(heard(&mut world, 1));
     world.pump();
     assert!(!heard(&mut world, 0));
-    world.nodes.get_mut(&1).unwrap().starts = Starts::sabotaged(Sabotage::OldStartsHeard);
+    world.nodes.get_mut(&1).unwrap().starts = Starts::sabotaged(Bug::OldStartsHeard);
     assert!(heard(&mut world, 0));
 }
 
 /// A leader that is cut off answers no read once others may have written, unless it is sabotaged.
 #[test]
 fn a_read_without_a_barrier_is_stale() {
-    for (sabotage, stale) in [(Sabotage::None, false), (Sabotage::ReadsWithoutBarrier, true)] {
+    for (sabotage, stale) in [(Sabotage::None, false), (Sabotage::Metanode(Bug::ReadsWithoutBarrier), true)] {
         let mut world = World::new(sabotage);
         let session = open_session(&mut world);
         let former = world.leader().unwrap();
@@ -363,5 +365,5 @@ fn whatever_dies_what_was_answered_is_so_and_the_leaders_work_goes_on() {
 #[test]
 #[should_panic(expected = "seed 0")]
 fn a_table_that_forgets_its_replies_is_found_by_it() {
-    disturbed(Sabotage::RepliesForgotten, 0);
+    disturbed(Sabotage::Table(holdfast_table::Sabotage::RepliesForgotten), 0);
 }

@@ -1,5 +1,6 @@
 //! Inputs and outputs of a stepped metanode.
 
+use crate::sabotage::Sabotage;
 use bytes::Bytes;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, LogIndex, NodeId, RaftGroupId, VolumeId};
@@ -7,7 +8,6 @@ use holdfast_consensus::{GroupMessage, NodeConfig, SnapshotOut, StopReason};
 use holdfast_metanode::{DiskAnswer, DiskQuestion, HealAnswer, HealQuestion, Patience};
 use holdfast_proto::control::{AllocateGroupsRequest, AllocateGroupsResponse, HeartbeatRequest, HeartbeatResponse};
 use holdfast_proto::meta::{MutateRequest, MutateResponse, ReadRequest, ReadResponse};
-use holdfast_table::Sabotage;
 
 /// Identity of a stepped metanode, and how it keeps its log.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use super::{Member, Members, UNREACHED_FAILURES_MIN};
 use crate::core::Moment;
-use holdfast_common::Pauses;
+use holdfast_common::Backoff;
 use holdfast_erasure::CodeMode;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord};
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refused {
     until: Moment,
-    pauses: Pauses,
+    pauses: Backoff,
 }
 
 /// The source of a client's zone.
@@ -89,7 +89,7 @@ impl Members {
         if !is_refused {
             self.refused = None;
         } else if has_reduced_parity && self.refused.is_none_or(|it| it.until <= now) {
-            let mut pauses = self.refused.map_or(Pauses::new(REFUSED_PAUSE, REFUSED_PAUSE_MAX), |it| it.pauses);
+            let mut pauses = self.refused.map_or(Backoff::new(REFUSED_PAUSE, REFUSED_PAUSE_MAX), |it| it.pauses);
             self.refused = Some(Refused { until: now + pauses.next_pause(), pauses });
         }
     }

@@ -12,7 +12,7 @@ use crate::core::files::changes::Change;
 use crate::core::files::inode::{Frozen, Inode};
 use crate::core::{JobId, Moment, OpId};
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX};
-use holdfast_common::{InodeId, Pauses};
+use holdfast_common::{Backoff, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Extent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -89,7 +89,7 @@ pub(crate) struct Job {
     is_small: bool,
     pub(super) lane: u32,
     is_in_range: bool,
-    pub(super) pauses: Pauses,
+    pub(super) pauses: Backoff,
     /// The change that was sent with the last commit.
     pub(super) sequel: Option<Sequel>,
 }
@@ -290,7 +290,7 @@ impl Jobs {
             is_small,
             lane,
             is_in_range,
-            pauses: Pauses::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
+            pauses: Backoff::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
             sequel: None,
         };
         (id, self.jobs.entry(id).or_insert(job))

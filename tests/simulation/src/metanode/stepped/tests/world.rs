@@ -2,6 +2,7 @@
 
 use super::super::*;
 use super::messages::assignment;
+use crate::sabotage::Sabotage;
 use holdfast_common::proof::{Claim, ClusterSecret};
 use holdfast_common::{ClusterId, Incarnation, NodeId, Random};
 use holdfast_consensus::Role;

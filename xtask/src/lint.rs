@@ -1,8 +1,9 @@
 //! The lints. Each counts as one test, and all run even if one fails.
 
 use crate::command::{self, TESTS_PROFILE, cargo};
+use crate::nextest::Build;
 use crate::tally::Tally;
-use crate::{house, install, nextest, source};
+use crate::{house, install, source};
 use anyhow::{Context, Result};
 use std::path::Path;
 use std::process::Command;
@@ -41,9 +42,9 @@ pub(crate) fn sources() -> Result<Tally> {
     Ok(tally)
 }
 
-/// The warnings of rustc and Clippy in the build of the tests, which cargo has cached.
-pub(crate) fn warnings() -> Result<Tally> {
-    let mut build = nextest::build_of(nextest::ALL_TARGETS)?;
+/// The warnings of rustc and Clippy in a build of the tests, which cargo has cached.
+pub(crate) fn warnings(build: Build) -> Result<Tally> {
+    let mut build = build.of_all()?;
     let output = build.args(["--quiet", "--message-format", "short"]).output().context("cannot run cargo")?;
     let messages = String::from_utf8_lossy(&output.stderr);
     print!("{messages}");

@@ -11,42 +11,83 @@ use std::process::Command;
 
 /// nextest's directory, below the workspace root wherever cargo's target directory is.
 const STORE: &str = "target/nextest";
-/// With the tests, cargo also builds the binaries of packages that have integration tests.
-pub(crate) const ALL_TARGETS: &[&str] = &["--lib", "--tests", "--examples", "--bin", "holdfast-bench"];
 /// Lints test programs, and lowers their optimization level.
 const WRAPPER: &str = "xtask/rustc-for-tests.sh";
 /// Words that select end-to-end suites and tests; the harness reads it.
 const FILTER_VARIABLE: &str = "HOLDFAST_TEST_FILTER";
 
-fn programs_list() -> PathBuf {
-    Path::new(STORE).join("programs.json")
+/// One of the two builds of the tests. Cargo unifies features, so the simulation's injected bugs need a build of their own.
+///
+/// Both select the whole workspace: a single package would need other features of its dependencies, which would be compiled twice.
+#[derive(Clone, Copy)]
+pub(crate) enum Build {
+    /// The binary, the unit tests and the end-to-end suites.
+    Product,
+    /// The simulation, and the crates that it drives with their injected bugs.
+    Simulation,
 }
 
-/// A build of these targets. The whole workspace is always selected: a single package would need other features of its
-/// dependencies, which would be compiled twice.
-pub(crate) fn build_of(targets: &[&str]) -> Result<Command> {
-    let mut build = cargo();
-    build.args(["build", "--profile", TESTS_PROFILE, "--workspace"]).args(targets);
-    build.envs(std::env::var_os("RUSTC_WRAPPER").map(|outer| ("HOLDFAST_RUSTC_WRAPPER", outer)));
-    build.env("RUSTC_WRAPPER", std::path::absolute(WRAPPER)?);
-    Ok(build)
+impl Build {
+    fn packages(self) -> &'static [&'static str] {
+        match self {
+            Self::Product => &["--workspace", "--exclude", "holdfast-simulation"],
+            Self::Simulation => &["--workspace"],
+        }
+    }
+
+    /// With the tests, cargo also builds the binaries of packages that have integration tests.
+    fn tests(self) -> &'static [&'static str] {
+        match self {
+            Self::Product => &["--tests"],
+            Self::Simulation => &["--test", "runs", "--test", "unit"],
+        }
+    }
+
+    fn programs_list(self) -> PathBuf {
+        Path::new(STORE).join(match self {
+            Self::Product => "programs.json",
+            Self::Simulation => "simulation-programs.json",
+        })
+    }
+
+    /// A build of these targets.
+    pub(crate) fn of(self, targets: &[&str]) -> Result<Command> {
+        let mut build = cargo();
+        build.args(["build", "--profile", TESTS_PROFILE]).args(self.packages()).args(targets);
+        build.envs(std::env::var_os("RUSTC_WRAPPER").map(|outer| ("HOLDFAST_RUSTC_WRAPPER", outer)));
+        build.env("RUSTC_WRAPPER", std::path::absolute(WRAPPER)?);
+        Ok(build)
+    }
+
+    /// A build of everything that the tests run, and of the examples.
+    pub(crate) fn of_all(self) -> Result<Command> {
+        let others: &[&str] = match self {
+            Self::Product => &["--lib", "--examples", "--bin", "holdfast-bench"],
+            Self::Simulation => &[],
+        };
+        self.of(&[self.tests(), others].concat())
+    }
+
+    pub(crate) fn compile(self) -> Result<()> {
+        command::require(&mut self.of_all()?)
+    }
+
+    /// Compiles and lists the test programs.
+    pub(crate) fn prepare(self) -> Result<()> {
+        self.compile()?;
+        fs::create_dir_all(STORE).with_context(|| format!("cannot create {STORE}"))?;
+        let list = File::create(self.programs_list()).context("cannot create the list of test programs")?;
+        let mut command = cargo();
+        command.args(["nextest", "list", "--cargo-profile", TESTS_PROFILE]).args(self.packages()).args(self.tests());
+        command.args(["--list-type", "binaries-only", "--message-format", "json"]).stdout(list);
+        ensure!(succeeds(&mut command)?, "cannot list the test programs");
+        Ok(())
+    }
 }
 
-/// Compiles everything that the tests run, and the examples.
-pub(crate) fn compile() -> Result<()> {
-    command::require(&mut build_of(ALL_TARGETS)?)
-}
-
-/// Builds and lists the test programs.
+/// Prepares both builds.
 pub(crate) fn build() -> Result<()> {
-    compile()?;
-    fs::create_dir_all(STORE).with_context(|| format!("cannot create {STORE}"))?;
-    let list = File::create(programs_list()).context("cannot create the list of test programs")?;
-    let mut command = cargo();
-    command.args(["nextest", "list", "--cargo-profile", TESTS_PROFILE, "--workspace", "--tests"]);
-    command.args(["--list-type", "binaries-only", "--message-format", "json"]).stdout(list);
-    ensure!(succeeds(&mut command)?, "cannot list the test programs");
-    Ok(())
+    Build::Product.prepare().and_then(|()| Build::Simulation.prepare())
 }
 
 /// One run of a nextest profile.
@@ -58,8 +99,9 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn new(profile: &'static str) -> Self {
+        let build = if profile == "sim" { Build::Simulation } else { Build::Product };
         let mut command = cargo();
-        command.args(["nextest", "run", "--profile", profile, "--binaries-metadata"]).arg(programs_list());
+        command.args(["nextest", "run", "--profile", profile, "--binaries-metadata"]).arg(build.programs_list());
         // Several runs may share the terminal.
         command.args(["--show-progress", "none", "--no-input-handler"]);
         Self { profile, command, is_filtered: false }

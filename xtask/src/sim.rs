@@ -1,7 +1,7 @@
 //! `cargo xtask sim`: builds the simulation of a whole cluster and runs seeds of it.
 
 use crate::command::{self};
-use crate::nextest;
+use crate::nextest::Build;
 use crate::tally::Tally;
 use anyhow::{Context, Result};
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ pub(crate) struct Arguments {
 
 /// Runs it; its exit code is this one's.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
-    command::require(&mut nextest::build_of(&["--test", "runs"])?)?;
+    command::require(&mut Build::Simulation.of(&["--test", "runs"])?)?;
     let simulation = program()?;
     let status = Command::new(&simulation).args(&arguments.passed_on).status();
     let status = status.with_context(|| format!("cannot run {}", simulation.display()))?;

@@ -34,7 +34,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     install::tools_of_soak()?;
     command::build(&["--release", "--package", "holdfast"])?;
-    command::require(&mut nextest::build_of(&["--test", "e2e"])?)?;
+    command::require(&mut nextest::Build::Product.of(&["--test", "e2e"])?)?;
     let soak = command::tests_directory()?.join("soak");
     let seed = arguments.seed.map(|seed| seed.to_string());
     let status = Command::new(&soak)

@@ -25,7 +25,7 @@ impl Stages {
         println!("==> {name}");
         let started = Instant::now();
         let tally = body().unwrap_or_else(|error| Tally::check(name, false, &format!("{error:#}")));
-        let row = format!("{:>7.1} s  {name:<12} {tally}", started.elapsed().as_secs_f64());
+        let row = format!("{:>7.1} s  {name:<16} {tally}", started.elapsed().as_secs_f64());
         println!("<== {row}");
         let passed = tally.failures.is_empty();
         self.ended.lock().unwrap_or_else(PoisonError::into_inner).push((row, tally));

@@ -1,6 +1,6 @@
 //! `cargo xtask check` and `cargo xtask test`: the quick loop, and the full run of CI. Both use fixed seeds.
 
-use crate::nextest::{self, Run};
+use crate::nextest::{self, Build, Run};
 use crate::selection::Selection;
 use crate::stages::Stages;
 use crate::{command, install, lint, sim};
@@ -33,7 +33,8 @@ pub(crate) fn check() -> ExitCode {
     if stages.prepare("install", install::tools_of_check) {
         stages.run("source lint", lint::sources);
         if stages.prepare("build", nextest::build) {
-            stages.run("clippy", lint::warnings);
+            stages.run("clippy", || lint::warnings(Build::Product));
+            stages.run("simulation lint", || lint::warnings(Build::Simulation));
             stages.run("unit", || Run::new("unit").results());
             stages.run("simulation", || sim::campaign(0, CHECK_SEEDS));
             stages.run("smoke test", || Run::new("e2e").suite_tests(&[SMOKE_SUITE.to_owned()]).results());
@@ -50,13 +51,13 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     }
     let is_ready = std::thread::scope(|scope| {
         let tools = scope.spawn(|| install_and_lint(&stages, arguments));
-        stages.prepare("build", nextest::compile) & tools.join().unwrap_or(false)
+        stages.prepare("build", || Build::Product.compile()) & tools.join().unwrap_or(false)
     });
-    if !is_ready || !stages.prepare("list", nextest::build) {
+    if !is_ready || !stages.prepare("list", || Build::Product.prepare()) {
         return stages.close();
     }
     if arguments.wants(Part::Lint) {
-        stages.run("clippy", lint::warnings);
+        stages.run("clippy", || lint::warnings(Build::Product));
     }
     std::thread::scope(|scope| {
         scope.spawn(|| run_in_background(&stages, arguments));
@@ -82,11 +83,16 @@ fn install_and_lint(stages: &Stages, arguments: &Arguments) -> bool {
 /// Stages without timeouts take the processor time that the other tests leave.
 fn run_in_background(stages: &Stages, arguments: &Arguments) {
     command::lower_thread_priority();
-    if arguments.wants(Part::Lint) {
+    let (lints, simulates) = (arguments.wants(Part::Lint), arguments.wants(Part::Sim));
+    if lints {
         stages.run("quick start", lint::without_features);
         stages.run("dependencies", lint::dependencies);
     }
-    if arguments.wants(Part::Sim) {
+    let is_built = (lints || simulates) && stages.prepare("simulation build", || Build::Simulation.prepare());
+    if is_built && lints {
+        stages.run("simulation lint", || lint::warnings(Build::Simulation));
+    }
+    if is_built && simulates {
         stages.run("simulation", || Run::new("sim").tests(&arguments.filters).results());
     }
 }

@@ -10,6 +10,8 @@ mod checkpoint;
 mod config;
 mod core;
 mod driver;
+#[cfg(any(test, feature = "simulation"))]
+mod forging;
 mod formatting;
 mod group;
 mod health;
@@ -39,6 +41,8 @@ mod turn;
 
 pub use checkpoint::{Outgoing, PageReader, PageWriter};
 pub use config::{COMMAND_BYTES_MAX, ELECTION_TICKS, ExpectedLog, HEARTBEAT_TICKS, NodeConfig};
+#[cfg(any(test, feature = "simulation"))]
+pub use forging::append_to_stopped;
 pub use formatting::{examine_log, format_log};
 pub use group::Group;
 pub use health::LogHealth;

@@ -24,6 +24,12 @@ pub fn holdfast_binary() -> PathBuf {
     path
 }
 
+/// The path of an example program of the workspace.
+#[must_use]
+pub fn example(name: &str) -> String {
+    tests_directory().join("examples").join(name).display().to_string()
+}
+
 /// Directory of the programs and libraries that were built for the tests, this program among them.
 #[must_use]
 pub fn tests_directory() -> PathBuf {

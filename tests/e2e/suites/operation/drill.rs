@@ -1,6 +1,6 @@
 //! The commands of the README and the manual that run on one machine, the files of a release, and less common set-ups.
 
-use holdfast_tests::command::holdfast_binary;
+use holdfast_tests::command::{example, holdfast_binary};
 use holdfast_tests::hosts::Hosts;
 use holdfast_tests::manual;
 use holdfast_tests::variables::short_or_long;
@@ -14,7 +14,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => all_other_lines_of_the_manual_work_one_after_another,
     90 => the_lines_of_the_readme_work,
     240 => the_commands_of_the_security_pages_work,
-    180 => a_volume_is_recovered_to_the_state_before_an_entry_that_panics,
+    180 => a_volume_is_recovered_to_the_state_before_an_entry_that_fails,
     300 => the_install_script_installs_only_a_verified_tarball,
     90 => mount_takes_its_flags_a_directory_of_a_volume_and_other_users_than_root,
     90 => a_host_serves_over_ipv6_and_logs_to_files_that_are_rotated,
@@ -121,8 +121,9 @@ fn the_commands_of_the_s3_pages_work(_: &mut Room) {
     run_with_issuer(S3);
 }
 
-fn a_volume_is_recovered_to_the_state_before_an_entry_that_panics(_: &mut Room) {
-    run(FAILED_ENTRY);
+fn a_volume_is_recovered_to_the_state_before_an_entry_that_fails(_: &mut Room) {
+    let script = format!("FAILING_ENTRY={}\n{}", example("failing_entry"), manual::script(FAILED_ENTRY));
+    eprintln!("{}", machine().host(1).ok(&script));
 }
 
 /// Starts a cluster with `holdfast`, writes a file through its mount, and stops it.

@@ -2,7 +2,7 @@
 //! to expect from its row. After the remedy the cluster must be healthy.
 
 use holdfast_tests::hosts::Hosts;
-use holdfast_tests::{Claim, Room, claims, paths, preloaded, suite_folder, tree, variables};
+use holdfast_tests::{Claim, Room, claims, command, paths, preloaded, suite_folder, tree, variables};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -84,6 +84,7 @@ fn run(script: &str) {
         [("SUITE", suite_folder!()), ("MANUAL", source(MANUAL))].map(|(name, path)| (name, path.display().to_string())),
     );
     host.placeholders.push(("FAULTY", preloaded::library("faulty").display().to_string()));
+    host.placeholders.push(("FAILING_ENTRY", command::example("failing_entry")));
     let output = host.ok(&format!(r#"for it in ../../prelude common {script}; do . "$SUITE/$it.sh"; done"#));
     output.lines().filter(|line| line.contains(": reported after")).for_each(|line| eprintln!("{line}"));
 }

@@ -35,7 +35,7 @@ fn each_injected_bug_is_found_by_its_cached_seed_or_a_bounded_search() {
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
-/// Cargo unifies features, so the release binary would contain the bugs if any of its crates enabled them.
+/// Cargo unifies features, so the binary of the end-to-end suites would contain the bugs if any other crate or test enabled them.
 #[test]
 fn only_the_simulation_enables_injected_bugs_and_no_crate_depends_on_it() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
@@ -44,15 +44,14 @@ fn only_the_simulation_enables_injected_bugs_and_no_crate_depends_on_it() {
             .map(|folder| std::fs::read_dir(root.join(folder)).unwrap());
         let mentions = |entry: &std::fs::DirEntry| {
             let manifest = std::fs::read_to_string(entry.path().join("Cargo.toml")).unwrap_or_default();
-            // A release build ignores dev-dependencies and their features.
-            manifest.split("\n[").any(|section| !section.starts_with("dev-dependencies]") && section.contains(text))
+            manifest.contains(text)
         };
         let entries = folders.into_iter().flatten().map(Result::unwrap);
         let mut crates: Vec<_> = entries.filter(mentions).map(|entry| entry.file_name()).collect();
         crates.sort();
         crates
     };
-    assert_eq!(mentioning("injected-bugs"), ["common", "simulation"]);
+    assert_eq!(mentioning("injected-bugs\""), ["simulation"]);
     assert_eq!(mentioning("holdfast-simulation"), ["simulation"]);
     assert!(!std::fs::read_to_string(root.join("Cargo.toml")).unwrap().contains("injected-bugs"));
 }

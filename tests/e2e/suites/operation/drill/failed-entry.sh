@@ -1,10 +1,9 @@
 #!/bin/bash
-# The manual's recovery from a log entry that stops all replicas. The entry panics after a rename has removed the old name.
+# The manual's recovery from a log entry that stops all replicas.
 
-export HOLDFAST_INJECTED_BUG=rename-panics
 METANODE_DIR=/srv/cluster/meta-1
 export_to() { env holdfast metanode export "$1" "$2" --dir "$METANODE_DIR" "${@:3}" 2>&1; }
-up() { holdfast up --dir /srv/cluster --volume photos --no-mount; }
+up() { holdfast up --dir /srv/cluster --volume other --no-mount; }
 lists() {
     holdfast mount 127.0.0.1/photos /mnt/photos
     [ "$(cd /mnt/photos && echo *)" = "$1" ]
@@ -15,9 +14,13 @@ lists() {
 up
 cluster=$!
 mkdir /mnt/photos
-holdfast volume create other
+holdfast volume create photos
 holdfast mount 127.0.0.1/photos /mnt/photos
 seq 100000 | dd of=/mnt/photos/file conv=fsync
+stop "$cluster"
+"$FAILING_ENTRY" photos /srv/cluster/meta-*
+up
+cluster=$!
 mv /mnt/photos/file /mnt/photos/renamed &
 retry query 'any(.problems[]; .kind == "failed_entry" and (.text | contains("holdfast volume recover photos --from")))' status
 holdfast umount --force /mnt/photos || true
@@ -38,7 +41,7 @@ stop "$cluster"
 
 # The copy has the failing entry at the end of its log.
 holdfast metanode export :/photos copy --dir /srv/stopped --json > copy.json
-jq -e '.index < .last_index and (.failure | contains("panicked"))' copy.json
+jq -e '.index < .last_index and (.failure | contains("version"))' copy.json
 METANODE_DIR=/srv/stopped
 before=$(find "$METANODE_DIR" -type f ! -name lock -exec cksum {} +)
 INDEX=$(jq .index copy.json)

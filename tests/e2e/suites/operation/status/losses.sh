@@ -31,11 +31,11 @@ unblock
 healthy
 
 halt metanode{1..3}
-HOLDFAST_INJECTED_BUG=rename-panics launch metanode{1..3}
-healthy
+"$FAILING_ENTRY" demo /srv/metanode{1..3}
+launch metanode{1..3}
 mv /mnt/demo/{first,renamed} &
 reported failed_entry demo
-reported replica_stopped panicked
+reported replica_stopped version
 holdfast umount --force /mnt/demo || true
 holdfast volume recover demo --from "$(id_of metanode1)" --yes
 healthy

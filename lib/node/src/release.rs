@@ -2,12 +2,14 @@
 //!
 //! Such volume managers tell a node neither their version nor their protocol level, so the node probes for a method that they lack.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::path::Path;
 use std::time::Duration;
 
+use holdfast_common::Backoff;
 use holdfast_common::limits::OLDEST_PEER_RELEASE;
-use holdfast_control::Volmgrs;
+use holdfast_control::{Volmgrs, poll_until};
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::codegen::http::Request;
@@ -21,7 +23,6 @@ use crate::volmgr::remembered_addresses;
 const PROBED_METHOD: &str = "/holdfast.security.Security/DescribeLogin";
 /// Long enough for an election. Volume managers that stay silent for longer count as stopped.
 const TIMEOUT: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// The volume managers at these addresses run an unsupported release.
 #[derive(Debug, thiserror::Error)]
@@ -36,16 +37,13 @@ pub struct OlderCluster(String);
 /// [`OlderCluster`]. An unusable directory or address is left for the start to report.
 pub async fn check_release(home: &Path, given: Option<String>) -> Result<(), OlderCluster> {
     let Ok(Some(volmgrs)) = blocking(home, move |home| volmgrs_of(home, given)).await else { return Ok(()) };
-    let probing = async {
-        loop {
-            match probe(&volmgrs).await {
-                Some(Code::Unavailable) => tokio::time::sleep(PAUSE).await,
-                code => return code,
-            }
-        }
-    };
+    let probing = poll_until(
+        Backoff::PROMPT,
+        || async { Ok::<_, Infallible>(probe(&volmgrs).await) },
+        |it| *it != Some(Code::Unavailable),
+    );
     match tokio::time::timeout(TIMEOUT, probing).await {
-        Ok(Some(Code::Unimplemented)) => Err(OlderCluster(volmgrs.to_string())),
+        Ok(Ok(Some(Code::Unimplemented))) => Err(OlderCluster(volmgrs.to_string())),
         _ => Ok(()),
     }
 }

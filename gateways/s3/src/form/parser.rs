@@ -10,11 +10,13 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use hyper::header::CONTENT_TYPE;
+use mime_guess::Mime;
 use multer::{Field, Multipart};
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::Form;
 use crate::error::require;
+use crate::guard::header;
 
 /// Everything but the file. It is read before anyone is authenticated, so it must fit the memory of a connection.
 const FIELDS_BYTES_MAX: usize = 32 << 10;
@@ -34,6 +36,12 @@ fn too_large() -> S3Error {
 fn boundary_of(content_type: &str) -> Option<&str> {
     let mut parameters = content_type.split(';').filter_map(|it| it.split_once('='));
     Some(parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("boundary"))?.1.trim().trim_matches('"'))
+}
+
+/// A parameter of a part's disposition. multer finds only names in lowercase, but RFC 2183 and MinIO allow any case.
+fn parameter_in_any_case(part: &Field<'_>, name: &str) -> Option<String> {
+    let as_media_type: Mime = format!("part/{}", header(part.headers(), "content-disposition")?).parse().ok()?;
+    Some(as_media_type.get_param(name)?.to_string())
 }
 
 /// The destination of a part's content.
@@ -113,7 +121,8 @@ impl Parser {
     fn begin_part(&mut self, part: Field<'static>) -> S3Result<State> {
         // multer would take a file name in another encoding for a missing one.
         let is_utf8 = part.headers().values().all(|it| str::from_utf8(it.as_bytes()).is_ok());
-        let name = part.name().filter(|_| is_utf8).ok_or_else(malformed)?.to_ascii_lowercase();
+        let name = part.name().map(str::to_owned).or_else(|| parameter_in_any_case(&part, "name"));
+        let name = name.filter(|_| is_utf8).ok_or_else(malformed)?.to_ascii_lowercase();
         let content = if name == "file" {
             self.begin_file(&part)?;
             Content::File
@@ -130,7 +139,8 @@ impl Parser {
         require!(!self.has_file, IncorrectNumberOfFilesInPostRequest, "A form can upload only one file.");
         self.has_file = true;
         self.form.file_type = part.headers().get(CONTENT_TYPE).and_then(|it| Some(it.to_str().ok()?.to_owned()));
-        let name = part.file_name().and_then(|path| path.rsplit(['/', '\\']).next()).unwrap_or_default();
+        let path = part.file_name().map(str::to_owned).or_else(|| parameter_in_any_case(part, "filename"));
+        let name = path.as_ref().and_then(|path| path.rsplit(['/', '\\']).next()).unwrap_or_default();
         let inserted_bytes: usize = self.form.fields.values().map(|it| it.matches(VARIABLE).count() * name.len()).sum();
         require!(inserted_bytes <= FIELDS_BYTES_MAX, MaxPostPreDataLengthExceededError, "The file's name is too long.");
         self.fields_bytes += inserted_bytes;
@@ -192,6 +202,15 @@ mod tests {
         let (form, data) = parse(body.as_bytes()).unwrap();
         assert_eq!(Vec::from_iter(form.fields), [("key".to_owned(), "up/a; %22é%22.txt".to_owned())]);
         assert!(data == content.as_bytes());
+    }
+
+    #[test]
+    fn the_parameters_of_a_part_can_have_any_case() {
+        let fields = part("key", "up/${filename}").replace("; name=", "; Name=");
+        let file = file("C:\\Ab; é.txt", "data").replace("filename=", "FILENAME=");
+        let (form, data) = parse([&fields, &file, END].concat().as_bytes()).unwrap();
+        assert_eq!(form.field("key"), Some("up/Ab; é.txt"));
+        assert_eq!(data, b"data");
     }
 
     #[test]

@@ -39,6 +39,7 @@ const CONDITION: i32 = 4;
 const MOUNT_GROUP: i32 = 6;
 /// A pod has 30 s to stop.
 const LINGER_MAX: Duration = Duration::from_secs(25);
+/// Far longer than a backoff, because each attempt may interrupt a running mount.
 const UPGRADE_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Settings of a node plugin. The mounter must see both directories at the same absolute paths.

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use backon::Retryable as _;
 use bytes::Bytes;
 use holdfast_client::OpenMode;
 use holdfast_client::store_waits::StoreMemory;
@@ -27,8 +28,7 @@ const STORE_WAITS_MAX: usize = 8192;
 const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Longest final flush. The roles of a host stop afterwards, and the service manager allows 30 s for all.
 const CLOSE_FLUSH_MAX: Duration = Duration::from_secs(12);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const REOPEN_PAUSES: Backoff = Backoff::from_ms(250, 5_000);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What clients may do with an export.
 #[derive(Clone, Copy, Debug)]
@@ -140,29 +140,30 @@ impl Export {
 
     /// Waits for a session with a valid lease, for as long as an outage lasts. A write that is acknowledged without one would probably be lost.
     async fn leased(&self) -> Result<Arc<Backing>, Error> {
+        let mut pauses = Backoff::PROMPT;
         loop {
             let backing = self.backing();
             if backing.claim.is_none() || backing.session.file_system.session_lease().is_some() {
                 return Ok(backing);
             }
             self.is_intact(&backing)?;
-            sleep(POLL_INTERVAL).await;
+            sleep(pauses.next_pause()).await;
         }
     }
 
     /// Replaces each session that expires without a loss. Returns if the image was superseded.
     pub(crate) async fn keep_open(self: Arc<Self>) {
-        let (export, mut pauses, mut logged) = (&self.device.name, REOPEN_PAUSES, String::new());
         while self.superseded.get().is_none() {
-            sleep(pauses.next_pause()).await;
-            match Box::pin(self.reopen_if_expired()).await {
-                Ok(()) => (pauses, logged) = (REOPEN_PAUSES, String::new()),
-                Err(Error::Superseded(how)) => _ = self.superseded.set(how),
-                Err(error) if error.to_string() == logged => {}
-                Err(error) => {
-                    tracing::warn!(export, %error, "the export cannot resume yet, and keeps trying");
-                    logged = error.to_string();
+            sleep(EXPIRY_CHECK_INTERVAL).await;
+            let mut logged = String::new();
+            let log_if_new = |error: &Error, _| {
+                if std::mem::replace(&mut logged, error.to_string()) != logged {
+                    tracing::warn!(export = self.device.name, %error, "the export cannot resume yet, and keeps trying");
                 }
+            };
+            let attempts = (|| Box::pin(self.reopen_if_expired())).retry(Backoff::STEADY).notify(log_if_new);
+            if let Err(Error::Superseded(how)) = attempts.when(|error| !matches!(error, Error::Superseded(_))).await {
+                _ = self.superseded.set(how);
             }
         }
     }

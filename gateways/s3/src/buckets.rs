@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use backon::Retryable as _;
 use holdfast_admin::Admin;
 use holdfast_client::Connections;
+use holdfast_common::Backoff;
 use holdfast_proto::S3_GATEWAY;
 use holdfast_proto::control::{Volume, VolumeState};
 use holdfast_volume::{MountIdentity, Opener, SessionKind};
@@ -17,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::Config;
-use crate::error::{Result, require};
+use crate::error::{Failure, Result, require};
 use crate::keys::Keys;
 use crate::pacing::Pace;
 use crate::store::{Bucket, Turns};
@@ -40,6 +42,7 @@ const SESSION_BYTES: usize = 96 << 10;
 /// The buffers for one node of the cluster.
 const NODE_BYTES: usize = 96 << 10;
 const PLACE_WAIT: Duration = Duration::from_secs(10);
+/// Longer than a closing bucket keeps its place, or a request that waits for one would close several.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 struct Open {
@@ -199,15 +202,10 @@ impl Buckets {
 
     async fn attach_patiently(&self, name: &str) -> Result<Arc<Bucket>> {
         let begun = Instant::now();
-        loop {
-            match self.attach(name).await {
-                Err(failure)
-                    if failure.is(&S3ErrorCode::ServiceUnavailable)
-                        && begun.elapsed() < self.opening_pace.patience() => {}
-                outcome => return outcome,
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+        let is_overload = |failure: &Failure| {
+            failure.is(&S3ErrorCode::ServiceUnavailable) && begun.elapsed() < self.opening_pace.patience()
+        };
+        (|| self.attach(name)).retry(Backoff::PROMPT).when(is_overload).await
     }
 
     async fn attach(&self, name: &str) -> Result<Arc<Bucket>> {

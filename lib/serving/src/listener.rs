@@ -7,14 +7,12 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
+use holdfast_common::Backoff;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixSocket, UnixStream};
 
 const BACKLOG: u32 = 1024;
-/// accept(2) fails for lack of file descriptors, and would fail again at once.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A byte stream in both directions.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -51,16 +49,17 @@ impl Listener for [UnixListener] {
 
 /// Passes each connection to `take`, until that breaks. Errors are retried. Cancellation loses no connection.
 pub async fn accept<L: Listener + ?Sized, T>(listener: &L, mut take: impl FnMut(L::Accepted) -> ControlFlow<T>) -> T {
-    let mut is_failing = false;
+    let mut pauses = Backoff::LOCAL;
     loop {
         match std::future::poll_fn(|context| listener.poll_next(context)).await.map(&mut take) {
             Ok(ControlFlow::Break(result)) => return result,
-            Ok(ControlFlow::Continue(())) => is_failing = false,
+            Ok(ControlFlow::Continue(())) => pauses = Backoff::LOCAL,
+            // accept(2) fails for lack of file descriptors, and would fail again at once.
             Err(error) => {
-                if !std::mem::replace(&mut is_failing, true) {
+                if pauses == Backoff::LOCAL {
                     tracing::warn!(%error, "cannot accept a connection");
                 }
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(pauses.next_pause()).await;
             }
         }
     }

@@ -22,10 +22,9 @@ use crate::wire::Staged;
 
 /// For fenced mounts, and those that are not held. The holder reports the loss of all others at once.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(15);
+const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(200);
 /// The pauses before this attempt add up to half a minute. The failures of earlier ones are not worth an event.
-const REPORTED_ATTEMPT: u64 = 8;
+const REPORTED_ATTEMPT: u64 = 7;
 
 /// Never returns. Each volume has a task, because its mount may hang.
 pub(super) async fn run(stager: &Arc<Stager>, operations: &Arc<Operations>) {
@@ -39,7 +38,7 @@ pub(super) async fn run(stager: &Arc<Stager>, operations: &Arc<Operations>) {
             tasks.entry(volume.staged.path.clone()).or_insert_with(|| tokio::spawn(volume.check(Arc::clone(&table))));
         }
         let _ = timeout(SWEEP_INTERVAL, changed).await;
-        sleep(PAUSE_MIN).await;
+        sleep(SWEEP_INTERVAL_MIN).await;
     }
 }
 
@@ -85,8 +84,7 @@ impl Volume {
     }
 
     async fn heal(&self) {
-        let mut pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        for attempt in 1.. {
+        for (attempt, pause) in (1..).zip(Backoff::BACKGROUND) {
             let had_mounter = mounter::is_running(&self.stager.config.mounter_dir).await;
             let repairing = repair(Arc::clone(&self.stager), self.staged.path.clone()).boxed();
             let Err(status) = self.operations.run(&self.staged.volume_id, repairing).await else { return };
@@ -95,11 +93,12 @@ impl Volume {
             }
             // A new mounter ends the pause, because locks last only as long as the session's lease.
             let new_mounter = async {
+                let mut polls = Backoff::PROMPT;
                 while had_mounter || !mounter::is_running(&self.stager.config.mounter_dir).await {
-                    sleep(PAUSE_MIN).await;
+                    sleep(polls.next_pause()).await;
                 }
             };
-            let _ = timeout(pauses.next_pause(), new_mounter).await;
+            let _ = timeout(pause, new_mounter).await;
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use backon::Retryable as _;
+use holdfast_common::Backoff;
 use holdfast_proto::object::{Lock, LockSettings, Versioning};
 use s3s::{dto, s3_error};
 
@@ -14,7 +16,6 @@ use crate::store::{Bucket, Cursor, Scope};
 const ATTEMPTS_MAX: usize = 16;
 /// Ten heartbeats.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
-const RECORD_PAUSE: Duration = Duration::from_millis(50);
 
 /// Part of CreateBucket, which may be repeated. It must not change a bucket that is in use, because that cannot be undone.
 pub(super) async fn enable_in_new(context: &Context<'_>, name: &str) -> Result<()> {
@@ -31,12 +32,10 @@ pub(super) async fn enable_in_new(context: &Context<'_>, name: &str) -> Result<(
 async fn configure(context: &Context<'_>, bucket: &Bucket, settings: LockSettings) -> Result<()> {
     let is_new = bucket.known_settings().stored.object_lock.is_none();
     bucket.configure_lock(settings).await?;
-    let recorded = async {
-        while context.gateway.admin.volume(&bucket.name).await.map_or(true, |it| it.may_have_locks == Some(false)) {
-            tokio::time::sleep(RECORD_PAUSE).await;
-        }
+    let recorded = || async {
+        context.gateway.admin.volume(&bucket.name).await.ok().filter(|it| it.may_have_locks != Some(false)).ok_or(())
     };
-    if is_new && tokio::time::timeout(RECORD_TIMEOUT, Box::pin(recorded)).await.is_err() {
+    if is_new && tokio::time::timeout(RECORD_TIMEOUT, Box::pin(recorded.retry(Backoff::PROMPT))).await.is_err() {
         tracing::warn!(
             bucket = bucket.name,
             "the volume managers have not yet recorded that the bucket has Object Lock"

@@ -1,9 +1,11 @@
 //! Reads from the source. It sends only GET and HEAD, and only to the given address: redirects are not followed.
 
+use std::iter::Take;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
+use backon::Retryable as _;
+use holdfast_common::Backoff;
 use holdfast_objects::{Element, Error as Failure};
 use holdfast_outbound::{Body, authority, parse_url};
 use hyper::{HeaderMap, Uri};
@@ -13,9 +15,10 @@ use super::error::Result;
 pub(super) use super::request::Request;
 use crate::transfer::STALL;
 
-/// The pauses double, and take 25 s in all.
-const RETRIES_MAX: u32 = 9;
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+/// They take 25 s in all (decision 30), and are few, because an attempt can stall for a minute.
+pub(super) fn pauses() -> Take<Backoff> {
+    Backoff::from_ms(50, 12_800).take(9)
+}
 
 /// The URL of an S3 server, or of one of its buckets in path style.
 #[derive(Clone, Debug)]
@@ -57,15 +60,10 @@ impl Client {
         format!("{}/{bucket}", authority(&self.url))
     }
 
-    /// Waits before a retry, or returns the error if there is to be none. Nothing is retried before the first answer, so that a wrong address fails at once.
-    pub(super) async fn back_off(&self, error: Failure, retries: &mut u32) -> Result<()> {
-        if !error.is_transient() || *retries >= RETRIES_MAX || !self.has_answered.load(Relaxed) {
-            return Err(error.into());
-        }
-        tracing::debug!(%error, "repeating a request");
-        tokio::time::sleep(FIRST_PAUSE * (1 << *retries)).await;
-        *retries += 1;
-        Ok(())
+    /// Nothing is retried before the first answer, so that a wrong address fails at once.
+    async fn retry<T, F: Future<Output = holdfast_objects::Result<T>>>(&self, attempt: impl FnMut() -> F) -> Result<T> {
+        let attempts = attempt.retry(pauses()).when(|error| error.is_transient() && self.has_answered.load(Relaxed));
+        Ok(Box::pin(attempts.notify(|error, _| tracing::debug!(%error, "repeating a request"))).await?)
     }
 
     async fn send_once(&self, request: &Request) -> holdfast_objects::Result<Response> {
@@ -82,24 +80,15 @@ impl Client {
 
     /// A successful response, whose body is still to be read.
     pub(super) async fn send(&self, request: &Request) -> Result<Response> {
-        let mut retries = 0;
-        loop {
-            match Box::pin(self.send_once(request)).await {
-                Ok(response) => return Ok(response),
-                Err(error) => self.back_off(error, &mut retries).await?,
-            }
-        }
+        self.retry(|| self.send_once(request)).await
     }
 
     pub(super) async fn fetch(&self, request: &Request) -> Result<(HeaderMap, Vec<u8>)> {
-        let mut retries = 0;
-        loop {
-            let (head, body) = self.send(request).await?.into_parts();
-            match body.whole().await {
-                Ok(whole) => return Ok((head.headers, whole)),
-                Err(error) => self.back_off(Failure::transport(error), &mut retries).await?,
-            }
-        }
+        let attempt = || async {
+            let (head, body) = self.send_once(request).await?.into_parts();
+            Ok((head.headers, body.whole().await.map_err(Failure::transport)?))
+        };
+        self.retry(attempt).await
     }
 
     pub(super) async fn document(&self, request: &Request) -> Result<Element> {

@@ -7,7 +7,7 @@ use holdfast_proto::object::Record;
 use hyper::StatusCode;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::client::{Request, Response};
+use super::client::{Request, Response, pauses};
 use super::digest::{Digest, stated_checksum};
 use super::error::{Error, Result};
 use super::listing::Version;
@@ -74,14 +74,15 @@ async fn receive(
     file: &File,
     digest: &mut Digest,
 ) -> Result<()> {
-    let (mut received_bytes, mut retries) = (0, 0);
+    let (mut received_bytes, mut retries) = (0, pauses());
     loop {
         let piece = match response.body_mut().piece().await {
             Ok(Some(piece)) => piece,
             _ if received_bytes == version.size_bytes => return Ok(()),
             Ok(None) => return Err(Error::Malformed("an object is shorter than listed")),
             Err(error) => {
-                run.client.back_off(holdfast_objects::Error::transport(error), &mut retries).await?;
+                tracing::debug!(%error, "a transfer was interrupted");
+                tokio::time::sleep(retries.next().ok_or(Error::Transport(error))?).await;
                 response =
                     run.client.send(&request.clone().header("range", format!("bytes={received_bytes}-"))).await?;
                 metadata::check_identity(version, response.headers())?;
@@ -91,7 +92,7 @@ async fn receive(
                 continue;
             }
         };
-        (received_bytes, retries) = (received_bytes + piece.len() as u64, 0);
+        (received_bytes, retries) = (received_bytes + piece.len() as u64, pauses());
         if received_bytes > version.size_bytes {
             return Err(Error::Malformed("an object is longer than listed"));
         }

@@ -1,7 +1,7 @@
 //! Stores the Object Lock settings of a bucket, and the locks of its versions. The table enforces them.
 
-use std::time::Duration;
-
+use holdfast_common::Backoff;
+use holdfast_control::poll_until;
 use holdfast_proto::object::{Lock, LockMode, LockSettings, Versioning};
 
 use super::transaction::{Transaction, now_ms};
@@ -10,8 +10,7 @@ use crate::error::{Result, require};
 use crate::settings::lock;
 
 /// The table of a new volume reaches its feature level within a few heartbeats.
-const LEVEL_POLLS_MAX: u32 = 100;
-const LEVEL_PAUSE: Duration = Duration::from_millis(100);
+const LEVEL_POLLS_MAX: usize = 50;
 
 impl Entry {
     /// The table decides, except for a restored version whose lock it does not enforce yet.
@@ -33,12 +32,9 @@ impl Entry {
 impl Bucket {
     /// Enables Object Lock and versioning for good, and sets the default retention.
     pub(crate) async fn configure_lock(&self, settings: LockSettings) -> Result<()> {
-        let mut polls_count = 0;
-        while self.summary().await?.locked_count.is_none() {
-            require!(polls_count < LEVEL_POLLS_MAX, NotImplemented, "Object Lock needs upgraded metanodes.");
-            polls_count += 1;
-            tokio::time::sleep(LEVEL_PAUSE).await;
-        }
+        let pauses = Backoff::PROMPT.take(LEVEL_POLLS_MAX);
+        let summary = poll_until(pauses, || self.summary(), |it| it.locked_count.is_some()).await?;
+        require!(summary.locked_count.is_some(), NotImplemented, "Object Lock needs upgraded metanodes.");
         self.change_settings(|it| (it.object_lock, it.versioning) = (Some(settings), Versioning::Enabled.into())).await
     }
 

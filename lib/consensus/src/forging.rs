@@ -25,7 +25,7 @@ pub fn append_to_stopped(directories: &[PathBuf], group: RaftGroupId, command: B
     let mut replicas = Vec::new();
     for directory in directories {
         let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..options([0; 16], ExpectedLog::Any) };
-        let disk = Arc::new(RealDirectory::new(directory.join(LOG_DIRECTORY)));
+        let disk = Arc::new(RealDirectory::new(&directory.join(LOG_DIRECTORY)));
         let (log, mut groups) = Log::open(disk, options).map_err(|error| failed(&error))?;
         replicas.push((log, groups.remove(&group).ok_or(io::ErrorKind::NotFound)?));
     }

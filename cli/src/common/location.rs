@@ -30,9 +30,6 @@ pub(crate) const PATH: &str = "[[HOST]:/]VOLUME[/PATH], or a path on a mount tha
 
 pub(crate) const PATH_OR_ALL: &str = "[[HOST]:/]VOLUME[/PATH], or a path on a mount [default: all volumes]";
 
-/// A mount of an earlier release has only the name in its source, which another volume may have taken.
-pub(super) const UNIDENTIFIED: &str = "the mount does not identify its volume";
-
 #[derive(clap::Args, Debug)]
 pub(crate) struct PlaceArg {
     #[arg(value_name = "PATH", help = PATH)]
@@ -62,8 +59,6 @@ impl From<OsString> for Location {
 /// A directory or bind-mounted file of a volume, and the names that lead on from it.
 pub(crate) struct Route {
     pub(crate) source: Source,
-    /// As the mount reports it.
-    pub(crate) volume_id: Option<u64>,
     pub(crate) start: InodeId,
     /// The directory on its mount.
     pub(crate) mounted: Option<PathBuf>,
@@ -138,12 +133,12 @@ impl Location {
         match self.address()? {
             Address::Volume(VolumeAddress { volmgr, volume, path }) => {
                 let source = Source { volmgr: volmgr.unwrap_or_else(|| default.to_owned()), volume };
-                Ok(Route { source, volume_id: None, start: InodeId::ROOT, mounted: None, names: path })
+                Ok(Route { source, start: InodeId::ROOT, mounted: None, names: path })
             }
             Address::Local(path) => {
                 let absolute = std::path::absolute(&path).context("cannot find the current directory")?;
                 let route = tokio::task::spawn_blocking(move || through_mount(&absolute)).await?;
-                let route = if self.is_strict {
+                let (route, volume_id) = if self.is_strict {
                     route.with_context(|| BadArgument(path.clone()))?
                 } else {
                     route.with_context(|| path.display().to_string())?
@@ -154,14 +149,14 @@ impl Location {
                     path.display()
                 );
                 let identity = MountIdentity::of_command(&route.source.volume);
-                Ok(Route { source: route.source.renamed(route.volume_id, &identity).await?, ..route })
+                Ok(Route { source: route.source.renamed(Some(volume_id), &identity).await?, ..route })
             }
         }
     }
 
     /// The volume, for a command that does not work on parts of one.
     pub(crate) async fn volume(&self, default: &str, access: Access) -> Result<Source> {
-        let Route { source, volume_id, start, mounted, names } = Box::pin(self.route(default)).await?;
+        let Route { source, start, mounted, names } = Box::pin(self.route(default)).await?;
         let is_short = mounted.is_none() && !is_full(&self.text);
         if access == Access::Change || is_short {
             // `NAME/` may be a local directory, or `NAME/$UNSET`.
@@ -173,7 +168,6 @@ impl Location {
                 "{text} is a path within volume '{volume}', but this command works on whole volumes"
             );
         }
-        ensure!(mounted.is_none() || volume_id.is_some(), "{}: {UNIDENTIFIED}; give the name", self.text.display());
         Ok(source)
     }
 
@@ -216,7 +210,13 @@ pub(crate) fn full_address(text: &Path) -> Option<VolumeAddress> {
     }
 }
 
-pub(super) fn through_mount(path: &Path) -> Result<Route> {
+/// Asks the mount that has this path. The name in its source may be another volume's by now.
+pub(crate) fn volume_id(path: &Path) -> Result<u64> {
+    holdfast_client_fuse::volume_id(path).context("the mount does not identify its volume")
+}
+
+/// The route, with the names in the mount's source, and the id of its volume.
+pub(super) fn through_mount(path: &Path) -> Result<(Route, u64)> {
     let (directory, found) = deepest_directory(path)?;
     refuse_false_snapshots(directory)?;
     let (directory, found) = mounted_file(path)?.map_or((directory, found), |file| (path, file));
@@ -225,17 +225,12 @@ pub(super) fn through_mount(path: &Path) -> Result<Route> {
     if found.is_dir() {
         let _ = File::open(directory).and_then(|directory| directory.sync_all());
     }
-    Ok(Route {
-        source,
-        volume_id: holdfast_client_fuse::volume_id(directory),
-        start: holdfast_client_fuse::inode_of(directory, found.ino())?,
-        mounted: Some(directory.into()),
-        names: path.strip_prefix(directory)?.into(),
-    })
+    let (start, names) =
+        (holdfast_client_fuse::inode_of(directory, found.ino())?, path.strip_prefix(directory)?.into());
+    Ok((Route { source, start, mounted: Some(directory.into()), names }, volume_id(directory)?))
 }
 
-/// Whether a mounted directory is this inode. A mount of an earlier release tells only its volume's former name, which another volume may have taken.
-/// Older kernels show no birth time, so the change time is compared.
+/// Whether a mounted directory is this inode. Older kernels show no birth time, so the change time is compared.
 pub(crate) async fn is_same(mounted: PathBuf, fs: &FileSystem, inode: InodeId) -> Result<bool> {
     let changed_ns = async |path: PathBuf| {
         let found = tokio::task::spawn_blocking(move || path.metadata()).await??;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use holdfast_client_fuse::questions::Channel;
 use holdfast_client_fuse::source::{Source, parts_of};
-use holdfast_client_fuse::{inode_of, mount_points, mounted_volumes, volume_id};
+use holdfast_client_fuse::{inode_of, mount_points, mounted_volumes};
 use holdfast_control::{Volmgrs, VolumeAddress};
 use holdfast_process::block_on;
 use holdfast_proto::snapshots::tag_of;
@@ -16,7 +16,7 @@ use holdfast_proto::volume::query::Subject;
 use holdfast_volume::as_path;
 
 use super::admin::volmgr_address;
-use super::location::{UNIDENTIFIED, full_address, refuse_false_snapshots};
+use super::location::{full_address, refuse_false_snapshots, volume_id};
 use crate::identity::MountIdentity;
 
 /// A mount that hangs must not block commands for the others.
@@ -100,7 +100,7 @@ async fn shown_at(
     identity: &MountIdentity,
 ) -> Result<(String, PathBuf)> {
     let asked = point.to_owned();
-    let id = tokio::task::spawn_blocking(move || volume_id(&asked)).await?.context(UNIDENTIFIED)?;
+    let id = tokio::task::spawn_blocking(move || volume_id(&asked)).await??;
     let source = Source { volmgr: volmgr.into(), volume: volume.into() }.renamed(Some(id), identity).await?;
     let present = if top.is_empty() { None } else { directory_at(point.to_owned()).await? };
     Ok((source.volume, present.unwrap_or_else(|| top.into())))

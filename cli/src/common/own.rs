@@ -1,7 +1,6 @@
 //! A path that a user reaches through their mount, without a credential or a connection of their own.
 
 use std::ffi::OsString;
-use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -65,11 +64,7 @@ impl OwnPlace {
         if matches!(tokio::time::timeout(PROBE_TIMEOUT, Box::pin(direct)).await, Ok(Ok(_))) {
             return Ok(None);
         }
-        match Self::of(at).await {
-            // A mount of an earlier release.
-            Err(error) if error.downcast_ref().map(std::io::Error::kind) == Some(ErrorKind::Unsupported) => Ok(None),
-            found => found.map(Some),
-        }
+        Self::of(at).await.map(Some)
     }
 
     pub(crate) async fn of(at: &Location) -> Result<Self> {
@@ -81,7 +76,7 @@ impl OwnPlace {
     }
 
     fn open(path: &Path) -> Result<Self> {
-        let Route { source, mounted, names, .. } = through_mount(&std::path::absolute(path)?)?;
+        let (Route { source, mounted, names, .. }, _) = through_mount(&std::path::absolute(path)?)?;
         ensure!(names.iter().all(|name| name != ".."), "the path must not contain '..'");
         let directory = mounted.unwrap_or_default().canonicalize()?;
         let channel = Channel::above(&directory)?;

@@ -2,7 +2,7 @@
 
 mod sessions;
 
-pub(crate) use sessions::{Interrupted, OtherVolume, Sessions, look_up, with_place, with_sessions};
+pub(crate) use sessions::{Interrupted, Sessions, look_up, with_place, with_sessions};
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt as _;

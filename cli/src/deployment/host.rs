@@ -5,7 +5,7 @@ pub(crate) mod args;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use holdfast_host::config::volmgrs_of_environment;
+use holdfast_host::config::{Config, volmgrs_of_environment};
 use holdfast_host::daemon::{self, Purpose};
 use holdfast_host::enrollment::TOKEN_VARIABLE;
 use holdfast_host::format::{self, Access, Enrolled, Invitation};
@@ -44,7 +44,8 @@ pub(crate) async fn format(args: HostFormatArgs, only: Option<RoleKind>) -> Resu
         (_, true) => Access::Open,
         _ => Access::Default,
     };
-    let enrolled = format::host(&args.config, only, args.join, access, args.token.read()?, done).await?;
+    let (token, config) = (args.token.read()?, Config::read(&args.config)?);
+    let enrolled = Box::pin(format::host(config, &args.config, only, args.join, access, token, done)).await?;
     let mut lines = Vec::from_iter(enrolled.names.iter().map(|name| format!("enrolled {name}")));
     if let Some(Invitation { admin_file, hosts_count, token }) = &enrolled.invitation {
         lines.push(format!("the cluster is secure; its admin credential is {}", admin_file.display()));

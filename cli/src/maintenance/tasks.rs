@@ -1,6 +1,6 @@
 //! `holdfast task ...`, and the drains that `node drain` and `disk drain` start.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::tasks::{
     self, BALANCE, REBUILD, kind_of, moved, name_of, progress, sentence, source_of, state_names,
@@ -98,10 +98,7 @@ pub(crate) async fn run(args: Administer<TaskCommand>) -> Result<()> {
         TaskCommand::Cancel { task: REBUILD } => bail!("a rebuild cannot be cancelled; use 'holdfast pause-healing'"),
         TaskCommand::Cancel { task: BALANCE } => {
             let request = SetHealingRequest { balance_off: Some(true), ..SetHealingRequest::default() };
-            ensure!(
-                admin.set_healing(request).await?.balance_off,
-                "the volume manager is too old to cancel rebalancing; 'holdfast pause-healing' stops all data movement"
-            );
+            admin.set_healing(request).await?;
             show(&tasks::find(&admin, BALANCE).await?, json)
         }
         TaskCommand::Cancel { task } => show(&admin.cancel_task(CancelTaskRequest { task }).await?, json),

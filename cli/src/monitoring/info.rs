@@ -1,7 +1,7 @@
 //! `holdfast info`: the layout of a mounted file: its extents, chunks and disks.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
@@ -21,9 +21,9 @@ use holdfast_proto::stores::object_key;
 use serde_json::{Value, json};
 
 use crate::common::admin::{AdminArgs, nonzero};
-use crate::common::location::full_address;
+use crate::common::location::{full_address, volume_id};
 use crate::common::output::{listing, show_time_ns};
-use crate::common::place::{OtherVolume, look_up};
+use crate::common::place::look_up;
 use crate::data::storage::Settings;
 use crate::identity::MountIdentity;
 
@@ -64,18 +64,14 @@ struct Layout<'a> {
 
 /// Runs the command.
 pub(crate) async fn run(args: InfoArgs) -> Result<()> {
-    let (mut answers, mut volumes, mut checked) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+    let (mut answers, mut volumes) = (Vec::new(), BTreeMap::new());
     for path in &args.paths {
         let (source, id, inode) = if full_address(path).is_some() {
             let place = look_up(&args.admin, &path.clone().into_os_string().into()).await?;
             let inode = place.existing()?.inode.0;
             (Source { volmgr: place.volmgr, volume: place.volume }, None, inode)
         } else {
-            let (source, id, inode) = flushed(path)?;
-            if id.is_none() && checked.insert(path.symlink_metadata()?.dev()) {
-                check_source(&args.admin, path).await?;
-            }
-            (source, id, inode)
+            flushed(path)?
         };
         let known = match volumes.entry((source.clone(), id)) {
             Entry::Occupied(known) => known.into_mut(),
@@ -97,16 +93,6 @@ pub(crate) async fn run(args: InfoArgs) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a mount of an earlier release whose volume's name was reused. The check needs more rights than the command, so other failures pass.
-async fn check_source(admin: &AdminArgs, path: &Path) -> Result<()> {
-    let (device, mounts) = (path.symlink_metadata()?.dev(), holdfast_client_fuse::mounted_volumes()?);
-    let Some(mount) = mounts.into_iter().find(|it| it.device == device.into()) else { return Ok(()) };
-    match Box::pin(look_up(admin, &mount.point.into_os_string().into())).await {
-        Err(error) if error.is::<OtherVolume>() => Err(error),
-        _ => Ok(()),
-    }
-}
-
 /// The source, volume id and inode of a mounted file.
 fn flushed(path: &Path) -> Result<(Source, Option<u64>, u64)> {
     let found = path.symlink_metadata().with_context(|| path.display().to_string())?;
@@ -120,7 +106,7 @@ fn flushed(path: &Path) -> Result<(Source, Option<u64>, u64)> {
     }
     // A symbolic link may lead to another volume.
     let asked = if found.is_symlink() { path.with_file_name(".") } else { path.into() };
-    Ok((source, holdfast_client_fuse::volume_id(&asked), holdfast_client_fuse::inode_of(&asked, found.ino())?.0))
+    Ok((source, Some(volume_id(&asked)?), holdfast_client_fuse::inode_of(&asked, found.ino())?.0))
 }
 
 impl Known {

@@ -21,17 +21,11 @@ pub struct ClassSummary {
 impl ClassSummary {
     /// For the layout with this number.
     pub fn of(volume: &Volume, name: &str, number: u32, layout: &Layout) -> Self {
-        // Volume managers of earlier releases report no layouts.
-        let whole = LayoutStatus {
-            failure_domain: volume.failure_domain,
-            available_bytes: volume.available_bytes,
-            ..LayoutStatus::default()
-        };
         let usage = volume.usage.iter().find(|usage| usage.layout == number).copied();
         Self {
             name: name.to_owned(),
             usage: usage.unwrap_or(Usage { layout: number, ..Usage::default() }),
-            status: volume.layouts.get(number as usize).cloned().unwrap_or(whole),
+            status: volume.layouts.get(number as usize).cloned().unwrap_or_default(),
             layout: layout.clone(),
             transition: None,
             counted_in: None,

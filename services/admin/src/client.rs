@@ -62,6 +62,8 @@ impl Admin {
     }
 
     requests! {
+        /// Creates a volume, and waits until it can be mounted.
+        create_volume(CreateVolumeRequest) -> Volume;
         /// Changes a volume's classes or compression. Existing data is converted in the background.
         change_storage(ChangeStorageRequest) -> Volume;
         /// Starts to change the number of a volume's metadata replicas.
@@ -77,11 +79,6 @@ impl Admin {
         remove_node(RemoveNodeRequest) -> Node;
         drain(DrainRequest) -> Task;
         cancel_task(CancelTaskRequest) -> Task;
-    }
-
-    /// Creates a volume, and waits until it can be mounted. A volume manager that would ignore its options refuses this method.
-    pub fn create_volume(&self, request: rpc::CreateVolumeRequest) -> BoxFuture<'_, Result<Volume>> {
-        Box::pin(async move { body(self.rpc.clone().create_volume_with_options(request).await) })
     }
 
     /// Prepares the cluster for a shutdown, or cancels that. Repeat it to see the progress.

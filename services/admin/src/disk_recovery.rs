@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_proto::control::{Cluster, Node};
 use holdfast_proto::data::{RecoverDiskRequest, RecoverDiskResponse, Status};
 use holdfast_proto::method::DATA_RECOVER_DISK;
-use holdfast_transport::{Client, ClientLimits, Identity, Refusal, RpcError};
+use holdfast_transport::{Client, ClientLimits, Identity, RpcError};
 
 use crate::cluster::{disks_of, name_of};
 use crate::{Admin, Error, Result};
@@ -67,11 +67,9 @@ async fn check(client: &Client, node: &Node, disk: u64) -> Result<RecoverDiskRes
 }
 
 fn unanswered(node: &Node, disk: u64, error: &RpcError) -> Error {
-    let name = name_of(node);
-    let reason = match (error, error.denial()) {
-        (_, Some(denial)) => return Error::Denied(denial.to_owned()),
-        (RpcError::Refused(Refusal::UnknownMethod), _) => format!("{name} does not support this; upgrade it first"),
-        _ => format!("{name} does not respond: {error}; start it, and run the command again"),
-    };
+    if let Some(denial) = error.denial() {
+        return Error::Denied(denial.to_owned());
+    }
+    let reason = format!("{} does not respond: {error}; start it, and run the command again", name_of(node));
     Error::DiskNotRecovered(disk, reason)
 }

@@ -13,7 +13,7 @@ pub type Observer<'a> = &'a mut (dyn FnMut(Event<'_>) + Send);
 pub enum Event<'a> {
     /// A metanode is checking or copying a table.
     Scanning(JobProgress),
-    /// The table that is being exported has only chunks below this ID. An earlier release reports 0.
+    /// The table that is being exported has only chunks below this ID.
     Frozen(u64),
     /// Chunks checked, chunks in total, and the time taken.
     Checked(u64, u64, Duration),

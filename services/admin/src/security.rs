@@ -139,7 +139,7 @@ impl Admin {
         Ok(self.security.clone().undefine(rpc::UndefineRequest { path: path.to_owned() }).await.map(drop)?)
     }
 
-    /// The security status. A volume manager that predates it is open.
+    /// The security status.
     pub async fn security(&self) -> Result<Overview> {
         Ok(self.cluster().await?.security.unwrap_or_default())
     }

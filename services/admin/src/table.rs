@@ -38,7 +38,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest search for a leader: elections take a second or two.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(200);
-/// Longest wait for one answer to a request that reads the whole table. An earlier release gives none until it has finished.
+/// Longest wait for one answer to a request that reads the whole table.
 const READ_ALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest wait for a piece of an import, which the leader may have to replicate over a slow link. Another replica is still tried after it.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -191,7 +191,7 @@ impl Table {
         tokio::time::timeout(OPTIONAL_TIMEOUT, table.ask(query)).await.ok()?.ok()?.report?.summary
     }
 
-    /// Waits until the volume's quota applies to all mounts. Returns at once if the table has no leader, or is too old to tell.
+    /// Waits until the volume's quota applies to all mounts. Returns at once if the table has no leader.
     pub(crate) async fn await_quota(admin: &Admin, volume: &Volume) -> Result<()> {
         if !is_served(volume) {
             return Ok(());
@@ -199,13 +199,9 @@ impl Table {
         let (mut table, until) =
             (Self::with_keyring(admin.keyring_for(volume).await?, volume)?, Instant::now() + QUOTA_TIMEOUT);
         while Instant::now() < until {
-            let pages = match table.reports(Subject::Summary(true)).await {
-                Err(Error::Table(Code::NotSupported | Code::Invalid, _)) => return Ok(()),
-                pages => pages?,
-            };
+            let quota = table.summary().await?.volume_quota;
             // Another command may have changed it again.
             let wanted_bytes = admin.volume(&volume.name).await?.quota_bytes;
-            let quota = pages.into_iter().find_map(|page| page.summary?.volume_quota);
             if quota.is_none_or(|it| it.limit_bytes == wanted_bytes && !it.is_pending) {
                 return Ok(());
             }
@@ -252,7 +248,7 @@ impl Table {
         self.ask(Op::GetAttr(GetAttr { inode, is_stat: false })).await?.attr.ok_or(Error::BadResponse("attributes"))
     }
 
-    /// The last recorded use of a regular file. An older metanode does not tell it.
+    /// The last recorded use of a regular file. A metanode of 0.3.0 does not tell it.
     pub async fn last_use_ns(&mut self, inode: u64) -> Result<Option<i64>> {
         Ok(self.ask(Op::GetAttr(GetAttr { inode, is_stat: true })).await?.used_ns)
     }

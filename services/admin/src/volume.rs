@@ -53,7 +53,7 @@ pub fn missing_shards(count: &ChunkCount) -> u32 {
     count.wanted_shards.saturating_sub(count.present_shards)
 }
 
-/// The parity shards that each of these chunks was written with. Metanodes of earlier releases do not report them.
+/// The parity shards that each of these chunks was written with. A report of 0 stands for the volume's code.
 pub fn parity_shards(volume: &Volume, count: &ChunkCount) -> u32 {
     if count.parity_shards == 0 && count.wanted_shards != 1 { volume.parity_shards } else { count.parity_shards }
 }

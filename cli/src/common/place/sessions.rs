@@ -22,11 +22,6 @@ const OPENING_WAIT: Duration = Duration::from_secs(1);
 #[error("interrupted")]
 pub(crate) struct Interrupted;
 
-/// The name in a mount's source leads to other files than the mount shows.
-#[derive(Debug, thiserror::Error)]
-#[error("the mount does not show the volume that is now named '{0}'; use :/VOLUME/PATH, or mount it again")]
-pub(crate) struct OtherVolume(String);
-
 pub(crate) struct Sessions {
     volmgr: String,
     pool: holdfast_volume::Sessions,
@@ -118,7 +113,7 @@ impl Sessions {
 
     /// Places in one volume share a session, if they name the same volume managers.
     pub(crate) async fn locate(&self, location: &Location) -> Result<Place> {
-        let Route { source: Source { volmgr, volume }, start, mounted, names, volume_id } =
+        let Route { source: Source { volmgr, volume }, start, mounted, names } =
             Box::pin(location.route(&self.volmgr)).await?;
         let identity = MountIdentity::of_command(&volume);
         let fs = match self.open(&volmgr, &volume, &identity).await {
@@ -131,10 +126,14 @@ impl Sessions {
             },
             Ok(fs) => fs,
         };
-        let other = || OtherVolume(volume.clone());
+        let other = || {
+            format!(
+                "the mount does not show the volume that is now named '{volume}'; use :/VOLUME/PATH, or mount it again"
+            )
+        };
         let above = path_of(&fs, start).await?.with_context(other)?;
         // A file's change time may be ahead of the table's.
-        if let Some(mounted) = mounted.filter(|it| volume_id.is_none() || it.is_dir()) {
+        if let Some(mounted) = mounted.filter(|it| it.is_dir()) {
             ensure!(is_same(mounted, &fs, start).await?, other());
         }
         let found = find(&fs, start, &names).await?;

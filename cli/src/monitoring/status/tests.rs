@@ -433,12 +433,16 @@ fn a_deduplication_schedule_that_nobody_executes_is_a_problem() {
 
 #[test]
 fn full_disks_name_the_trash_and_a_full_quota_is_no_problem() {
-    let with = |available_bytes, quota_bytes| {
-        said(&after(|_, it| (it.available_bytes, it.quota_bytes, it.trash_count) = (available_bytes, quota_bytes, 46)))
+    let free = |available_bytes| vec![holdfast_proto::control::LayoutStatus { available_bytes, ..Default::default() }];
+    let with = |free_bytes, quota_bytes| {
+        said(&after(|_, it| {
+            (it.layouts, it.quota_bytes, it.trash_count) = (free(free_bytes), quota_bytes, 46);
+            it.available_bytes = if quota_bytes == 0 { free_bytes } else { quota_bytes - it.used_bytes };
+        }))
     };
-    assert_eq!([with(9 << 20, 0).1, with(20 << 20, 0).1, with(GIB, 0).1, with(9, 12 * GIB + 9).1], [4, 3, 0, 0]);
+    assert_eq!([with(9 << 20, 0).1, with(20 << 20, 0).1, with(GIB, 0).1, with(GIB, 12 * GIB + 9).1], [4, 3, 0, 0]);
     assert!(with(20 << 20, 0).0.contains("keeps 46 deleted files: run 'holdfast trash empty demo'"));
-    let sized = after(|_, it| (it.available_bytes, it.trash_count, it.trash_bytes) = (0, 46, 300 << 20));
+    let sized = after(|_, it| (it.layouts, it.trash_count, it.trash_bytes) = (free(0), 46, 300 << 20));
     assert!(said(&sized).0.contains("keeps 300 MiB in 46 deleted files"));
 }
 

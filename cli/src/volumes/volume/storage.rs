@@ -31,7 +31,6 @@ pub(super) fn lines(volume: &Volume) -> Vec<Vec<String>> {
         ("compression", compression_name(storage.compression()).to_owned()),
         ("encryption", if storage.is_encrypted { "AES-256-GCM" } else { "off" }.to_owned()),
     ];
-    // Metanodes of earlier releases report no usage.
     if !volume.usage.is_empty() {
         lines.extend([("logical", logical), ("stored", format!("{stored} ({encoded} before parity)"))]);
     }

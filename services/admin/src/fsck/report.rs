@@ -85,7 +85,7 @@ pub struct Report {
     pub inconsistency: Option<String>,
     /// By metanode.
     pub replicas: BTreeMap<u64, ReplicaState>,
-    /// Files with inline data, which is checked with the table. Metanodes of earlier releases do not count them.
+    /// Files with inline data, which is checked with the table.
     pub inline_files_count: Option<u32>,
     /// Chunks checked.
     pub chunks_count: u64,

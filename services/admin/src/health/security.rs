@@ -15,7 +15,7 @@ const AUTHORITY_WARNING_S: i64 = 365 * 24 * 3600;
 pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Problem> {
     let security = cluster.security.clone().unwrap_or_default();
     let mut addresses = cluster.nodes.iter().filter_map(|node| node.address.parse::<SocketAddr>().ok());
-    // Volume managers of earlier releases cannot be told that it is on purpose.
+    // Volume managers of 0.3.0 cannot be told that it is on purpose.
     let is_undeclared = security.is_declared_open == Some(false);
     let open = match security.mode() {
         Mode::Open if is_undeclared => Some(

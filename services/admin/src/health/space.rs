@@ -79,19 +79,16 @@ pub(super) fn of_full_metanode(node: u64, title: &str, volumes: &[Volume]) -> Op
     (!led.is_empty()).then(|| Problem { node: Some(node), ..Unavailable.of("metadata_disk_full", text) })
 }
 
-/// The space that the disks have for a volume's standard class. `None` if an older volume manager shows only the rest of its quota.
+/// The space that the disks have for a volume's standard class.
 fn free_bytes(volume: &Volume) -> Option<u64> {
     let layout = volume.storage.as_ref().and_then(|storage| storage.class(0)).map_or(0, |class| class.layout);
-    let is_of_disks =
-        volume.quota_bytes == 0 || volume.available_bytes < volume.quota_bytes.saturating_sub(volume.used_bytes);
-    volume.layouts.get(layout as usize).map(|it| it.available_bytes).or(is_of_disks.then_some(volume.available_bytes))
+    Some(volume.layouts.get(layout as usize)?.available_bytes)
 }
 
 /// Volumes share the disks, so the cause may be in any of them. Names the largest that has each kind of deleted data.
 fn remedy(volumes: &[&Volume]) -> String {
     let largest =
         |has: fn(&Volume) -> bool| volumes.iter().copied().filter(|it| has(it)).max_by_key(|it| it.used_bytes);
-    // Metanodes of earlier releases report no size.
     let trash =
         volumes.iter().copied().filter(|it| it.trash_count > 0).max_by_key(|it| (it.trash_bytes, it.used_bytes));
     let trash = trash.map(|Volume { name, trash_count, trash_bytes, .. }| {

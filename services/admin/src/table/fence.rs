@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{CloseSession, OpenSession, SessionKind};
-use holdfast_proto::volume::query::Subject;
 use tokio::time::timeout;
 
 use super::{ASK_TIMEOUT, PAUSE, Table};
@@ -31,8 +30,7 @@ impl Fence {
     }
 
     async fn locked_count(&mut self) -> Option<u64> {
-        let pages = self.table.reports(Subject::Summary(true)).await.ok()?;
-        pages.into_iter().find_map(|page| page.summary?.locked_count)
+        self.table.summary().await.ok()?.locked_count
     }
 
     /// Opens or renews the fence if the table has no locks, and returns their number after that.

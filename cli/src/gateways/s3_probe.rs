@@ -1,15 +1,15 @@
 //! `holdfast s3 probe`: a health check for images without an HTTP client.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use backon::Retryable;
+use holdfast_common::Backoff;
 use holdfast_process::units::parse_duration;
 use holdfast_s3::Probe;
 use serde_json::json;
 
 use crate::common::admin::print;
-
-const POLL_PAUSE: Duration = Duration::from_millis(250);
 
 const HELP: &str = "\
 Needs no key or credential. For HTTPS with a private CA, set $SSL_CERT_FILE.
@@ -33,13 +33,9 @@ pub(crate) struct ProbeArgs {
 }
 
 pub(super) async fn run(ProbeArgs { url, live, wait }: ProbeArgs, json: bool) -> Result<()> {
-    let (began, address, state) = (Instant::now(), url.address(), if live { "live" } else { "ready" });
-    let failure = loop {
-        match url.check(live).await {
-            Err(_) if began.elapsed() < wait.unwrap_or_default() => tokio::time::sleep(POLL_PAUSE).await,
-            outcome => break outcome.err().map(|error| error.to_string()),
-        }
-    };
+    let (address, state) = (url.address(), if live { "live" } else { "ready" });
+    let checking = (|| url.check(live)).retry(Backoff::PROMPT.within(wait.unwrap_or_default()));
+    let failure = checking.await.err().map(|error| error.to_string());
     if json || failure.is_none() {
         let value = json!({ "address": address, "check": state, "ok": failure.is_none(), "error": failure });
         print(json, value, format!("the S3 gateway at {address} is {state}"))?;

@@ -176,7 +176,7 @@ impl Volmgrs {
     /// # Errors
     /// [`Unreachable`].
     pub async fn patient(&self, timeout: Duration) -> Result<Patient, Unreachable> {
-        Ok(Patient::new(self.clone(), self.connect(timeout).await?, timeout, PATIENCE))
+        Ok(Patient::new(self.clone(), self.connect(timeout).await?, timeout))
     }
 
     /// Looks up a volume for a mount. A client credential gets its own volume, whatever is asked.
@@ -234,10 +234,7 @@ impl Volmgrs {
             .await
             .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         if dialed.role().is_some_and(|role| role != Role::Volmgr) {
-            let text = format!(
-                "the server at {address} is not a volume manager: check the port (the default is {VOLMGR_PORT})"
-            );
-            return Err(Denied(text).into());
+            return Err(Denied(not_a_volmgr(address)).into());
         }
         Ok(stream)
     }
@@ -275,6 +272,10 @@ impl Volmgrs {
         };
         Status::new(status.code(), Unreachable::Failed(self.to_string(), reason).to_string())
     }
+}
+
+fn not_a_volmgr(address: &str) -> String {
+    format!("the server at {address} is not a volume manager: check the port (the default is {VOLMGR_PORT})")
 }
 
 /// HTTP/2 passes on only the text of the stream's error.

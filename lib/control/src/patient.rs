@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use holdfast_common::Backoff;
 use http_body_util::{BodyExt as _, Full};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response};
@@ -18,16 +18,14 @@ use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
-use crate::{VOLMGR_PORT, Volmgrs};
+use crate::{PATIENCE, Volmgrs, not_a_volmgr};
 
 /// Header of a request: its number.
 const NUMBER: &str = "holdfast-request";
 /// Header of an answer that another volume manager may give better: there is no leader, or another one, since a moment ago.
 const AGAIN: &str = "holdfast-again";
-/// Pause before a request is sent again.
-const PAUSE: Duration = Duration::from_millis(100);
 /// Consecutive failed connections after which the port is suspected. A volume manager that dies also closes its connections, but only once.
-const FAILURES_BEFORE_PROBE: u32 = 3;
+const FAILURES_BEFORE_PROBE: u32 = 4;
 
 /// Marks an answer of a volume manager that knows no leader, or is none any more.
 #[must_use]
@@ -49,17 +47,15 @@ pub struct Patient {
     volmgrs: Volmgrs,
     channel: Arc<Mutex<Channel>>,
     timeout: Duration,
-    /// Longest time in which a request is sent again.
-    patience: Duration,
 }
 
 impl Patient {
-    pub(crate) fn new(volmgrs: Volmgrs, channel: Channel, timeout: Duration, patience: Duration) -> Self {
-        Self { volmgrs, channel: Arc::new(Mutex::new(channel)), timeout, patience }
+    pub(crate) fn new(volmgrs: Volmgrs, channel: Channel, timeout: Duration) -> Self {
+        Self { volmgrs, channel: Arc::new(Mutex::new(channel)), timeout }
     }
 
     async fn answer(self, request: Request<Body>) -> Result<Response<Body>, StdError> {
-        let deadline = Instant::now() + self.patience;
+        let mut pauses = Backoff::PROMPT.within(PATIENCE);
         let (mut head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         head.headers.entry(NUMBER).or_insert_with(|| HeaderValue::from(RandomState::new().hash_one(NUMBER)));
@@ -73,19 +69,16 @@ impl Patient {
             };
             let answer = answered.await;
             let is_over = answer.as_ref().is_ok_and(|answer| !answer.headers().contains_key(AGAIN));
-            if is_over || Instant::now() >= deadline {
+            let Some(pause) = pauses.next().filter(|_| !is_over) else {
                 return answer.map_err(|error| self.volmgrs.explain(Status::from_error(error.into())).into());
-            }
+            };
             failures_count = if answer.is_err() { failures_count + 1 } else { 0 };
             if failures_count >= FAILURES_BEFORE_PROBE
                 && let Some(address) = self.volmgrs.other_service().await
             {
-                let text = format!(
-                    "the server at {address} is not a volume manager: check the port (the default is {VOLMGR_PORT})"
-                );
-                return Err(Status::unimplemented(text).into());
+                return Err(Status::unimplemented(not_a_volmgr(&address)).into());
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(pause).await;
             self.volmgrs.pass_over();
             *self.channel.lock() = self.volmgrs.channel(self.timeout);
         }

@@ -1,6 +1,6 @@
 //! Requests to the volume managers. `holdfast-control` finds one that answers, and repeats a request whose response was lost.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use backon::Retryable;
 use futures::future::BoxFuture;
@@ -212,20 +212,14 @@ pub struct Poller {
 }
 
 impl Poller {
-    const PAUSE: Duration = Duration::from_secs(1);
+    const INTERVAL: Duration = Duration::from_secs(1);
     const OUTAGE_MAX: Duration = Duration::from_secs(120);
 
     /// The next response.
     pub async fn next<T, F: Future<Output = Result<T>>>(&mut self, query: impl Fn() -> F) -> Result<T> {
-        let since = Instant::now();
-        loop {
-            if std::mem::replace(&mut self.has_polled, true) {
-                tokio::time::sleep(Self::PAUSE).await;
-            }
-            match query().await {
-                Err(error) if !matches!(error, Error::Denied(_)) && since.elapsed() < Self::OUTAGE_MAX => {}
-                response => return response,
-            }
+        if std::mem::replace(&mut self.has_polled, true) {
+            tokio::time::sleep(Self::INTERVAL).await;
         }
+        query.retry(Backoff::STEADY.within(Self::OUTAGE_MAX)).when(|error| !matches!(error, Error::Denied(_))).await
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_common::Backoff;
 use holdfast_proto::control::{Cluster, Node};
 use holdfast_proto::data::{RecoverDiskRequest, RecoverDiskResponse, Status};
 use holdfast_proto::method::DATA_RECOVER_DISK;
@@ -11,7 +12,6 @@ use crate::cluster::{disks_of, name_of};
 use crate::{Admin, Error, Result};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// Longest wait for the heartbeat that reports the disk as being in service.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -53,7 +53,7 @@ impl Admin {
 
 async fn check(client: &Client, node: &Node, disk: u64) -> Result<RecoverDiskResponse> {
     let address = node.address.parse().map_err(|_| Error::BadResponse("datanode address"))?;
-    let mut request = RecoverDiskRequest { disk, start: true };
+    let (mut request, mut pauses) = (RecoverDiskRequest { disk, start: true }, Backoff::PROMPT);
     loop {
         let response = client.unary(address, DATA_RECOVER_DISK, &request, REQUEST_TIMEOUT).await;
         let response: RecoverDiskResponse = response.map_err(|error| unanswered(node, disk, &error))?;
@@ -62,7 +62,7 @@ async fn check(client: &Client, node: &Node, disk: u64) -> Result<RecoverDiskRes
             Ok(Status::Busy) => request.start = false,
             _ => return Err(Error::DiskNotRecovered(disk, response.detail + "; see 'holdfast status'")),
         }
-        tokio::time::sleep(POLL_PAUSE).await;
+        tokio::time::sleep(pauses.next_pause()).await;
     }
 }
 

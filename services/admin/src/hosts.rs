@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use holdfast_common::Backoff;
+use holdfast_control::poll_until;
 use holdfast_proto::control::{
     CancelTaskRequest, ChangeVolmgrsRequest, Cluster, DrainRequest, LabelNodeRequest, Node, RemoveNodeRequest,
     ReplaceMetanodeRequest, Role, TaskState, VolmgrPart, Volume, VolumeState,
@@ -14,7 +16,6 @@ use crate::event::{Event, Observer};
 use crate::tasks;
 use crate::volume::has_replica_on;
 
-const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// Time until a stopped host must count as offline: longer than the volume manager takes to notice.
 const OFFLINE_WAIT: Duration = Duration::from_secs(6);
 
@@ -140,10 +141,7 @@ async fn wait_for_replicas(admin: &Admin, metanodes: &[u64]) -> Result<()> {
     let needs_them = |volume: &Volume| {
         volume.state() != VolumeState::Deleting && metanodes.iter().any(|node| has_replica_on(volume, *node))
     };
-    while admin.volumes().await?.iter().any(needs_them) {
-        tokio::time::sleep(POLL_PAUSE).await;
-    }
-    Ok(())
+    poll_until(Backoff::STEADY, || admin.volumes(), |volumes| !volumes.iter().any(needs_them)).await.map(drop)
 }
 
 fn is_offline(cluster: &Cluster, host: &str) -> bool {

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_proto::security::{Encryption, Overview, ReloadMasterKeysRequest, RewrapRequest};
+use holdfast_common::Backoff;
+use holdfast_control::poll_until;
+use holdfast_proto::security::{Encryption, KeyHolder, Overview, ReloadMasterKeysRequest, RewrapRequest};
 
 use crate::client::Admin;
 use crate::error::{Error, Result};
@@ -11,7 +13,6 @@ use crate::error::{Error, Result};
 const RELOAD_WAIT: Duration = Duration::from_secs(25);
 /// A new leader has heard the others within a few heartbeats.
 const OFFLINE_WAIT: Duration = Duration::from_secs(3);
-const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 /// A finished rotation.
 #[derive(Clone, Debug)]
@@ -40,14 +41,10 @@ impl Admin {
     pub async fn reload_master_keys(&self) -> Result<Encryption> {
         self.security.clone().reload_master_keys(ReloadMasterKeysRequest {}).await?;
         let started = Instant::now();
-        loop {
-            let encryption = self.encryption().await?;
-            let mut awaited = encryption.volmgrs.iter().filter(|holder| !holder.is_current);
-            if awaited.all(|holder| started.elapsed() >= holder.report.as_ref().map_or(OFFLINE_WAIT, |_| RELOAD_WAIT)) {
-                return Ok(encryption);
-            }
-            tokio::time::sleep(POLL_PAUSE).await;
-        }
+        let is_awaited = |holder: &KeyHolder| {
+            !holder.is_current && started.elapsed() < holder.report.as_ref().map_or(OFFLINE_WAIT, |_| RELOAD_WAIT)
+        };
+        poll_until(Backoff::PROMPT, || self.encryption(), |it| !it.volmgrs.iter().any(is_awaited)).await
     }
 
     /// Wraps all volume keys with the last key of the volume managers' sources. It may be repeated after any failure.

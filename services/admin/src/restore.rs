@@ -10,9 +10,11 @@ mod loss;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use holdfast_common::Incarnation;
+use backon::Retryable;
+use holdfast_common::{Backoff, Incarnation};
+use holdfast_control::poll_until;
 use holdfast_proto::control::{RestoreVolumeRequest, RestoreVolumeResponse, Volume, VolumeState};
 use holdfast_table::{Outline, Table as Metadata};
 use tonic::Code;
@@ -36,7 +38,6 @@ const CHECK_HOLD: Duration = Duration::from_secs(3600);
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest wait for the first heartbeats of new metanodes.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Exports a volume's metadata, and returns its outline with the ID of its hold. If an explicit `hold` is refused, the export fails; if
 /// the default one is, it is made without a hold. A zero duration asks for none.
@@ -137,16 +138,10 @@ impl Import<'_> {
         let loss = self.accept(self.check(export, observer).await?)?;
         let Volume { volume, incarnation, .. } = *self.volume;
         let request = RestoreVolumeRequest { volume, incarnation, only_if_lost: self.only_if_lost };
-        let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
-        loop {
-            let attempt = || self.admin.restore_volume(request);
-            match Box::pin(Table::discard(self.admin, &self.volume.name, attempt)).await {
-                // Metanodes that were started for this restore may not have registered yet.
-                Err(RequestError::Volmgr(Code::FailedPrecondition, _)) if Instant::now() < deadline => {}
-                response => return Ok((loss, response?)),
-            }
-            tokio::time::sleep(POLL_PAUSE).await;
-        }
+        let discard = || Box::pin(Table::discard(self.admin, &self.volume.name, || self.admin.restore_volume(request)));
+        // Metanodes that were started for this restore may not have registered yet.
+        let is_early = |error: &RequestError| matches!(error, RequestError::Volmgr(Code::FailedPrecondition, _));
+        Ok((loss, discard.retry(Backoff::PROMPT.within(HEARTBEAT_TIMEOUT)).when(is_early).await?))
     }
 
     /// Sends all pieces to the empty table, and waits until the volume can be mounted.
@@ -164,13 +159,9 @@ impl Import<'_> {
             table.import(piece).await?;
             observer(Event::Imported(done_bytes));
         }
-        let deadline = Instant::now() + ACTIVE_TIMEOUT;
-        while self.admin.volume(&volume.name).await?.state() != VolumeState::Active {
-            if Instant::now() >= deadline {
-                return Err(Error::NotActive);
-            }
-            tokio::time::sleep(POLL_PAUSE).await;
-        }
-        Ok(volume.incarnation)
+        let is_active = |it: &Volume| it.state() == VolumeState::Active;
+        let last =
+            poll_until(Backoff::PROMPT.within(ACTIVE_TIMEOUT), || self.admin.volume(&volume.name), is_active).await?;
+        if is_active(&last) { Ok(volume.incarnation) } else { Err(Error::NotActive) }
     }
 }

@@ -7,10 +7,10 @@ mod replica;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_common::InodeId;
+use holdfast_common::{Backoff, InodeId};
 use holdfast_proto::Wire;
 use holdfast_proto::control::Volume;
 use holdfast_proto::lease::{ListLocks, Lock};
@@ -37,7 +37,6 @@ use crate::volume::is_served;
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest search for a leader: elections take a second or two.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(200);
 /// Longest wait for one answer to a request that reads the whole table.
 const READ_ALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest wait for a piece of an import, which the leader may have to replicate over a slow link. Another replica is still tried after it.
@@ -148,8 +147,7 @@ impl Table {
         timeout: Duration,
         judge: impl Fn(&A) -> (Code, String, Reason, String),
     ) -> Result<A> {
-        let until = Instant::now() + self.retry_limit;
-        while Instant::now() < until {
+        for pause in Backoff::PROMPT.within(self.retry_limit) {
             let Some((node, to)) = self.replicas.front().copied() else { break };
             self.unreached.retain(|other| *other != node);
             let request = request(self.unreached.clone());
@@ -170,7 +168,7 @@ impl Table {
                     self.turn_to(None);
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(pause).await;
         }
         Err(Error::NoLeader)
     }
@@ -196,16 +194,15 @@ impl Table {
         if !is_served(volume) {
             return Ok(());
         }
-        let (mut table, until) =
-            (Self::with_keyring(admin.keyring_for(volume).await?, volume)?, Instant::now() + QUOTA_TIMEOUT);
-        while Instant::now() < until {
+        let mut table = Self::with_keyring(admin.keyring_for(volume).await?, volume)?;
+        for pause in Backoff::PROMPT.within(QUOTA_TIMEOUT) {
             let quota = table.summary().await?.volume_quota;
             // Another command may have changed it again.
             let wanted_bytes = admin.volume(&volume.name).await?.quota_bytes;
             if quota.is_none_or(|it| it.limit_bytes == wanted_bytes && !it.is_pending) {
                 return Ok(());
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(pause).await;
         }
         Err(Error::QuotaPending)
     }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::text::counted;
 use holdfast_client::Error;
+use holdfast_common::Backoff;
+use holdfast_control::poll_until;
 use holdfast_mirror::snapshots;
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::manage::Change;
@@ -23,8 +25,6 @@ use crate::common::progress::waiting_for_mounts;
 
 /// Twice the leader's wait for a mount that cannot flush.
 const FIRST_WAIT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(admin: &AdminArgs, args: &ScheduleArgs) -> Result<()> {
     match (&args.path, &args.name) {
@@ -75,19 +75,8 @@ async fn wait_for_first(place: &Place, schedule: &Schedule) -> Result<()> {
     if is_replica || schedule.period_s < FIRST_WAIT.as_secs() {
         return Ok(());
     }
-    let taken = async {
-        let begun = tokio::time::Instant::now();
-        while taken_count(place, schedule).await? == 0 {
-            // Each poll lists all snapshots of the volume.
-            tokio::time::sleep((begun.elapsed() / 4).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)).await;
-        }
-        anyhow::Ok(())
-    };
-    if let Ok(result) = waiting_for_mounts(tokio::time::timeout(FIRST_WAIT, taken)).await {
-        return result;
-    }
-    // The snapshot may have been taken during the last pause.
-    if taken_count(place, schedule).await? == 0 {
+    let taken = poll_until(Backoff::STEADY.within(FIRST_WAIT), || taken_count(place, schedule), |count| *count > 0);
+    if waiting_for_mounts(taken).await? == 0 {
         eprintln!("holdfast: warning: the schedule has not taken its first snapshot yet; see 'holdfast status'");
     }
     Ok(())

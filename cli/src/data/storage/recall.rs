@@ -1,7 +1,6 @@
 //! `holdfast storage recall`. Files return because they get a class on disks, for good or until they have arrived.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_admin::health::dead_end;
@@ -9,7 +8,7 @@ use holdfast_admin::stores::{Stall, obstacle};
 use holdfast_admin::volume::storage_of;
 use holdfast_admin::{Admin, Table};
 use holdfast_client::{Error, NodeKind};
-use holdfast_common::InodeId;
+use holdfast_common::{Backoff, InodeId};
 use holdfast_proto::classes::Preference;
 use holdfast_proto::control::{ChangeStorageRequest, ClassChange};
 use holdfast_proto::meta::{ChunkRecord, Code};
@@ -25,7 +24,6 @@ use crate::common::progress::{Progress, bar};
 const PINNED: &str = "pinned";
 /// One round ends at this many files that have not arrived.
 const AWAITED_MAX: usize = 64;
-const POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The files that a recall takes, and the class that they end in.
 #[derive(Clone, Copy, PartialEq)]
@@ -120,7 +118,7 @@ pub(super) async fn run(place: &Place, mode: Mode, json: bool) -> Result<usize> 
             place.fs.set_storage(&inodes, Some(class), None).await?;
         }
     }
-    let (total, mut misses_count, mut stall) = (awaited.len(), 0, Stall::default());
+    let (total, mut misses_count, mut stall, mut pauses) = (awaited.len(), 0, Stall::default(), Backoff::STEADY);
     while let Some((inode, class)) = awaited.pop_front() {
         match examine(place, &mut table, inode).await? {
             Some((_, true)) => {
@@ -146,7 +144,7 @@ pub(super) async fn run(place: &Place, mode: Mode, json: bool) -> Result<usize> 
             }
             progress.wait_for(obstacle(&admin.cluster().await?, &volume, false));
             misses_count = 0;
-            tokio::time::sleep(POLL_PAUSE).await;
+            tokio::time::sleep(pauses.next_pause()).await;
         }
     }
     Ok(total)

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use holdfast_admin::Error;
 use holdfast_admin::stopping::{self, Obstacle};
+use holdfast_common::Backoff;
 use holdfast_host::config::{CONFIG_DEFAULT, Config};
 use holdfast_proto::control::Cluster;
 use serde_json::{Value, json};
@@ -24,7 +25,6 @@ Examples:
   holdfast host can-stop 10.0.0.2 10.0.0.3    # both at once
   holdfast host can-stop --wait=10m --json";
 
-const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// JSON has all obstacles.
 const LINES_MAX: usize = 20;
 
@@ -44,7 +44,7 @@ pub(crate) struct CanStopArgs {
 
 pub(super) async fn run(args: &CanStopArgs, cluster: &AdminArgs) -> Result<()> {
     let limit = args.wait.map_or(Duration::ZERO, |limit| limit.unwrap_or(Duration::MAX));
-    let (begun, mut shown) = (Instant::now(), String::new());
+    let (begun, mut pauses, mut shown) = (Instant::now(), Backoff::STEADY, String::new());
     loop {
         let asked = Instant::now();
         let outcome = Box::pin(check(args, cluster)).await;
@@ -56,7 +56,7 @@ pub(super) async fn run(args: &CanStopArgs, cluster: &AdminArgs) -> Result<()> {
             shown = reason;
         }
         // With many volumes, this leaves the volume manager at least half of its time.
-        tokio::time::sleep(POLL_PAUSE.max(asked.elapsed()).min(limit.saturating_sub(begun.elapsed()))).await;
+        tokio::time::sleep(pauses.next_pause().max(asked.elapsed()).min(limit.saturating_sub(begun.elapsed()))).await;
     }
 }
 

@@ -1,13 +1,14 @@
 //! Discards a table only while it has no Object Locks and accepts none ([decision 31](../../../../docs/internals/decisions/0031-object-lock.md)).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_common::Backoff;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{CloseSession, OpenSession, SessionKind};
 use tokio::time::timeout;
 
-use super::{ASK_TIMEOUT, PAUSE, Table};
+use super::{ASK_TIMEOUT, Table};
 use crate::client::Admin;
 use crate::error::{Error, Result};
 use crate::volume::is_served;
@@ -59,17 +60,16 @@ impl Table {
         request: impl Fn() -> F,
     ) -> Result<T> {
         let Some(mut fence) = Fence::new(admin, name).await else { return request().await.map_err(unconfirmed) };
-        let until = Instant::now() + REPORT_TIMEOUT;
+        let mut pauses = Backoff::PROMPT.within(REPORT_TIMEOUT);
         let outcome = loop {
             match timeout(ASK_TIMEOUT, Box::pin(fence.raise())).await.ok().flatten() {
                 None => break request().await.map_err(unconfirmed),
                 Some(1..) => break Err(Error::retained(name)),
-                Some(0) => match request().await {
-                    Err(error) if error.is_retained() && Instant::now() < until => {}
-                    outcome => break outcome,
+                Some(0) => match (request().await, pauses.next()) {
+                    (Err(error), Some(pause)) if error.is_retained() => tokio::time::sleep(pause).await,
+                    (outcome, _) => break outcome,
                 },
             }
-            tokio::time::sleep(PAUSE).await;
         };
         // Otherwise the fence stays: the table serves until it learns of its end.
         let is_refused = matches!(outcome, Err(Error::Denied(_) | Error::Volmgr(tonic::Code::FailedPrecondition, _)));

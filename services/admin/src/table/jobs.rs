@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use backon::Retryable;
 use bytes::Bytes;
+use holdfast_common::Backoff;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
     CheckTable, ChunkFile, ChunkPart, ExportRequest, ExportResponse, FindFiles, HoldList, ListHolds, ReadResponse,
@@ -13,7 +15,7 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::method::META_EXPORT;
 
-use super::{LEADER_TIMEOUT, PAUSE, READ_ALL_TIMEOUT, Table};
+use super::{LEADER_TIMEOUT, READ_ALL_TIMEOUT, Table};
 use crate::error::{Error, Result};
 use crate::event::{Event, Observer};
 
@@ -127,7 +129,7 @@ impl Table {
 
     /// A piece of it, from the metanode that made it.
     pub(crate) async fn exported_piece(&self, transfer: u64, offset: u64) -> Result<Bytes> {
-        let (from, until) = (self.replicas.front().ok_or(Error::NoLeader)?.1, Instant::now() + RESUME_TIMEOUT);
+        let from = self.replicas.front().ok_or(Error::NoLeader)?.1;
         let request = ExportRequest {
             volume: self.volume,
             incarnation: self.incarnation,
@@ -136,13 +138,8 @@ impl Table {
             unreached_replicas: self.unreached.clone(),
             ..Default::default()
         };
-        loop {
-            match self.client.call(from, META_EXPORT, &request, Vec::new(), LEADER_TIMEOUT).await {
-                Ok(answer) if !answer.body.is_empty() => return Ok(answer.body),
-                Err(error) if error.denial().is_none() && Instant::now() < until => {}
-                _ => return Err(Error::ExportInterrupted(from)),
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        let fetch = || self.client.call(from, META_EXPORT, &request, Vec::new(), LEADER_TIMEOUT);
+        let answer = fetch.retry(Backoff::PROMPT.within(RESUME_TIMEOUT)).when(|error| error.denial().is_none()).await;
+        answer.ok().map(|it| it.body).filter(|body| !body.is_empty()).ok_or(Error::ExportInterrupted(from))
     }
 }

@@ -1,14 +1,14 @@
 //! The check of one replica, whether or not it leads.
 
 use std::net::SocketAddr;
-use std::time::Instant;
 
+use holdfast_common::Backoff;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{CheckTable, Code, ReadRequest, ReadResponse};
 use holdfast_proto::method::META_READ;
 
 use super::jobs::{RESUME_TIMEOUT, new_job};
-use super::{ASK_TIMEOUT, PAUSE, Table};
+use super::{ASK_TIMEOUT, Table};
 use crate::event::{Event, Observer};
 
 /// The result of the check of one metadata replica.
@@ -27,13 +27,13 @@ impl Table {
     pub(crate) async fn check_replica(&self, address: SocketAddr, observer: Observer<'_>) -> ReplicaState {
         let op = Some(Op::CheckTable(CheckTable { job: new_job(), first_step: 0, any_replica: true }));
         let request = ReadRequest { volume: self.volume, incarnation: self.incarnation, op, ..Default::default() };
-        let mut until = Instant::now() + ASK_TIMEOUT;
+        let mut pauses = Backoff::PROMPT.within(ASK_TIMEOUT);
         loop {
             let answer = self.client.unary::<_, ReadResponse>(address, META_READ, &request, ASK_TIMEOUT).await;
             let reason = match answer.map(|it| (Code::try_from(it.code), it.running, it.detail)) {
                 Ok((Ok(Code::Ok), Some(progress), _)) => {
                     observer(Event::Scanning(*progress));
-                    until = Instant::now() + RESUME_TIMEOUT;
+                    pauses = Backoff::PROMPT.within(RESUME_TIMEOUT);
                     continue;
                 }
                 Ok((Ok(Code::Ok), None, detail)) if detail.is_empty() => return ReplicaState::Consistent,
@@ -41,10 +41,8 @@ impl Table {
                 Ok(_) => "its replica has stopped, or is not complete yet".to_owned(),
                 Err(error) => error.to_string(),
             };
-            if Instant::now() >= until {
-                return ReplicaState::Unchecked(reason);
-            }
-            tokio::time::sleep(PAUSE).await;
+            let Some(pause) = pauses.next() else { return ReplicaState::Unchecked(reason) };
+            tokio::time::sleep(pause).await;
         }
     }
 }

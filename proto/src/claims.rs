@@ -1,10 +1,17 @@
 //! Accessors and display forms of the security messages.
 
-use std::fmt;
-
 use crate::control::Role;
 use crate::security::claims::Grant;
-use crate::security::{AccessKey, AuthorityKey, Claims, ClientGrant, EnrollRequest, Mode, NodeGrant, Withdrawals};
+use crate::security::{Claims, ClientGrant, Mode, NodeGrant, Withdrawals};
+
+/// The longest name of a volume, a credential or an access key. It goes into paths, metrics and mount tables.
+pub const VOLUME_NAME_BYTES_MAX: usize = 63;
+
+/// Whether such a name can have this character.
+#[must_use]
+pub fn is_name_character(character: char) -> bool {
+    matches!(character, 'a'..='z' | '0'..='9' | '.' | '_' | '-')
+}
 
 /// Whether a pattern of volume names includes a name, or all that another pattern matches. A pattern is a name, or a prefix followed by `*`.
 #[must_use]
@@ -99,23 +106,5 @@ impl Mode {
     #[must_use]
     pub fn name(self) -> String {
         self.as_str_name().to_lowercase()
-    }
-}
-
-impl fmt::Debug for AuthorityKey {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("AuthorityKey").field("authority", &self.authority).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for EnrollRequest {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("EnrollRequest").field("nodes", &self.nodes).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for AccessKey {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("AccessKey").field("name", &self.name).finish_non_exhaustive()
     }
 }

@@ -5,7 +5,7 @@ use holdfast_common::limits::{SHARDS_MAX, least_parity};
 
 use crate::control::{CreateVolumeRequest, FailureDomain};
 use crate::meta::ChunkRecord;
-use crate::storage::{Class, Compression, Layout, Secret, Storage};
+use crate::storage::{Class, Compression, Layout, Storage};
 
 /// The protocol level of nodes and clients that a volume with [`Storage`] requires.
 pub const STORAGE_PROTOCOL_LEVEL: u32 = 4;
@@ -212,12 +212,6 @@ impl ChunkRecord {
     #[must_use]
     pub fn compression(&self) -> Compression {
         self.encoding.as_ref().map(|encoding| encoding.compression()).unwrap_or_default().or(Compression::None)
-    }
-}
-
-impl std::fmt::Debug for Secret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Secret(..)")
     }
 }
 

@@ -1,8 +1,6 @@
 //! The names of policies, groups, roles and issuers, and their references to each other (decision 40).
 
-use std::fmt;
-
-use crate::security::{Claims, Definition, LogInRequest, OidcClient, RelayLoginRequest, RelayLoginResponse};
+use crate::security::{Claims, Definition, OidcClient};
 
 /// The protocol level that knows definitions.
 pub const DEFINITIONS_LEVEL: u32 = 6;
@@ -77,12 +75,6 @@ impl Definition {
     }
 }
 
-impl fmt::Debug for Definition {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("Definition").field("path", &self.path).finish_non_exhaustive()
-    }
-}
-
 impl Claims {
     /// The name of the credential with this ID that a login gets. No other credential's name has a colon.
     #[must_use]
@@ -108,29 +100,5 @@ impl OidcClient {
     #[must_use]
     pub fn needs_secrets_level(&self) -> bool {
         !(self.secret.is_empty() && self.device_id.is_empty())
-    }
-}
-
-impl fmt::Debug for OidcClient {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("OidcClient").field("id", &self.id).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for RelayLoginRequest {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("RelayLoginRequest").field("role", &self.role).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for RelayLoginResponse {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("RelayLoginResponse").field("status", &self.status).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for LogInRequest {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("LogInRequest").field("role", &self.role).finish_non_exhaustive()
     }
 }

@@ -9,7 +9,6 @@ use crate::duty::{Failure, Pass, Report};
 
 /// Most entries of one reporter. Failures displace successes.
 pub const REPORTS_MAX: usize = 256;
-/// Longest error or remedy.
 /// A longer error or remedy is cut.
 pub const TEXT_BYTES_MAX: usize = 400;
 /// Longest name, title or subject.

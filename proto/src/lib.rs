@@ -41,6 +41,7 @@ mod records;
 mod replication;
 mod requesters;
 mod requests;
+mod secrets;
 pub mod settings;
 pub mod snapshots;
 pub mod stores;
@@ -49,7 +50,7 @@ mod transact;
 pub mod verdict;
 mod wire;
 
-pub use claims::pattern_covers;
+pub use claims::{VOLUME_NAME_BYTES_MAX, is_name_character, pattern_covers};
 pub use labels::{DENIED, S3_GATEWAY};
 pub use origin::Origin;
 pub use requests::{DataRequest, MetaRequest, SecurityRequest, VolmgrRequest};

@@ -1,13 +1,11 @@
 //! Object stores, as all roles interpret them (decision 41).
 
-use std::fmt;
-
 use holdfast_common::{DiskId, NodeId};
 
 use crate::data::RepackRequest;
 use crate::meta::ChunkRecord;
 use crate::storage::{Layout, Storage};
-use crate::store::{Key, Store};
+use crate::store::Store;
 
 /// The protocol level of nodes and clients that a volume with a store requires.
 pub const STORES_PROTOCOL_LEVEL: u32 = 7;
@@ -155,6 +153,12 @@ impl ChunkRecord {
     pub fn is_in_store(&self) -> bool {
         self.slots.len() == 1
     }
+
+    /// The record that says where its data is stored: the source of an excerpt, or else itself.
+    #[must_use]
+    pub fn stored(&self) -> &Self {
+        self.excerpt.as_ref().and_then(|excerpt| excerpt.source.as_deref()).unwrap_or(self)
+    }
 }
 
 impl Store {
@@ -164,11 +168,5 @@ impl Store {
         let has_plain_key = self.key.as_ref().is_none_or(|it| it.token.is_empty() && !it.is_ambient);
         let is_plain = has_plain_key && self.provider == 0 && !self.is_virtual_hosted && self.authorities.is_empty();
         if is_plain { STORES_PROTOCOL_LEVEL } else { PROVIDERS_PROTOCOL_LEVEL }
-    }
-}
-
-impl fmt::Debug for Key {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str("Key(..)")
     }
 }

@@ -29,5 +29,5 @@ pub use keyring::Keyring;
 pub use local::Announcement;
 pub use peer::{Caller, Denied, Peer};
 pub use stream::{Stream, into_parts};
-pub use time::{now_ns, now_s, show_time};
+pub use time::{now_ms, now_ns, now_s, show_time};
 pub use token::{BadToken, Token, fingerprint};

@@ -12,6 +12,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use backon::Retryable as _;
+use holdfast_common::Backoff;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -22,8 +24,6 @@ use crate::credential::Credential;
 /// `PATH_MAX`, which fits into the buffer of a new socket.
 const PATH_BYTES_MAX: u64 = 4096;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a failed accept, as when the process is out of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 fn socket_name(address: SocketAddr) -> String {
     format!("\0holdfast/credential/{}:{}", address.ip().to_canonical(), address.port())
@@ -39,11 +39,9 @@ impl Announcement {
         let path = std::path::absolute(file)?.into_os_string().into_vec();
         let listener = UnixListener::bind(socket_name(address))?;
         Ok(Self(JoinSet::from_iter([async move {
-            loop {
-                match listener.accept().await {
-                    Ok((mut stream, _)) => drop(stream.write_all(&path).await),
-                    Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
-                }
+            // An accept fails while the process is out of descriptors.
+            while let Ok((mut stream, _)) = (|| listener.accept()).retry(Backoff::PROMPT).await {
+                let _ = stream.write_all(&path).await;
             }
         }])))
     }

@@ -11,6 +11,12 @@ pub fn now_ns() -> i64 {
     i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()).unwrap_or(i64::MAX)
 }
 
+/// Milliseconds since the Unix epoch.
+#[must_use]
+pub fn now_ms() -> i64 {
+    now_ns() / 1_000_000
+}
+
 /// Seconds since the Unix epoch.
 #[must_use]
 pub fn now_s() -> i64 {

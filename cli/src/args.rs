@@ -14,73 +14,11 @@ use holdfast_client_fuse::source::FUSE_PREFIX;
 use holdfast_host::config::UpArgs;
 
 use crate::common::admin::{AdminArgs, Administer};
-#[cfg(feature = "backup")]
-use crate::data::backup::BackupCommand;
-use crate::data::class::ClassCommand;
-use crate::data::clone::CloneArgs;
-use crate::data::dedupe::DedupeCommand;
-use crate::data::du::DuArgs;
-use crate::data::quota::QuotaArgs;
-#[cfg(feature = "replication")]
-use crate::data::replication::ReplicationArgs;
-use crate::data::rm::RmArgs;
-use crate::data::snapshot::SnapshotArgs;
-use crate::data::storage::PathStorageCommand;
-use crate::data::store::StoreCommand;
-use crate::data::trash::TrashArgs;
-use crate::data::watch::WatchArgs;
-use crate::deployment::host::args::{HostFormatArgs, HostServeArgs};
-use crate::deployment::install::InstallArgs;
-use crate::deployment::plan::PlanArgs;
-#[cfg(feature = "kubernetes")]
-use crate::deployment::pod::PodCommand;
-use crate::deployment::setup::SetupArgs;
-use crate::gateways::blob::BlobArgs;
-#[cfg(feature = "kubernetes")]
-use crate::gateways::csi::CsiArgs;
-#[cfg(feature = "nbd")]
-use crate::gateways::image::ImageCommand;
-#[cfg(feature = "nbd")]
-use crate::gateways::nbd::NbdCommand;
-#[cfg(feature = "s3")]
-use crate::gateways::s3::S3Command;
-use crate::integrity::fsck::FsckArgs;
-use crate::integrity::healing::PAUSE_HELP;
-use crate::integrity::scrub::ScrubCommand;
-use crate::local::destroy::DestroyArgs;
-use crate::maintenance::cluster::ClusterCommand;
-use crate::maintenance::disks::DiskCommand;
-use crate::maintenance::hosts::HostCommand;
-use crate::maintenance::nodes::NodeCommand;
-use crate::maintenance::tasks::TaskCommand;
-use crate::monitoring::bench::BenchArgs;
-use crate::monitoring::blockgroup::GroupCommand;
-use crate::monitoring::bundle::DebugCommand;
-#[cfg(feature = "console")]
-use crate::monitoring::console::ConsoleArgs;
-use crate::monitoring::info::InfoArgs;
-use crate::monitoring::ping::PingArgs;
-use crate::monitoring::stats::{ProfileArgs, StatsArgs};
-use crate::monitoring::status::StatusArgs;
 use crate::roles::datanode::DatanodeCommand;
 use crate::roles::metanode::MetanodeCommand;
 use crate::roles::serve::ServeArgs;
 use crate::roles::volmgr::VolmgrCommand;
-use crate::security::args::SecurityCommand;
-use crate::security::audit::AuditArgs;
-use crate::security::audit_trail::AuditTrailArgs;
-use crate::security::credential::CredentialCommand;
-#[cfg(feature = "oidc")]
-use crate::security::iam::IamCommand;
-use crate::security::key::MasterKeyCommand;
-#[cfg(feature = "oidc")]
-use crate::security::login::{LoginArgs, LogoutArgs};
-use crate::volumes::clients::ClientCommand;
-use crate::volumes::locks::LockCommand;
-use crate::volumes::mount::{MountArgs, UmountArgs, UpgradeMountArgs};
-use crate::volumes::sync::SyncArgs;
-use crate::volumes::volume::args::VolumeCommand;
-use crate::volumes::warmup::WarmupArgs;
+use crate::{data, deployment, gateways, integrity, local, maintenance, monitoring, security, volumes};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -136,136 +74,136 @@ pub(crate) enum Command {
     /// Run a complete cluster on this machine and mount a volume
     Up(UpArgs),
     /// Set up this host as a server or a client
-    Setup(SetupArgs),
+    Setup(deployment::setup::SetupArgs),
     /// Format the directories of all roles in this host's configuration
-    Format(HostFormatArgs),
+    Format(deployment::host::args::HostFormatArgs),
     /// Run all roles and gateways in this host's configuration
-    Serve(HostServeArgs),
+    Serve(deployment::host::args::HostServeArgs),
     /// Delete a cluster created by 'holdfast up', with all its data
-    Destroy(DestroyArgs),
+    Destroy(local::destroy::DestroyArgs),
     /// Mount a volume
-    Mount(MountArgs),
+    Mount(volumes::mount::MountArgs),
     /// Unmount a volume and wait until its pending writes are durable
-    Umount(UmountArgs),
+    Umount(volumes::mount::UmountArgs),
     /// Switch a mount to another binary while it is in use
-    UpgradeMount(UpgradeMountArgs),
+    UpgradeMount(volumes::mount::UpgradeMountArgs),
     /// Flush a mount's pending writes
-    Sync(SyncArgs),
+    Sync(volumes::sync::SyncArgs),
     /// Load files into a mount's disk cache
-    Warmup(WarmupArgs),
+    Warmup(volumes::warmup::WarmupArgs),
     /// List file locks
-    Lock(Administer<LockCommand>),
+    Lock(Administer<volumes::locks::LockCommand>),
     /// Show a mount's throughput and latency every second
-    Stats(StatsArgs),
+    Stats(monitoring::stats::StatsArgs),
     /// Show the time that a mount spends in each operation
-    Profile(ProfileArgs),
+    Profile(monitoring::stats::ProfileArgs),
     /// Measure a mount and show which layer takes the time
-    Bench(BenchArgs),
+    Bench(monitoring::bench::BenchArgs),
     /// Collect diagnostics
     #[command(subcommand)]
-    Debug(DebugCommand),
+    Debug(monitoring::bundle::DebugCommand),
     /// Estimate the capacity, fault tolerance and durability of a layout
-    Plan(PlanArgs),
+    Plan(deployment::plan::PlanArgs),
     /// Install the binary, mount helpers, man pages and shell completions
-    Install(InstallArgs),
+    Install(deployment::install::InstallArgs),
     /// Manage volumes; back up and restore their metadata
-    Volume(Administer<VolumeCommand>),
+    Volume(Administer<volumes::volume::args::VolumeCommand>),
     /// Manage a volume's storage classes and tiering
-    Class(Administer<ClassCommand>),
+    Class(Administer<data::class::ClassCommand>),
     /// Keep cold data in an S3 bucket
-    Store(Administer<StoreCommand>),
+    Store(Administer<data::store::StoreCommand>),
     /// Manage snapshots of volumes and directories
-    Snapshot(SnapshotArgs),
+    Snapshot(Administer<data::snapshot::SnapshotCommand>),
     /// Make a writable copy of a file or directory that shares its data
-    Clone(CloneArgs),
+    Clone(data::clone::CloneArgs),
     /// Back up snapshots as archives; restore and verify them
     #[cfg(feature = "backup")]
-    Backup(Administer<BackupCommand>),
+    Backup(Administer<data::backup::BackupCommand>),
     /// Replicate volumes to another cluster; promote replicas
     #[cfg(feature = "replication")]
-    Replication(ReplicationArgs),
+    Replication(Administer<data::replication::ReplicationCommand>),
     /// Store identical data of a volume only once
-    Dedupe(Administer<DedupeCommand>),
+    Dedupe(Administer<data::dedupe::DedupeCommand>),
     /// Show the space that directory trees use
-    Du(DuArgs),
+    Du(data::du::DuArgs),
     /// Remove files and directory trees in batches
-    Rm(RmArgs),
+    Rm(data::rm::RmArgs),
     /// List, restore or purge deleted files
-    Trash(TrashArgs),
+    Trash(Administer<data::trash::TrashCommand>),
     /// Limit the space and inodes of directories, users and groups
-    Quota(QuotaArgs),
+    Quota(Administer<data::quota::QuotaCommand>),
     /// Set the storage class and compression of files and directories
-    Storage(Administer<PathStorageCommand>),
+    Storage(Administer<data::storage::PathStorageCommand>),
     /// Print the changes that all mounts and gateways make
-    Watch(WatchArgs),
+    Watch(data::watch::WatchArgs),
     /// Serve volumes as S3 buckets; manage access keys
     #[cfg(feature = "s3")]
-    S3(Administer<S3Command>),
+    S3(Administer<gateways::s3::S3Command>),
     /// Store, read or delete blobs
-    Blob(BlobArgs),
+    Blob(gateways::blob::BlobArgs),
     /// Manage disk images
     #[cfg(feature = "nbd")]
-    Image(Administer<ImageCommand>),
+    Image(Administer<gateways::image::ImageCommand>),
     /// Export disk images as network block devices
     #[command(subcommand)]
     #[cfg(feature = "nbd")]
-    Nbd(NbdCommand),
+    Nbd(gateways::nbd::NbdCommand),
     /// Run the CSI driver for Kubernetes
     #[cfg(feature = "kubernetes")]
-    Csi(CsiArgs),
+    Csi(gateways::csi::CsiArgs),
     /// Run a server in a Kubernetes StatefulSet
     #[command(subcommand)]
     #[cfg(feature = "kubernetes")]
-    Pod(PodCommand),
+    Pod(deployment::pod::PodCommand),
     /// Secure a cluster, enroll hosts, or rotate the CA
-    Security(Administer<SecurityCommand>),
+    Security(Administer<security::args::SecurityCommand>),
     /// Create, renew, list or revoke credentials
-    Credential(Administer<CredentialCommand>),
+    Credential(Administer<security::credential::CredentialCommand>),
     /// Manage roles, OIDC issuers, and the policies and groups of S3
     #[cfg(feature = "oidc")]
-    Iam(Administer<IamCommand>),
+    Iam(Administer<security::iam::IamCommand>),
     /// Get a short-lived credential by single sign-on
     #[cfg(feature = "oidc")]
-    Login(LoginArgs),
+    Login(security::login::LoginArgs),
     /// Delete the files of a login
     #[cfg(feature = "oidc")]
-    Logout(LogoutArgs),
+    Logout(security::login::LogoutArgs),
     /// Generate, check or rotate the master key of encrypted volumes
-    Key(Administer<MasterKeyCommand>),
+    Key(Administer<security::key::MasterKeyCommand>),
     /// Show administrative changes and denied requests
-    Audit(AuditArgs),
+    Audit(security::audit::AuditArgs),
     /// Send the changes of a volume, with their authors, to a file or webhook
-    AuditTrail(AuditTrailArgs),
+    AuditTrail(security::audit_trail::AuditTrailArgs),
     /// Show cluster health
-    Status(StatusArgs),
+    Status(monitoring::status::StatusArgs),
     /// Test the network paths from this host to all nodes
-    Ping(PingArgs),
+    Ping(monitoring::ping::PingArgs),
     /// Run the web console; manage its users
     #[cfg(feature = "console")]
-    Console(ConsoleArgs),
+    Console(monitoring::console::ConsoleArgs),
     /// Show a file's layout: chunks, shards and disks
-    Info(InfoArgs),
+    Info(monitoring::info::InfoArgs),
     /// Check a volume for missing or damaged shards
-    Fsck(FsckArgs),
+    Fsck(integrity::fsck::FsckArgs),
     /// Start a scrub or show its progress
-    Scrub(Administer<ScrubCommand>),
+    Scrub(Administer<integrity::scrub::ScrubCommand>),
     /// List a volume's block groups
     #[command(name = "blockgroup")]
-    BlockGroup(Administer<GroupCommand>),
+    BlockGroup(Administer<monitoring::blockgroup::GroupCommand>),
     /// Change cluster settings and protocol levels
-    Cluster(Administer<ClusterCommand>),
+    Cluster(Administer<maintenance::cluster::ClusterCommand>),
     /// List, label, drain or remove nodes
-    Node(Administer<NodeCommand>),
+    Node(Administer<maintenance::nodes::NodeCommand>),
     /// List, check, drain or remove hosts
-    Host(Administer<HostCommand>),
+    Host(Administer<maintenance::hosts::HostCommand>),
     /// List or evict clients
-    Client(Administer<ClientCommand>),
+    Client(Administer<volumes::clients::ClientCommand>),
     /// List, label, add, recover, replace, drain or remove disks
-    Disk(Administer<DiskCommand>),
+    Disk(Administer<maintenance::disks::DiskCommand>),
     /// Monitor, throttle or cancel background tasks
-    Task(Administer<TaskCommand>),
+    Task(Administer<maintenance::tasks::TaskCommand>),
     /// Pause automatic rebuilds, for example during maintenance
-    #[command(after_help = PAUSE_HELP)]
+    #[command(after_help = integrity::healing::PAUSE_HELP)]
     PauseHealing(AdminArgs),
     /// Resume automatic rebuilds
     ResumeHealing(AdminArgs),

@@ -34,7 +34,7 @@ pub fn limited(bytes_per_s: u64) -> Job {
 }
 
 /// Awaits `work`, and calls `observe` several times a second meanwhile.
-pub async fn observed<T>(mut work: BoxFuture<'_, T>, mut observe: impl FnMut()) -> T {
+pub async fn observed<T>(mut work: impl Future<Output = T> + Unpin, mut observe: impl FnMut()) -> T {
     loop {
         match tokio::time::timeout(PROGRESS_PAUSE, &mut work).await {
             Ok(outcome) => return outcome,

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use super::*;
+use crate::volumes::volume::args::VolumeCommand;
 
 fn parse(line: &str) -> Cli {
     let words = line.split_whitespace().map(Into::into).collect();

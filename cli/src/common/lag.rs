@@ -6,7 +6,7 @@ use holdfast_admin::health::Status;
 use holdfast_proto::volume::ReplicationReport;
 use serde_json::{Value, json};
 
-use super::output::{listing, show_duration, show_time_ns};
+use super::output::{listing, row, show_duration, show_time_ns};
 
 fn synced_ns(report: &ReplicationReport) -> Option<i64> {
     report.freshness.map(|it| it.synced_ns).filter(|time| *time != 0)
@@ -21,7 +21,7 @@ pub(crate) fn row_of(volume: &str, report: &ReplicationReport, now_s: i64) -> Ve
     let (from, to) = if report.is_incoming { (&*report.peer, volume) } else { (volume, &*report.peer) };
     let lag =
         show_duration(Duration::from_secs(report.lag_s(now_s))) + if report.is_late(now_s) { " (late)" } else { "" };
-    vec![from.to_owned(), to.to_owned(), synced_ns(report).map_or_else(|| "never".to_owned(), show_time_ns), lag]
+    row![from, to, synced_ns(report).map_or_else(|| "never".to_owned(), show_time_ns), lag]
 }
 
 pub(crate) fn json_of(volume: &str, report: &ReplicationReport, now_s: i64) -> Value {

@@ -25,6 +25,12 @@ pub(crate) fn show_time_ns(time_ns: i64) -> String {
     holdfast_security::show_time(time_ns / 1_000_000_000)
 }
 
+/// The cells of a table row, from values of any types that implement `Display`.
+macro_rules! row {
+    ($($cell:expr),+ $(,)?) => { vec![$(ToString::to_string(&$cell)),+] };
+}
+pub(crate) use row;
+
 /// Lines of aligned columns; the first row is the head.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
@@ -46,6 +52,16 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
 pub(crate) fn listing<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let head = head.map(str::to_owned).to_vec();
     table(&std::iter::once(head).chain(rows).collect::<Vec<_>>())
+}
+
+/// As [`listing`], or the text `empty` if there are no rows.
+pub(crate) fn listing_or<const N: usize>(
+    head: [&str; N],
+    rows: impl IntoIterator<Item = Vec<String>>,
+    empty: &str,
+) -> String {
+    let mut rows = rows.into_iter().peekable();
+    if rows.peek().is_none() { empty.to_owned() } else { listing(head, rows) }
 }
 
 #[cfg(test)]

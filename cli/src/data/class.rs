@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use holdfast_admin::classes::{ClassSummary, classes_of};
 use holdfast_admin::volume::storage_of;
 use holdfast_erasure::CodeMode;
@@ -14,7 +14,7 @@ use crate::common::admin::{Administer, cell, nonzero, print};
 use crate::common::layout::{LayoutArgs, domains, name_or_none};
 use crate::common::lists;
 use crate::common::location::{Access, Location, VOLUME, VOLUME_OR_ALL};
-use crate::common::output::{listing, parse_duration, show_duration, show_size};
+use crate::common::output::{listing, parse_duration, row, show_duration, show_size};
 use crate::common::values::on_or_off;
 
 const CLASS_HELP: &str = "\
@@ -32,35 +32,7 @@ Examples:
 #[command(after_help = CLASS_HELP)]
 pub(crate) enum ClassCommand {
     /// Create or change a class; a new one starts with the code, label and zones of 'standard'
-    Set {
-        #[arg(help = VOLUME)]
-        volume: Location,
-        /// Class name: letters, digits, '.', '_' and '-'
-        name: String,
-        /// Erasure code: needs K+M disks and tolerates the loss of any M
-        #[arg(long, value_name = "K+M")]
-        code: Option<CodeMode>,
-        #[command(flatten)]
-        layout: LayoutArgs,
-        /// Put each shard of a chunk in a different domain [default: the widest possible]
-        #[arg(long, value_name = "KIND", value_parser = domains())]
-        failure_domain: Option<FailureDomain>,
-        /// Keep its data in this object store instead of on disks; 'none' moves it back
-        #[arg(long, value_parser = name_or_none())]
-        store: Option<String>,
-        /// Let the store have the data of a volume that is not encrypted
-        #[arg(long, requires = "store")]
-        allow_plaintext: bool,
-        /// Move a file back from the store when it is read [default: off]
-        #[arg(long, value_name = "STATE", value_parser = on_or_off())]
-        recall_on_read: Option<bool>,
-        /// Move the data of unused files to this class; 'none' keeps it in this one
-        #[arg(long, value_name = "CLASS", value_parser = name_or_none())]
-        move_to: Option<String>,
-        /// Time without reads or writes after which a file moves, such as 30d
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-        after: Option<Duration>,
-    },
+    Set(SetClassArgs),
     /// List a volume's classes and their usage
     List {
         #[arg(help = VOLUME_OR_ALL)]
@@ -76,36 +48,54 @@ pub(crate) enum ClassCommand {
     },
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct SetClassArgs {
+    #[arg(help = VOLUME)]
+    volume: Location,
+    /// Class name: letters, digits, '.', '_' and '-'
+    name: String,
+    /// Erasure code: needs K+M disks and tolerates the loss of any M
+    #[arg(long, value_name = "K+M")]
+    code: Option<CodeMode>,
+    #[command(flatten)]
+    layout: LayoutArgs,
+    /// Put each shard of a chunk in a different domain [default: the widest possible]
+    #[arg(long, value_name = "KIND", value_parser = domains())]
+    failure_domain: Option<FailureDomain>,
+    /// Keep its data in this object store instead of on disks; 'none' moves it back
+    #[arg(long, value_parser = name_or_none())]
+    store: Option<String>,
+    /// Let the store have the data of a volume that is not encrypted
+    #[arg(long, requires = "store")]
+    allow_plaintext: bool,
+    /// Move a file back from the store when it is read [default: off]
+    #[arg(long, value_name = "STATE", value_parser = on_or_off())]
+    recall_on_read: Option<bool>,
+    /// Move the data of unused files to this class; 'none' keeps it in this one
+    #[arg(long, value_name = "CLASS", value_parser = name_or_none())]
+    move_to: Option<String>,
+    /// Time without reads or writes after which a file moves, such as 30d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    after: Option<Duration>,
+}
+
 pub(crate) async fn run(args: Administer<ClassCommand>) -> Result<()> {
     let volume = match args.command {
         ClassCommand::List { volume } => {
             return lists::of_volume(&args.admin, volume.as_ref(), async |_, it| Ok((json_of(it), text_of(it)))).await;
         }
-        ClassCommand::Set {
-            volume,
-            name,
-            code,
-            layout,
-            failure_domain,
-            store,
-            allow_plaintext,
-            recall_on_read,
-            move_to,
-            after,
-        } => {
-            let (admin, volume) = volume.connect(&args.admin, Access::Change).await?;
+        ClassCommand::Set(asked) => {
+            let (admin, volume) = asked.volume.connect(&args.admin, Access::Change).await?;
             // A class of that name goes first.
-            let is_off = move_to.as_deref() == Some("off")
+            let is_off = asked.move_to.as_deref() == Some("off")
                 && storage_of(&admin.volume(&volume).await?).class_named("off").is_none();
-            let move_to = if is_off { Some(String::new()) } else { move_to };
-            let after_s = after.map(|age| age.as_secs());
             let set_class = Some(ClassChange {
-                move_to,
-                after_s,
-                store,
-                allows_plaintext: allow_plaintext,
-                recalls_on_read: recall_on_read,
-                ..change_of(name, code, layout, failure_domain)
+                move_to: if is_off { Some(String::new()) } else { asked.move_to },
+                after_s: asked.after.map(|age| age.as_secs()),
+                store: asked.store,
+                allows_plaintext: asked.allow_plaintext,
+                recalls_on_read: asked.recall_on_read,
+                ..change_of(asked.name, asked.code, asked.layout, asked.failure_domain)
             });
             admin.change_storage(ChangeStorageRequest { name: volume, set_class, ..Default::default() }).await?
         }
@@ -146,8 +136,8 @@ pub(crate) fn text_of(volume: &Volume) -> String {
     let transition =
         |(class, age_s): &(String, u64)| format!("{class} after {}", show_duration(Duration::from_secs(*age_s)));
     let row = |class: ClassSummary| {
-        vec![
-            class.name.clone(),
+        row![
+            class.name,
             class.store().map_or_else(|| class.code(), |store| format!("store {store}")),
             cell(class.label()),
             nonzero(class.layout.zones_count.into()),
@@ -155,7 +145,7 @@ pub(crate) fn text_of(volume: &Volume) -> String {
             class.counted_in.as_ref().map_or_else(|| show_size(class.usage.plain_bytes), |other| format!("in {other}")),
             cell(class.counted_in.is_none().then(|| show_size(class.usage.stored_bytes))),
             cell(class.layout.is_local().then(|| show_size(class.status.available_bytes))),
-            cell(class.transition.as_ref().map(transition)),
+            cell(class.transition.as_ref().map(transition))
         ]
     };
     let rows = classes_of(volume).into_iter().chain(previous.filter(|it| it.usage.chunks_count > 0)).map(row);

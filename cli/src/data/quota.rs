@@ -16,10 +16,10 @@ use holdfast_volume::as_path;
 use nix::unistd::{Group, User};
 use serde_json::{Value, json};
 
-use crate::common::admin::{AdminArgs, cell, nonzero, print};
+use crate::common::admin::{Administer, cell, nonzero, print};
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
-use crate::common::output::{listing, parse_quota, show_size, with_path};
+use crate::common::output::{listing, listing_or, parse_quota, row, show_size, with_path};
 use crate::common::own::{OwnPlace, suggest_mine};
 use crate::common::place::{Place, path_of, with_place};
 use crate::common::progress::{Progress, bar, waiting_for_mounts};
@@ -36,15 +36,6 @@ Examples:
   holdfast quota remove demo/project";
 
 #[derive(Args, Debug)]
-#[command(after_help = QUOTA_HELP)]
-pub(crate) struct QuotaArgs {
-    #[command(subcommand)]
-    pub(crate) command: QuotaCommand,
-    #[command(flatten)]
-    pub(crate) admin: AdminArgs,
-}
-
-#[derive(Args, Debug)]
 pub(crate) struct AccountArgs {
     #[command(flatten)]
     pub(crate) at: PlaceArg,
@@ -57,6 +48,7 @@ pub(crate) struct AccountArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = QUOTA_HELP)]
 pub(crate) enum QuotaCommand {
     /// Create a quota or change its limits
     #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
@@ -106,7 +98,7 @@ fn parse_group(text: &str) -> Result<u32> {
 
 const HEAD: [&str; 7] = ["KIND", "NAME", "USED", "LIMIT", "INODES", "INODE LIMIT", "STATE"];
 
-pub(crate) async fn run(QuotaArgs { command, admin }: QuotaArgs) -> Result<()> {
+pub(crate) async fn run(Administer { command, admin }: Administer<QuotaCommand>) -> Result<()> {
     let json = admin.json;
     match &command {
         QuotaCommand::List { path, mine } => match OwnPlace::wanted(&admin, path.as_ref(), *mine).await? {
@@ -197,12 +189,11 @@ async fn list(place: &Place) -> Result<List> {
         );
     }
     rows.sort_by_cached_key(|row| (row.account().kind, row.path.clone()));
-    let text = if rows.is_empty() {
-        format!("{place} has no quotas")
-    } else {
-        listing(HEAD, rows.iter().map(|row| row.cells(&place.volume)))
-    };
-    Ok((rows.iter().map(Row::json).collect(), text))
+    Ok(list_of(&rows, &place.volume, &format!("{place} has no quotas")))
+}
+
+fn list_of(rows: &[Row], volume: &str, empty: &str) -> List {
+    (rows.iter().map(Row::json).collect(), listing_or(HEAD, rows.iter().map(|row| row.cells(volume)), empty))
 }
 
 async fn list_own(own: &OwnPlace, json: bool) -> Result<()> {
@@ -217,12 +208,8 @@ async fn list_own(own: &OwnPlace, json: bool) -> Result<()> {
         }
         next = page.next;
     }
-    let text = if rows.is_empty() {
-        "you have no quotas here; 'df' shows the limit of the mount".to_owned()
-    } else {
-        listing(HEAD, rows.iter().map(|row| row.cells(&own.volume)))
-    };
-    print(json, rows.iter().map(Row::json).collect::<Value>(), text)
+    let (value, text) = list_of(&rows, &own.volume, "you have no quotas here; 'df' shows the limit of the mount");
+    print(json, value, text)
 }
 
 struct Row {
@@ -260,14 +247,14 @@ impl Row {
     fn cells(&self, volume: &str) -> Vec<String> {
         let Quota { used_bytes, limit_bytes, used_inodes, limit_inodes, .. } = self.quota;
         let limit = cell((limit_bytes > 0).then(|| show_size(limit_bytes)));
-        vec![
+        row![
             self.kind(),
             self.name(volume),
             show_size(used_bytes),
             limit,
-            used_inodes.to_string(),
+            used_inodes,
             nonzero(limit_inodes),
-            quota_state(&self.quota).into(),
+            quota_state(&self.quota)
         ]
     }
 

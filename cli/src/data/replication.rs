@@ -17,7 +17,7 @@ use holdfast_proto::volume::{Freshness, Replication};
 use holdfast_security::now_s;
 use serde_json::json;
 
-use crate::common::admin::{AdminArgs, print, volmgr_address};
+use crate::common::admin::{Administer, print, volmgr_address};
 use crate::common::location::{Access, Location, host_and_volume};
 use crate::common::output::{parse_duration, parse_quota, show_size, show_time_ns};
 use crate::common::place::{Sessions, with_sessions};
@@ -49,16 +49,8 @@ It is refused while the source answers, is writable, and has changes that were n
 The source's quotas, schedules and trash settings take effect, except where the replica has its own.
 Mounts of the replica become writable. Repeat the command if it is interrupted.";
 
-#[derive(Args, Debug)]
-#[command(after_help = REPLICATION_HELP)]
-pub(crate) struct ReplicationArgs {
-    #[command(subcommand)]
-    pub(crate) command: ReplicationCommand,
-    #[command(flatten)]
-    pub(crate) admin: AdminArgs,
-}
-
 #[derive(Debug, Subcommand)]
+#[command(after_help = REPLICATION_HELP)]
 pub(crate) enum ReplicationCommand {
     /// Make another volume a replica of this one, or change the settings
     #[command(after_help = CREATE_HELP)]
@@ -151,7 +143,7 @@ const INTERVAL_DEFAULT_S: u64 = 60;
 /// The default allowance for the duration of rounds, and for short outages.
 const LAG_ALLOWANCE_S: u64 = 15 * 60;
 
-pub(crate) async fn run(ReplicationArgs { mut command, admin }: ReplicationArgs) -> Result<()> {
+pub(crate) async fn run(Administer { mut command, admin }: Administer<ReplicationCommand>) -> Result<()> {
     let (volmgr, json) = (volmgr_address(admin.volmgr), admin.json);
     if let ReplicationCommand::Run { source, config, .. } = &mut command {
         config.source = address(source, &volmgr, Access::Change).await?;

@@ -21,11 +21,11 @@ use holdfast_proto::volume::{Snapshot, SnapshotHold};
 use holdfast_security::now_s;
 use serde_json::{Value, json};
 
-use crate::common::admin::{AdminArgs, cell, connect, print};
+use crate::common::admin::{Administer, cell, connect, print};
 use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
-use crate::common::output::{listing, parse_duration, show_size, show_time_ns, with_path};
+use crate::common::output::{listing_or, parse_duration, row, show_size, show_time_ns, with_path};
 use crate::common::place::{Place, path_of_snapshot, with_place, with_sessions};
 use crate::common::progress::waiting_for_mounts;
 use crate::common::version::{Named, SNAPSHOT, Version};
@@ -81,16 +81,8 @@ Examples:
   holdfast snapshot schedule demo
   holdfast snapshot schedule demo daily --remove";
 
-#[derive(Args, Debug)]
-#[command(after_help = SNAPSHOT_HELP)]
-pub(crate) struct SnapshotArgs {
-    #[command(subcommand)]
-    pub(crate) command: SnapshotCommand,
-    #[command(flatten)]
-    pub(crate) admin: AdminArgs,
-}
-
 #[derive(Debug, Subcommand)]
+#[command(after_help = SNAPSHOT_HELP)]
 pub(crate) enum SnapshotCommand {
     /// Take a snapshot, including the pending writes of all mounts
     Create {
@@ -192,7 +184,7 @@ fn parse_name(text: &str) -> Result<String, &'static str> {
     holdfast_proto::snapshots::check_name(text).map(str::to_owned)
 }
 
-pub(crate) async fn run(SnapshotArgs { command, admin }: SnapshotArgs) -> Result<()> {
+pub(crate) async fn run(Administer { command, admin }: Administer<SnapshotCommand>) -> Result<()> {
     let json = admin.json;
     match &command {
         SnapshotCommand::List { path } => lists::of_place(&admin, path.as_ref(), list).await,
@@ -296,20 +288,17 @@ async fn list(place: &Place) -> Result<List> {
     let all_holds = holdfast_mirror::holds(&place.fs).await?;
     let shown = || all.iter().filter_map(|it| Some((it, paths.get(&it.directory)?)));
     let rows = shown().map(|(it, path)| {
-        vec![
+        row![
             place.show(path) + if it.is_detached() { " (removed)" } else { "" },
-            it.name.clone(),
+            it.name,
             show_time_ns(it.created_ns),
             show_size(it.held_bytes),
             cell(origin_of(it)),
-            cell(holds::show(&holds::on(&all_holds, it))),
+            cell(holds::show(&holds::on(&all_holds, it)))
         ]
     });
-    let text = if paths.is_empty() {
-        format!("{place} has no snapshots")
-    } else {
-        listing(["PATH", "NAME", "CREATED", "HELD", "ORIGIN", "HOLDS"], rows)
-    };
+    let text =
+        listing_or(["PATH", "NAME", "CREATED", "HELD", "ORIGIN", "HOLDS"], rows, &format!("{place} has no snapshots"));
     Ok((shown().map(|(it, path)| json_of(it, path, &all_holds)).collect(), text))
 }
 

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use self::settings::Settings;
 use crate::common::admin::{Administer, cell, print_all};
-use crate::common::output::{listing, parse_duration, show_size};
+use crate::common::output::{listing, parse_duration, row, show_size};
 
 const STORE_HELP: &str = "\
 A store is a prefix in a bucket of S3, Google Cloud Storage or Azure Blob Storage. Only the classes
@@ -205,13 +205,7 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<StoreCom
 fn row_of(status: &Status, volumes: &[Volume]) -> Vec<String> {
     let store = status.store.as_ref();
     let (count, bytes) = store.map(|it| usage_of(volumes, it.id)).unzip();
-    vec![
-        status.name.clone(),
-        cell(store.map(|it| &it.url)),
-        state_of(status, volumes).into(),
-        cell(count),
-        cell(bytes.map(show_size)),
-    ]
+    row![status.name, cell(store.map(|it| &it.url)), state_of(status, volumes), cell(count), cell(bytes.map(show_size))]
 }
 
 fn json_of(status: &Status, volumes: &[Volume]) -> Value {

@@ -16,14 +16,14 @@ use holdfast_volume::trash::{Entry, Store, entries};
 use serde_json::{Value, json};
 
 use self::scope::{Scope, locate};
-use crate::common::admin::{AdminArgs, cell, print};
+use crate::common::admin::{Administer, cell, print};
 use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::objects::shown;
-use crate::common::output::{listing, show_actor, show_path, show_size, show_time_ns};
+use crate::common::output::{listing, row, show_actor, show_path, show_size, show_time_ns};
 use crate::common::own::{OwnPlace, suggest_mine};
-use crate::common::place::{Place, Sessions, with_sessions};
+use crate::common::place::{Place, with_sessions};
 use crate::common::progress::{Progress, bar};
 use crate::common::values::parse_time_ns;
 
@@ -51,16 +51,8 @@ Examples:
   holdfast trash restore demo/project --since 2h --dry-run
   holdfast trash restore demo/notes.txt --id 17 --to demo/notes.old";
 
-#[derive(Args, Debug)]
-#[command(after_help = TRASH_HELP)]
-pub(crate) struct TrashArgs {
-    #[command(subcommand)]
-    pub(crate) command: TrashCommand,
-    #[command(flatten)]
-    pub(crate) admin: AdminArgs,
-}
-
 #[derive(Debug, Subcommand)]
+#[command(after_help = TRASH_HELP)]
 pub(crate) enum TrashCommand {
     /// List what was deleted at or below a path, oldest first
     List {
@@ -116,7 +108,7 @@ pub(crate) struct RestoreArgs {
     pub(crate) yes: bool,
 }
 
-pub(crate) async fn run(TrashArgs { command, admin }: TrashArgs) -> Result<()> {
+pub(crate) async fn run(Administer { command, admin }: Administer<TrashCommand>) -> Result<()> {
     let json = admin.json;
     match &command {
         TrashCommand::List { path, since_ns, mine } => match OwnPlace::wanted(&admin, path.as_ref(), *mine).await? {
@@ -124,17 +116,14 @@ pub(crate) async fn run(TrashArgs { command, admin }: TrashArgs) -> Result<()> {
                 let (value, text) = list_since(&Scope::of_user(&own), *since_ns, json).await?;
                 print(json, value, text)
             }
-            None if path.as_ref().is_some_and(|it| it.split_key().is_some()) => {
-                let at = path.as_ref().expect("it has a key");
-                let list = async |sessions: &Sessions| {
-                    list_since(&Scope::of_volume(&locate(sessions, at).await?), *since_ns, json).await
-                };
-                let (value, text) = with_sessions(admin.volmgr.clone(), list).await.map_err(suggest_mine)?;
-                print(json, value, text)
-            }
             None => {
-                let list = async |place: &Place| list_since(&Scope::of_volume(place), *since_ns, json).await;
-                lists::of_place(&admin, path.as_ref(), list).await.map_err(suggest_mine)
+                let list = async |at: &Location| {
+                    with_sessions(admin.volmgr.clone(), async |sessions| {
+                        list_since(&Scope::of_volume(&locate(sessions, at).await?), *since_ns, json).await
+                    })
+                    .await
+                };
+                lists::of(&admin, path.as_ref(), list).await.map_err(suggest_mine)
             }
         },
         TrashCommand::Restore(args) => match OwnPlace::wanted(&admin, Some(&args.at.path), args.mine).await? {
@@ -186,20 +175,19 @@ fn list<'a>(scope: &Scope<'_, impl Store>, entries: impl Iterator<Item = &'a Ent
         let (size, slash) = if it.is_directory { (None, "/") } else { (Some(show_size(it.size_bytes)), "") };
         let role = it.role();
         let (name, suffix) = shown(&role, &it.path)?;
-        Some(vec![
-            it.id.to_string(),
+        let by = match it.program() {
+            _ if it.was_replaced => "(rename)".to_owned(),
+            _ if it.is_by_gateway => "(s3)".to_owned(),
+            program => cell(program.map(|name| show_path(as_path(name)))),
+        };
+        Some(row![
+            it.id,
             show_time_ns(it.removed_ns),
-            it.uid.to_string(),
+            it.uid,
             cell(size),
-            if it.was_replaced {
-                "(rename)".to_owned()
-            } else if it.is_by_gateway {
-                "(s3)".to_owned()
-            } else {
-                cell(it.program().map(|name| show_path(as_path(name))))
-            },
+            by,
             cell(it.actor.as_deref().map(show_actor)),
-            scope.show(name) + slash + suffix,
+            scope.show(name) + slash + suffix
         ])
     };
     if json {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::common::admin::print;
 use crate::common::layout::{counts, domains};
-use crate::common::output::{parse_duration, parse_size, show_size, table};
+use crate::common::output::{parse_duration, parse_size, row, show_size, table};
 
 const PLAN_HELP: &str = "\
 Needs no cluster. Sizes are binary: a disk sold as 16 TB has 14.5T.
@@ -105,7 +105,7 @@ pub(crate) fn run(args: &PlanArgs) -> Result<()> {
             Amount::Time(time) => ("time_s", time.as_secs(), show_duration(time)),
         };
         value["resources"][name.replace(' ', "_")] = json!({ unit: number, "method": "extrapolated", "basis": basis });
-        rows.push(vec![name.to_owned(), format!("{shown} {scope}"), format!("extrapolated from {basis} costs")]);
+        rows.push(row![name, format!("{shown} {scope}"), format!("extrapolated from {basis} costs")]);
     }
     print(args.json, value, format!("{}\n{}\nAssumptions:\n- {assumed}", text_of(args, &plan, &estimate), table(&rows)))
 }
@@ -128,7 +128,7 @@ fn text_of(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> String {
         let objects = counted(plan.objects_count(), "object");
         rows.insert(3, ("in object stores", format!("{} more, in {objects}", show_size(plan.store_bytes))));
     }
-    table(&Vec::from_iter(rows.into_iter().map(|(label, text)| vec![label.to_owned(), text])))
+    table(&Vec::from_iter(rows.into_iter().map(|(label, text)| row![label, text])))
 }
 
 fn assumptions(args: &PlanArgs, plan: &Plan, estimate: &Estimate) -> Vec<String> {

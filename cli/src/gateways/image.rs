@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::common::admin::{AdminArgs, Administer};
 use crate::common::location::{Location, PATH, PATH_OR_ALL};
-use crate::common::output::{listing, parse_size, show_size};
+use crate::common::output::{listing, parse_size, row, show_size};
 use crate::common::place::look_up;
 use crate::common::{confirm, lists};
 use crate::identity::MountIdentity;
@@ -171,7 +171,7 @@ fn state_of(image: &ImageInfo) -> (&str, Option<&str>) {
 fn row_of(image: &ImageInfo) -> Vec<String> {
     let [size, used, block] = [image.size_bytes, image.used_bytes, image.block_size.bytes().into()].map(show_size);
     let (state, server) = state_of(image);
-    vec![image.name.replace(char::is_control, "?"), size, used, block, state.into(), server.unwrap_or("-").into()]
+    row![image.name.replace(char::is_control, "?"), size, used, block, state, server.unwrap_or("-")]
 }
 
 fn json_of(image: &ImageInfo) -> Value {

@@ -18,7 +18,7 @@ use super::s3_import;
 use super::s3_probe::{self, ProbeArgs};
 use crate::common::admin::{AdminArgs, Administer, cell, print, print_all, print_only_copy, volmgr_address};
 use crate::common::keys::{environment_of, json_of, json_with_secret};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 
 const S3_HELP: &str = "\
 A bucket is a volume, and an object is a file. Any number of gateways can serve the same buckets.
@@ -123,12 +123,12 @@ async fn key(command: KeyCommand, args: &AdminArgs) -> Result<()> {
             let mut keys = admin.keys(false).await?.keys;
             keys.sort_by(|a, b| a.name.cmp(&b.name));
             let row = |it: &AccessKey| {
-                vec![
-                    it.name.clone(),
-                    it.id.clone(),
+                row![
+                    it.name,
+                    it.id,
                     cell(Some(&it.buckets).filter(|it| !it.is_empty())),
-                    access_of(it).into(),
-                    show_time(it.created_s),
+                    access_of(it),
+                    show_time(it.created_s)
                 ]
             };
             print_all(

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use self::histories::Histories;
 use crate::common::admin::{AdminArgs, observer, print};
 use crate::common::location::{Access, Location, VOLUME};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 use crate::monitoring::status::exit_code;
 
 const FSCK_HELP: &str = "\
@@ -104,7 +104,7 @@ fn text_of(report: &Report, volume: &str, verified: bool) -> String {
         };
         let faults = finding.faults.iter().map(fault).collect::<Vec<_>>().join(", ");
         let intact = format!("{} of {}", finding.shards_left(), finding.chunk.slots.len());
-        vec![files.join(", "), finding.chunk.chunk.to_string(), intact, finding.chunk.data_shards.to_string(), faults]
+        row![files.join(", "), finding.chunk.chunk, intact, finding.chunk.data_shards, faults]
     };
     let (readable, unreadable): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.is_readable());
     let shown = unreadable.into_iter().chain(readable).take(ROWS_MAX);

@@ -9,7 +9,7 @@ use holdfast_proto::control::{Cluster, Disk, FileScrub, Healing, Node, Role, Set
 use serde_json::{Value, json};
 
 use crate::common::admin::{Administer, nonzero, print};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 use crate::common::progress::{Pace, Progress, bar};
 use crate::maintenance::cluster::scrub_period_of;
 
@@ -116,14 +116,19 @@ fn text_of(cluster: &Cluster) -> String {
         (true, false) => "background".to_owned(),
     };
     let disk = |(node, disk): (&Node, &Disk)| {
-        let (id, datanode, used) = (disk.disk.to_string(), node.node.to_string(), show_size(disk.used_bytes));
         let done = format!("{}%", (disk.scrubbed_bytes * 100 / disk.used_bytes.max(1)).min(100));
         let state = state(is_online(node, disk), disk.scrub_round);
-        vec![id, datanode, used, state, done, disk.scrub_passes.to_string(), nonzero(disk.damaged_shards)]
+        row![
+            disk.disk,
+            node.node,
+            show_size(disk.used_bytes),
+            state,
+            done,
+            disk.scrub_passes,
+            nonzero(disk.damaged_shards)
+        ]
     };
-    let role = |(name, alive, files): (_, _, FileScrub)| {
-        vec![name, state(alive, files.round), files.damaged_count.to_string()]
-    };
+    let role = |(name, alive, files): (_, _, FileScrub)| row![name, state(alive, files.round), files.damaged_count];
     let is_running = |(node, disk): &(&Node, &Disk)| is_online(node, disk) && disk.scrub_round < healing.scrub_round;
     let running = match disks_of(&cluster.nodes).filter(is_running).count() {
         0 => String::new(),

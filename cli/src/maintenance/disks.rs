@@ -69,7 +69,6 @@ pub(crate) enum DiskCommand {
     /// Show a disk's usage and latency
     Show {
         /// Disk ID
-        #[arg(value_name = "DISK")]
         disk: u64,
     },
     /// Label disks for storage classes
@@ -81,7 +80,6 @@ pub(crate) enum DiskCommand {
     #[command(after_help = RECOVER_HELP)]
     Recover {
         /// Disk ID
-        #[arg(value_name = "DISK")]
         disk: u64,
     },
     /// Format a new disk, and drain or remove the old one
@@ -97,14 +95,12 @@ pub(crate) enum DiskCommand {
     #[command(alias = "delete")]
     Remove {
         /// Disk ID
-        #[arg(value_name = "DISK")]
         disk: u64,
     },
     /// Move all data off a working disk without reducing redundancy
     #[command(after_help = DRAIN_HELP)]
     Drain {
         /// Disk ID
-        #[arg(value_name = "DISK")]
         disk: u64,
         #[command(flatten)]
         drain: DrainArgs,

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::inventory::node_json;
 use super::tasks;
 use crate::common::admin::{Administer, observer, print};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 
 const HOST_EXAMPLES: &str = "\
 Examples:
@@ -108,7 +108,7 @@ fn list(nodes: &[Node], json: bool) -> Result<()> {
             count if count == nodes.len() => "offline".to_owned(),
             count => format!("{count} of {} offline", nodes.len()),
         };
-        vec![(*host).to_owned(), names.join(", "), state]
+        row![host, names.join(", "), state]
     });
     let entries = hosts
         .iter()

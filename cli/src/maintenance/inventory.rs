@@ -10,7 +10,7 @@ use holdfast_proto::control::{Disk, Node, Role};
 use serde_json::{Value, json};
 
 use crate::common::admin::{cell, nonzero};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 
 pub(crate) fn node_state(node: &Node) -> String {
     if node.faulty_log_disk().is_some() {
@@ -32,7 +32,7 @@ pub(crate) fn nodes_text(nodes: &[Node]) -> String {
         let [disks, used, free] = if node.role() == Role::Datanode { disk_cells(node) } else { Default::default() };
         let (role, level) = (node.role().title().to_owned(), cell(node.protocol_level));
         let version = cell(node.build.as_ref().map(|it| build::show(&it.version, it.commit.as_deref())));
-        vec![node.node.to_string(), role, node.address.clone(), node_state(node), disks, used, free, level, version]
+        row![node.node, role, node.address, node_state(node), disks, used, free, level, version]
     };
     listing(
         ["NODE", "ROLE", "ADDRESS", "STATE", "DISKS", "USED", "FREE", "LEVEL", "VERSION"],
@@ -51,25 +51,25 @@ fn disk_cells(node: &Node) -> [String; 3] {
 
 pub(crate) fn disks_text(nodes: &[Node]) -> String {
     let row = |(node, disk): (&Node, &Disk)| {
-        let (id, datanode, address) = (disk.disk.to_string(), node.node.to_string(), node.address.clone());
         let (health, state) = (word(Health::of_disk(node, disk)), word(DiskState::of(node, disk)));
         let [used, free] =
             [disk.used_bytes, disk.available_bytes].map(|it| cell(is_measured(disk).then(|| show_size(it))));
         let [path, device, serial] = node.disk_location(disk.disk).map(cell);
-        vec![
-            id,
-            datanode,
-            address,
+        let (damaged, label) = (nonzero(disk.damaged_shards), cell(label_of(node, disk.disk)));
+        row![
+            disk.disk,
+            node.node,
+            node.address,
             health,
             state,
             used,
             free,
-            nonzero(disk.damaged_shards),
-            cell(label_of(node, disk.disk)),
-            node.host.clone(),
+            damaged,
+            label,
+            node.host,
             path,
             device,
-            serial,
+            serial
         ]
     };
     listing(

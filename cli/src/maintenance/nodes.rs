@@ -26,14 +26,12 @@ pub(crate) enum NodeCommand {
     /// Show a node and its disks
     Show {
         /// Node ID
-        #[arg(value_name = "NODE")]
         node: u64,
     },
     /// Move all data off a running datanode without reducing redundancy
     #[command(after_help = DRAIN_HELP)]
     Drain {
         /// Node ID
-        #[arg(value_name = "NODE")]
         node: u64,
         #[command(flatten)]
         drain: DrainArgs,
@@ -42,7 +40,6 @@ pub(crate) enum NodeCommand {
     #[command(after_help = LABEL_HELP, group(ArgGroup::new("labels").required(true).multiple(true)))]
     Label {
         /// Node ID
-        #[arg(value_name = "NODE")]
         node: u64,
         /// Zone: nodes that share power, network or a building
         #[arg(long, group = "labels")]
@@ -59,7 +56,6 @@ pub(crate) enum NodeCommand {
     #[command(alias = "delete")]
     Remove {
         /// Node ID
-        #[arg(value_name = "NODE")]
         node: u64,
     },
 }

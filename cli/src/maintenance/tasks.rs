@@ -11,7 +11,7 @@ use holdfast_proto::control::{CancelTaskRequest, DrainRequest, SetHealingRequest
 use serde_json::{Value, json};
 
 use crate::common::admin::{self, Administer, cell, print, print_all};
-use crate::common::output::listing;
+use crate::common::output::{listing_or, row};
 use crate::common::progress::{Pace, Progress, bar};
 
 #[derive(Args, Debug)]
@@ -61,7 +61,6 @@ pub(crate) enum TaskCommand {
     #[command(after_help = RATE_HELP)]
     Rate {
         /// 1 to 100 [initially: 25]
-        #[arg(value_name = "PERCENT")]
         percent: u32,
     },
     /// Cancel a running or completed drain, or stop rebalancing
@@ -84,8 +83,7 @@ pub(crate) async fn run(args: Administer<TaskCommand>) -> Result<()> {
     match args.command {
         TaskCommand::List => {
             let tasks = tasks::list(&admin).await?;
-            let text = if tasks.is_empty() { "no tasks".to_owned() } else { table_of(&tasks) };
-            print_all(json, &tasks, json_of, text)
+            print_all(json, &tasks, json_of, table_of(&tasks))
         }
         TaskCommand::Show { task, wait: true } => Ok(tasks::wait(&admin, task, &mut observer(json)).await?),
         TaskCommand::Show { task, wait: false } => show(&tasks::find(&admin, task).await?, json),
@@ -156,9 +154,9 @@ pub(crate) fn table_of(tasks: &[Task]) -> String {
     let row = |task: &Task| {
         let runs = task.state() == TaskState::Running;
         let shown = |known: bool, text: String| cell((runs && known).then_some(text));
-        vec![
+        row![
             name_of(task),
-            state_names(task).0.to_owned(),
+            state_names(task).0,
             source_of(task),
             match task.task {
                 REBUILD => shown(task.places_left > 0, format!("{} left", task.places_left)),
@@ -167,10 +165,10 @@ pub(crate) fn table_of(tasks: &[Task]) -> String {
             },
             shown(task.places_count > 0, show_size(task.bytes_left)),
             shown(task.bytes_per_s > 0, format!("{}/s", show_size(task.bytes_per_s))),
-            cell(task.left_ms.filter(|_| runs).map(show_ms)),
+            cell(task.left_ms.filter(|_| runs).map(show_ms))
         ]
     };
-    listing(["TASK", "STATE", "SOURCE", "SLOTS", "LEFT", "RATE", "ETA"], tasks.iter().map(row))
+    listing_or(["TASK", "STATE", "SOURCE", "SLOTS", "LEFT", "RATE", "ETA"], tasks.iter().map(row), "no tasks")
 }
 
 pub(crate) fn json_of(task: &Task) -> Value {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::common::admin::{Administer, print};
 use crate::common::lists::{self, List};
 use crate::common::location::{Access, Location, VOLUME, VOLUME_OR_ALL};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 
 const GROUP_EXAMPLES: &str = "\
 A block group is a set of K+M disks. Each holds one shard of every chunk in the group.
@@ -33,7 +33,6 @@ pub(crate) enum GroupCommand {
         #[arg(help = VOLUME)]
         volume: Location,
         /// Block group ID
-        #[arg(value_name = "GROUP")]
         group: u64,
     },
 }
@@ -74,7 +73,7 @@ fn list_of<'a>(groups: impl Iterator<Item = &'a BlockGroup>) -> String {
     };
     let row = |group: &BlockGroup| {
         let disks: Vec<String> = group.slots.iter().map(disk).collect();
-        vec![group.group.to_string(), state_name(group).to_owned(), show_size(group.used_bytes), disks.join(" ")]
+        row![group.group, state_name(group), show_size(group.used_bytes), disks.join(" ")]
     };
     listing(["BLOCK GROUP", "STATE", "DATA", "DISKS"], groups.map(row))
 }
@@ -85,11 +84,11 @@ fn text_of(group: &BlockGroup) -> String {
         format!("block group {}: {}, {used} of {capacity}, epoch {}\n\n", group.group, state_name(group), group.epoch);
     let place = |disk: u64, node: u64| if disk == 0 { "-".to_owned() } else { format!("{disk} of datanode {node}") };
     let row = |(index, slot): (usize, &GroupSlot)| {
-        vec![
-            index.to_string(),
+        row![
+            index,
             place(slot.disk, slot.node),
             place(slot.former_disk, slot.former_node),
-            place(slot.next_disk, slot.next_node),
+            place(slot.next_disk, slot.next_node)
         ]
     };
     head + &listing(["SLOT", "DISK", "PREVIOUS", "MOVING TO"], group.slots.iter().enumerate().map(row))

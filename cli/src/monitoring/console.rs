@@ -14,7 +14,7 @@ use holdfast_security::show_time;
 use serde_json::json;
 
 use crate::common::admin::{AdminArgs, print, print_all, print_only_copy, volmgr_address};
-use crate::common::output::listing;
+use crate::common::output::{listing_or, row};
 
 const HELP: &str = "\
 Without a command, runs the console in the foreground, and on a terminal prints a link that logs in once.
@@ -101,12 +101,8 @@ fn user(command: ConsoleUserCommand, users: &Users, json: bool) -> Result<()> {
         ConsoleUserCommand::List => {
             let all = users.list()?;
             let value = |it: &User| json!({ "name": it.name, "role": it.role, "created_s": it.created_s });
-            let rows = all.iter().map(|it| vec![it.name.clone(), word(it.role), show_time(it.created_s)]);
-            let text = if all.is_empty() {
-                format!("no users in {directory}")
-            } else {
-                listing(["NAME", "ROLE", "CREATED"], rows)
-            };
+            let rows = all.iter().map(|it| row![it.name, word(it.role), show_time(it.created_s)]);
+            let text = listing_or(["NAME", "ROLE", "CREATED"], rows, &format!("no users in {directory}"));
             print_all(json, &all, value, text)
         }
         ConsoleUserCommand::Remove { name } => {

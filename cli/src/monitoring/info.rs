@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use crate::common::admin::{AdminArgs, nonzero};
 use crate::common::location::{full_address, volume_id};
-use crate::common::output::{listing, show_time_ns};
+use crate::common::output::{listing, row, show_time_ns};
 use crate::common::place::look_up;
 use crate::data::storage::Settings;
 use crate::identity::MountIdentity;
@@ -247,7 +247,7 @@ fn text_of(layout: &Layout<'_>) -> String {
         };
         let disks = slots_of(layout.groups, chunk).iter().map(|slot| nonzero(slot.disk)).collect::<Vec<_>>().join(" ");
         let disks = layout.store_of(chunk).map_or(disks, |store| format!("store {store}"));
-        Some(vec![extent.file_offset.to_string(), show_size(extent.length_bytes), chunk.chunk.to_string(), code, disks])
+        Some(row![extent.file_offset, show_size(extent.length_bytes), chunk.chunk, code, disks])
     };
     let rows = listing(["OFFSET", "LENGTH", "CHUNK", "CODE", "DISKS"], extents.iter().filter_map(row));
     format!("{head}, {size}; its chunks use {stored} of disk space\n{details}\n{rows}\n{}", disks_of(layout))
@@ -257,6 +257,6 @@ fn text_of(layout: &Layout<'_>) -> String {
 fn disks_of(layout: &Layout<'_>) -> String {
     let slots = layout.chunks.values().filter(|it| !it.is_in_store()).flat_map(|chunk| slots_of(layout.groups, chunk));
     let disks: BTreeMap<u64, u64> = slots.filter(|slot| slot.disk != 0).map(|slot| (slot.disk, slot.node)).collect();
-    let row = |(disk, node): (u64, u64)| vec![disk.to_string(), node.to_string(), address_of(layout, node).to_owned()];
+    let row = |(disk, node): (u64, u64)| row![disk, node, address_of(layout, node)];
     listing(["DISK", "DATANODE", "ADDRESS"], disks.into_iter().map(row))
 }

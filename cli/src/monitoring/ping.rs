@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::status::exit_code;
 use crate::common::admin::{AdminArgs, cell, print_all};
 use crate::common::location::{Access, Location};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 
 const HELP: &str = "\
 Sends small and large messages to every node, and shows the round-trip time and the MTU. If large packets
@@ -57,7 +57,7 @@ fn row(path: &Path) -> Vec<String> {
     let measure = path.outcome.as_ref().ok();
     let delay = measure.map(|it| format!("{:.2} ms", it.delay.as_secs_f64() * 1000.0));
     let result = path.fault().unwrap_or_else(|| if path.is_online { "ok" } else { "the node is offline" }.to_owned());
-    vec![path.address.clone(), cell(role_of(path)), cell(delay), cell(measure.and_then(|it| it.mtu)), result]
+    row![path.address, cell(role_of(path)), cell(delay), cell(measure.and_then(|it| it.mtu)), result]
 }
 
 fn json_of(path: &Path) -> Value {

@@ -11,7 +11,7 @@ use holdfast_metrics::{DURATION, Layer, TRANSFERRED};
 use serde_json::json;
 
 use crate::common::admin::{print, print_all};
-use crate::common::output::{listing, parse_duration};
+use crate::common::output::{listing, listing_or, parse_duration, row};
 use crate::stdio;
 
 #[derive(Args, Debug)]
@@ -196,9 +196,8 @@ pub(crate) fn profile(args: &ProfileArgs) -> Result<()> {
     rows.sort_by(|(_, a), (_, b)| b.seconds.total_cmp(&a.seconds));
     let value = |((layer, operation), done): &((String, String), Done)| json!({ "layer": layer, "operation": operation, "count": done.count, "seconds": done.seconds, "bytes": done.bytes });
     let row = |((layer, operation), done): ((String, String), Done)| {
-        let numbers = [done.count.to_string(), format!("{:.3}", done.seconds)];
-        let more = [format!("{:.3}", done.milliseconds_each()), format!("{:.1}", done.bytes as f64 / MIB)];
-        [vec![layer, operation], numbers.to_vec(), more.to_vec()].concat()
+        let (seconds, mean) = (format!("{:.3}", done.seconds), format!("{:.3}", done.milliseconds_each()));
+        row![layer, operation, done.count, seconds, mean, format!("{:.1}", done.bytes as f64 / MIB)]
     };
     let text = listing(["LAYER", "OPERATION", "CALLS", "SECONDS", "MEAN MS", "MIB"], rows.iter().cloned().map(row));
     print_all(args.json, &rows, value, text)
@@ -209,10 +208,10 @@ pub(crate) fn requests(args: &RequestsArgs) -> Result<()> {
     let row = |Request { operation, inode, thread, age_ms }| {
         let program = std::fs::read_to_string(format!("/proc/{thread}/comm")).unwrap_or_default();
         let seconds = format!("{:.1}", Duration::from_millis(age_ms).as_secs_f64());
-        vec![operation, inode.to_string(), seconds, thread.to_string(), program.trim().escape_debug().to_string()]
+        row![operation, inode, seconds, thread, program.trim().escape_debug()]
     };
-    let rows = listing(["OPERATION", "INODE", "SECONDS", "THREAD", "PROGRAM"], requests.iter().cloned().map(row));
-    print(args.json, json!(requests), if requests.is_empty() { "no pending requests" } else { &rows })
+    let head = ["OPERATION", "INODE", "SECONDS", "THREAD", "PROGRAM"];
+    print(args.json, json!(requests), listing_or(head, requests.iter().cloned().map(row), "no pending requests"))
 }
 
 #[cfg(test)]

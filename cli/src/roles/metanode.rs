@@ -16,7 +16,7 @@ use self::recover::RecoverArgs;
 use super::serve::{ServeArgs, serve};
 use crate::common::admin::{AdminArgs, print};
 use crate::common::location::{Access, Location, VOLUME};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 use crate::deployment::host;
 use crate::deployment::host::args::FormatFile;
 
@@ -69,7 +69,6 @@ Examples:
 #[command(after_help = REPLACE_HELP)]
 pub(crate) struct ReplaceArgs {
     /// ID of the metanode to replace; see 'holdfast metanode list'
-    #[arg(value_name = "NODE")]
     pub(crate) node: u64,
     /// ID of the replacement [default: the metanodes with the fewest volumes]
     #[arg(long, value_name = "NODE")]
@@ -109,7 +108,7 @@ pub(crate) async fn list_metanodes(args: AdminArgs) -> Result<()> {
             (true, false) => "online",
         };
         let value = json!({ "id": node.node, "address": node.address, "alive": node.alive, "leaving": node.leaving, "volumes": names });
-        (value, vec![node.node.to_string(), node.address.clone(), state.to_owned(), names.join(", ")])
+        (value, row![node.node, node.address, state, names.join(", ")])
     };
     let (values, rows): (Vec<_>, Vec<_>) = nodes_of(&cluster, Role::Metanode).map(entry).unzip();
     print(args.json, values, listing(["NODE", "ADDRESS", "STATE", "VOLUMES"], rows))

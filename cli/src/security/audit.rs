@@ -7,7 +7,7 @@ use holdfast_security::show_time;
 use serde_json::json;
 
 use crate::common::admin::{AdminArgs, cell, nonzero, print_all};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 use crate::common::values::parse_time_ns;
 
 const AUDIT_HELP: &str = "\
@@ -45,13 +45,13 @@ pub(crate) async fn run(args: AuditArgs) -> Result<()> {
     });
     let row = |it: &AuditRecord| {
         let [actor, address] = [&it.actor, &it.address].map(|text| cell(Some(text).filter(|text| !text.is_empty())));
-        vec![
+        row![
             show_time(time_s(it)),
             actor,
             address,
             nonzero(it.node),
-            if it.denied { "denied" } else { "done" }.to_owned(),
-            it.action.clone(),
+            if it.denied { "denied" } else { "done" },
+            it.action
         ]
     };
     let value = |it: &AuditRecord| {

@@ -19,7 +19,7 @@ use tempfile::NamedTempFile;
 
 use crate::common::admin::{AdminArgs, Administer, print, print_all};
 use crate::common::location::{Access, Location};
-use crate::common::output::{listing, parse_duration};
+use crate::common::output::{listing, parse_duration, row};
 use crate::common::place::look_up;
 use crate::identity;
 
@@ -266,9 +266,7 @@ async fn list(admin: &Admin, json: bool) -> Result<()> {
         ));
     }
     all.sort_by_key(|(claims, _)| (claims.node().map(|it| it.node), claims.name.clone(), claims.issued_s));
-    let rows = all.iter().map(|(it, state)| {
-        vec![it.name.clone(), it.kind().to_owned(), (*state).to_owned(), show_time(it.expires_s), it.scope()]
-    });
+    let rows = all.iter().map(|(it, state)| row![it.name, it.kind(), state, show_time(it.expires_s), it.scope()]);
     print_all(
         json,
         &all,

@@ -16,7 +16,7 @@ use holdfast_volmgr::MasterKey;
 use serde_json::{Value, json};
 
 use crate::common::admin::{Administer, print, print_only_copy};
-use crate::common::output::{listing, with_path};
+use crate::common::output::{listing, row, with_path};
 
 const KEY_HELP: &str = "\
 Each encrypted volume has its own key, which the master key wraps. Give every volume manager the same
@@ -151,12 +151,12 @@ fn text_of(encryption: &Encryption) -> String {
             Some(report) if report.provided.is_empty() => format!("none: {}", report.error),
             Some(report) => show_ids(&report.provided).join(", "),
         };
-        vec![holder.node.to_string(), holder.address.clone(), keys]
+        row![holder.node, holder.address, keys]
     };
     let tables = [
         listing(
             ["MASTER KEY", "VOLUMES", "STORES"],
-            keys(encryption).map(|(id, volumes, stores)| vec![id, volumes.to_string(), stores.to_string()]),
+            keys(encryption).map(|(id, volumes, stores)| row![id, volumes, stores]),
         ),
         listing(["VOLMGR", "ADDRESS", "KEYS"], encryption.volmgrs.iter().map(holder)),
     ];

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::credential::{Output, json_of};
 use crate::common::admin::{AdminArgs, print, print_all, volmgr_address};
-use crate::common::output::{listing, shell_quoted};
+use crate::common::output::{listing_or, row, shell_quoted};
 
 const HELP: &str = "\
 Without a role, lists your logins. Your administrator gets the first command from 'holdfast iam show role ROLE'.
@@ -224,10 +224,11 @@ fn list(json: bool) -> Result<()> {
     let all = logins::all();
     let rows = all.iter().map(|(path, credential)| {
         let it = credential.claims();
-        vec![it.name.clone(), it.kind().to_owned(), show_time(it.expires_s), it.scope(), path.display().to_string()]
+        row![it.name, it.kind(), show_time(it.expires_s), it.scope(), path.display()]
     });
-    let table = listing(["NAME", "KIND", "EXPIRES", "ACCESS", "FILE"], rows);
-    print_all(json, &all, describe, if all.is_empty() { "no logins; see 'holdfast login --help'" } else { &table })
+    let text =
+        listing_or(["NAME", "KIND", "EXPIRES", "ACCESS", "FILE"], rows, "no logins; see 'holdfast login --help'");
+    print_all(json, &all, describe, text)
 }
 
 pub(crate) async fn run(args: LoginArgs) -> Result<()> {

@@ -13,7 +13,7 @@ use super::rates::{self, RateArgs};
 use crate::common::admin::{Administer, cell, print};
 use crate::common::lists::{self, List};
 use crate::common::location::{Access, Location, VOLUME, VOLUME_OR_ALL};
-use crate::common::output::listing;
+use crate::common::output::{listing_or, row};
 use crate::common::place::with_sessions;
 use crate::identity::MountIdentity;
 
@@ -115,18 +115,15 @@ async fn list(admin: &Admin, volume: &Volume) -> Result<List> {
     let clients = table.sessions().await?;
     let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level, "credential": client.credential, "suspended_ms": client.suspended_ms, "needs_remount": client.needs_remount, "rate_limits": rates::json_of(client.rates.unwrap_or_default()) });
     let rows = clients.iter().map(|client| {
-        vec![
-            client.session.to_string(),
+        row![
+            client.session,
             client.description.clone() + &client.suspended_ms.map(suspension).unwrap_or_default(),
             cell(client.protocol_level) + if client.needs_remount { " (needs a remount)" } else { "" },
             cell(client.credential.as_ref()),
-            cell(client.rates.map(rates::text)),
+            cell(client.rates.map(rates::text))
         ]
     });
-    let text = if clients.is_empty() {
-        format!("volume '{}' has no clients", volume.name)
-    } else {
-        listing(["CLIENT", "MOUNT", "LEVEL", "CREDENTIAL", "LIMITS"], rows)
-    };
+    let empty = format!("volume '{}' has no clients", volume.name);
+    let text = listing_or(["CLIENT", "MOUNT", "LEVEL", "CREDENTIAL", "LIMITS"], rows, &empty);
     Ok((clients.iter().map(line).collect(), text))
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::common::admin::Administer;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, VOLUME_OR_ALL};
-use crate::common::output::listing;
+use crate::common::output::{listing_or, row};
 
 #[derive(Debug, Subcommand)]
 #[command(
@@ -50,19 +50,9 @@ async fn list(admin: &Admin, volume: &Volume) -> Result<List> {
     let row = |lock: &Lock| {
         let bytes = format!("{}-{}", lock.first, last(lock).map_or("end".to_owned(), |last| last.to_string()));
         let what = format!("{} {}", family(lock), kind(lock));
-        vec![
-            lock.inode.to_string(),
-            what,
-            bytes,
-            lock.pid.to_string(),
-            lock.session.to_string(),
-            mount(lock).to_owned(),
-        ]
+        row![lock.inode, what, bytes, lock.pid, lock.session, mount(lock)]
     };
-    let text = if locks.is_empty() {
-        format!("volume '{}' has no file locks", volume.name)
-    } else {
-        listing(["INODE", "LOCK", "BYTES", "PID", "CLIENT", "MOUNT"], locks.iter().map(row))
-    };
+    let empty = format!("volume '{}' has no file locks", volume.name);
+    let text = listing_or(["INODE", "LOCK", "BYTES", "PID", "CLIENT", "MOUNT"], locks.iter().map(row), &empty);
     Ok((locks.iter().map(value).collect(), text))
 }

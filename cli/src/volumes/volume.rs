@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use self::args::{CreateVolumeArgs, SetVolumeArgs, VolumeCommand};
 use crate::common::admin::{AdminArgs, Administer, cell, connect, observer, print, print_all};
 use crate::common::location::{Access, Location};
-use crate::common::output::{listing, show_size, table};
+use crate::common::output::{listing_or, row, show_size, table};
 use crate::common::progress::waiting_for_mounts;
 use crate::common::{confirm, lists};
 use crate::data::class;
@@ -242,22 +242,19 @@ fn holds_of(volume: &Volume) -> String {
 
 fn print_list(volumes: &[Volume], json: bool) -> Result<()> {
     let row = |v: &Volume| {
-        vec![
-            v.name.clone(),
-            state_name(v).to_owned(),
+        row![
+            v.name,
+            state_name(v),
             format!("{}+{}", v.data_shards, v.parity_shards),
             show_size(v.used_bytes),
             show_size(v.available_bytes),
             quota_of(v),
-            v.inodes_count.to_string(),
-            cell(survival::summary(v)),
+            v.inodes_count,
+            cell(survival::summary(v))
         ]
     };
-    let rows = listing(
-        ["NAME", "STATE", "CODE", "USED", "AVAILABLE", "QUOTA", "INODES", "FAULT TOLERANCE"],
-        volumes.iter().map(row),
-    );
-    let text = if volumes.is_empty() { "no volumes; create one with: holdfast volume create NAME" } else { &rows };
+    let head = ["NAME", "STATE", "CODE", "USED", "AVAILABLE", "QUOTA", "INODES", "FAULT TOLERANCE"];
+    let text = listing_or(head, volumes.iter().map(row), "no volumes; create one with: holdfast volume create NAME");
     print_all(json, volumes, json_of, text)
 }
 
@@ -270,28 +267,27 @@ fn print_volume(volume: &Volume, summary: Option<Summary>, json: bool) -> Result
         let dead = if m.alive { "" } else { ", offline" };
         format!("{} (node {}{role}{dead})", m.address, m.node)
     });
-    let line = |key: &str, value: String| vec![key.to_owned(), value];
     let settings = [
-        line("name", volume.name.clone()),
-        line("state", state_name(volume).to_owned()),
-        line("code", format!("{}+{}", volume.data_shards, volume.parity_shards)),
-        line("failure domain", domain_name(volume).unwrap_or_else(|| "host".to_owned())),
-        line("survives", survival::details(volume).unwrap_or_else(|| "unknown".to_owned())),
-        line("asyncdirs", if volume.async_dirs { "on" } else { "off" }.to_owned()),
+        row!["name", volume.name],
+        row!["state", state_name(volume)],
+        row!["code", format!("{}+{}", volume.data_shards, volume.parity_shards)],
+        row!["failure domain", domain_name(volume).unwrap_or_else(|| "host".to_owned())],
+        row!["survives", survival::details(volume).unwrap_or_else(|| "unknown".to_owned())],
+        row!["asyncdirs", if volume.async_dirs { "on" } else { "off" }],
     ];
     let usage = [
-        line("used", show_size(volume.used_bytes)),
-        line("available", show_size(volume.available_bytes)),
-        line("quota", quota_of(volume)),
-        line("inodes", volume.inodes_count.to_string()),
-        line("export holds", holds_of(volume)),
-        line("block groups", volume.groups_count.to_string()),
-        line("metanodes", metanodes.collect::<Vec<_>>().join(", ")),
-        line("cluster", volume.cluster.clone()),
+        row!["used", show_size(volume.used_bytes)],
+        row!["available", show_size(volume.available_bytes)],
+        row!["quota", quota_of(volume)],
+        row!["inodes", volume.inodes_count],
+        row!["export holds", holds_of(volume)],
+        row!["block groups", volume.groups_count],
+        row!["metanodes", metanodes.collect::<Vec<_>>().join(", ")],
+        row!["cluster", volume.cluster],
     ];
     let rows = [
         &settings[..],
-        &Vec::from_iter(facts.into_iter().map(|fact| line(fact.label, fact.text))),
+        &Vec::from_iter(facts.into_iter().map(|fact| row![fact.label, fact.text])),
         &storage::lines(volume),
         &usage,
     ]

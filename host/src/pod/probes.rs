@@ -20,7 +20,6 @@ use super::site::{Phase, Site, Waiting};
 const CONNECTIONS_MAX: usize = 1024;
 const PEER_CONNECTIONS_MAX: usize = 16;
 const STALL: Duration = Duration::from_secs(30);
-const STOP_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn serve(site: &Arc<Site>) -> Result<Acceptor> {
     let (address, site) = (SocketAddr::new(site.args.address, PROBE_PORT), Arc::clone(site));
@@ -58,7 +57,7 @@ async fn answer(site: Arc<Site>, path: String) -> io::Result<Response<String>> {
 /// have failed since they became ready.
 /// A pod whose claim was deleted waits too, because Kubernetes keeps that claim only as long as the pod runs.
 async fn hold_stop(site: &Site) {
-    let (args, mut waiting) = (&site.args, Waiting::default());
+    let (args, mut waiting) = (&site.args, Waiting::new("not safe to stop"));
     let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", site.api.namespace(), args.pod.set);
     loop {
         let ignored: &[&str] = match site.api.get::<Value>(&path).await {
@@ -73,8 +72,7 @@ async fn hold_stop(site: &Site) {
             _ => return,
         };
         let Err(reason) = Box::pin(check_own_stop(site, ignored)).await else { return };
-        waiting.because("not safe to stop", &reason);
-        tokio::time::sleep(STOP_PAUSE).await;
+        waiting.pause(reason).await;
     }
 }
 
@@ -134,7 +132,7 @@ pub(super) async fn check_stop(
     match Box::pin(stopping::check(admin, &nodes))
         .await?
         .iter()
-        .find(|it| !it.is_permanent() && !ignored.contains(&it.code()))
+        .find(|it| !it.is_permanent && !ignored.contains(&it.code))
     {
         Some(obstacle) => bail!("{obstacle}"),
         None => Ok(()),

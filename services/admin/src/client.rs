@@ -13,6 +13,7 @@ use holdfast_proto::recovery::recovery_client::RecoveryClient;
 use holdfast_proto::recovery::{AdoptRequest, Backup, BackupRequest};
 use holdfast_proto::security::security_client::SecurityClient;
 use holdfast_security::Keyring;
+use holdfast_transport::{Client, ClientLimits, Identity};
 use tonic::Code;
 
 use crate::error::{Error, Result};
@@ -199,6 +200,12 @@ impl Admin {
             .when(|it| matches!(it, Error::Volmgr(Code::Unavailable, _)))
             .await
     }
+}
+
+/// A client for the metanodes and datanodes of the cluster with this ID.
+pub(crate) fn transport(cluster: &str, keyring: Keyring) -> Result<Client> {
+    let cluster = cluster.parse().map_err(|_| Error::BadResponse("cluster ID"))?;
+    Ok(Client::with_keyring(Identity { cluster }, keyring, ClientLimits::default()))
 }
 
 pub(crate) fn body<T>(response: Result<tonic::Response<T>, tonic::Status>) -> Result<T> {

@@ -6,8 +6,9 @@ use holdfast_common::Backoff;
 use holdfast_proto::control::{Cluster, Node};
 use holdfast_proto::data::{RecoverDiskRequest, RecoverDiskResponse, Status};
 use holdfast_proto::method::DATA_RECOVER_DISK;
-use holdfast_transport::{Client, ClientLimits, Identity, RpcError};
+use holdfast_transport::{Client, RpcError};
 
+use crate::client::transport;
 use crate::cluster::{disks_of, name_of};
 use crate::{Admin, Error, Result};
 
@@ -39,8 +40,7 @@ impl Admin {
                 "it was removed from the cluster; empty it, and add it again with 'holdfast disk add'",
             ));
         }
-        let identity = Identity { cluster: cluster.cluster.parse().map_err(|_| Error::BadResponse("cluster ID"))? };
-        let client = Client::with_keyring(identity, self.keyring.clone(), ClientLimits::default());
+        let client = transport(&cluster.cluster, self.keyring.clone())?;
         let RecoverDiskResponse { was_checked, sampled_shards, damaged_shards, .. } =
             check(&client, node, disk).await?;
         let serves = |cluster: &Cluster| disks_of(&cluster.nodes).any(|(_, it)| it.disk == disk && it.healthy);

@@ -7,10 +7,10 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use holdfast_proto::control::{Role, Volume};
 pub use holdfast_transport::PathMeasure;
-use holdfast_transport::{Client, ClientLimits, Identity, RpcError};
+use holdfast_transport::{Client, RpcError};
 
-use crate::client::Admin;
-use crate::error::{Error, Result};
+use crate::client::{Admin, transport};
+use crate::error::Result;
 use crate::table::Table;
 
 /// Longest wait for one message.
@@ -58,8 +58,7 @@ pub fn measure<'a>(admin: &'a Admin, volume: Option<&'a Volume>) -> BoxFuture<'a
             (cluster.cluster, cluster.nodes.into_iter().map(|it| (it.role(), it.address, it.alive)).collect())
         };
         targets.sort_by_key(|(_, address, _)| address.parse::<SocketAddr>().ok());
-        let identity = Identity { cluster: cluster.parse().map_err(|_| Error::BadResponse("cluster ID"))? };
-        let client = &Client::with_keyring(identity, admin.keyring.clone(), ClientLimits::default());
+        let client = &transport(&cluster, admin.keyring.clone())?;
         let path = move |(role, address, is_online): (Role, String, bool)| async move {
             Path { outcome: measure_one(&client.sibling(), role, &address).await, role, address, is_online }
         };

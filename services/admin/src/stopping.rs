@@ -19,30 +19,18 @@ const MOVES_PROTOCOL_LEVEL: u32 = 8;
 /// A reason not to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Obstacle {
-    code: &'static str,
-    volume: Option<String>,
+    /// Its kind, as released in JSON.
+    pub code: &'static str,
+    /// The name of the affected volume.
+    pub volume: Option<String>,
     text: String,
-    is_permanent: bool,
+    /// Whether waiting is useless: the layout needs these nodes even while all others are healthy.
+    pub is_permanent: bool,
 }
 
 impl Obstacle {
     fn passing(code: &'static str, text: impl Into<String>) -> Self {
         Self { code, volume: None, text: text.into(), is_permanent: false }
-    }
-
-    /// Its kind, as released in JSON.
-    pub fn code(&self) -> &'static str {
-        self.code
-    }
-
-    /// The name of the affected volume.
-    pub fn volume(&self) -> Option<&str> {
-        self.volume.as_deref()
-    }
-
-    /// Whether waiting is useless: the layout needs these nodes even while all others are healthy.
-    pub fn is_permanent(&self) -> bool {
-        self.is_permanent
     }
 }
 
@@ -70,8 +58,7 @@ pub async fn check(admin: &Admin, nodes: &[u64]) -> Result<Vec<Obstacle>> {
     let after = admin.cluster().await?;
     // A node that came or went during the listing must not make the stop look safe, or an obstacle permanent.
     let mut found = obstacles(&after, &listed.volumes, &listed.remainders, nodes);
-    if found.iter().all(Obstacle::is_permanent)
-        && found != obstacles(&before, &listed.volumes, &listed.remainders, nodes)
+    if found.iter().all(|it| it.is_permanent) && found != obstacles(&before, &listed.volumes, &listed.remainders, nodes)
     {
         found = vec![Obstacle::passing("changed", "the cluster changed during the check")];
     }

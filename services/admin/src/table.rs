@@ -26,10 +26,10 @@ use holdfast_proto::verdict::{self, Verdict};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Quota, Report, Snapshot, Summary};
 use holdfast_security::Keyring;
-use holdfast_transport::{Client, ClientLimits, Identity};
+use holdfast_transport::Client;
 
 pub use self::replica::ReplicaState;
-use crate::client::Admin;
+use crate::client::{Admin, transport};
 use crate::error::{Error, Result};
 use crate::volume::is_served;
 
@@ -71,9 +71,7 @@ impl Table {
     }
 
     fn with_keyring(keyring: Keyring, volume: &Volume) -> Result<Self> {
-        let cluster = volume.cluster.parse().map_err(|_| Error::BadResponse("cluster ID"))?;
-        let client = Client::with_keyring(Identity { cluster }, keyring, ClientLimits::default());
-        Ok(Self::with_client(client, volume))
+        Ok(Self::with_client(transport(&volume.cluster, keyring)?, volume))
     }
 
     /// The table of another volume of the cluster, over the same connections.

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::input::{InputArgs, archived};
 use crate::common::admin::print_all;
 use crate::common::objects::shown;
-use crate::common::output::{listing, show_path, show_size, show_time_ns, with_path};
+use crate::common::output::{listing, row, show_path, show_size, show_time_ns, with_path};
 
 const LIST_HELP: &str = "\
 Shows the files as they are after the last archive. It needs no cluster.
@@ -50,13 +50,13 @@ pub(super) async fn run(args: ListArgs, json: bool) -> Result<()> {
         let role = role(entry);
         let (name, suffix) = shown(&role, as_path(path)).unwrap_or((as_path(path), ""));
         let (mode, owner) = (format!("{:04o}", it.mode), format!("{}:{}", it.uid, it.gid));
-        vec![
-            kind_of(it).into(),
+        row![
+            kind_of(it),
             mode,
             owner,
             show_size(it.size_bytes),
             show_time_ns(it.mtime_ns),
-            show_path(name) + if it.is_delete_marker { " (delete marker)" } else { suffix },
+            show_path(name) + if it.is_delete_marker { " (delete marker)" } else { suffix }
         ]
     };
     let value = |entry @ (path, it): &(Bytes, &Listed)| {

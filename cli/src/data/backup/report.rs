@@ -5,26 +5,20 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use holdfast_admin::text::counted;
 use holdfast_backup::{Progress, Totals};
-use holdfast_host::job::limited;
+use holdfast_host::job::{limited, observed};
 use serde_json::Value;
 
 use crate::common::output::show_size;
 use crate::common::progress;
 
-const PAUSE: Duration = Duration::from_millis(250);
-
 /// Shows the totals on a terminal while the work runs.
-pub(super) async fn watch<T>(done: &Progress, json: bool, mut work: LocalBoxFuture<'_, T>) -> T {
+pub(super) async fn watch<T>(done: &Progress, json: bool, work: LocalBoxFuture<'_, T>) -> T {
     let mut line = progress::Progress::begin(json);
-    loop {
-        if let Ok(outcome) = tokio::time::timeout(PAUSE, &mut work).await {
-            return outcome;
-        }
-        line.show(|took| {
-            let per_s = u128::from(done.totals().data_bytes) * 1000 / took.as_millis().max(1);
-            format!("{}, {}/s", summary(done), show_size(u64::try_from(per_s).unwrap_or(u64::MAX)))
-        });
-    }
+    let text = |took: Duration| {
+        let per_s = u128::from(done.totals().data_bytes) * 1000 / took.as_millis().max(1);
+        format!("{}, {}/s", summary(done), show_size(u64::try_from(per_s).unwrap_or(u64::MAX)))
+    };
+    observed(work, || line.show(text)).await
 }
 
 pub(super) fn summary(done: &Progress) -> String {

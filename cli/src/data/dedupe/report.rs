@@ -8,7 +8,7 @@ use holdfast_security::now_s;
 use serde_json::{Value, json};
 
 use crate::common::admin::{cell, print};
-use crate::common::output::{listing, show_duration, show_size, show_time_ns};
+use crate::common::output::{listing_or, show_duration, show_size, show_time_ns};
 
 fn percent(part: u64, whole: u64) -> u128 {
     u128::from(part) * 100 / u128::from(whole.max(1))
@@ -111,9 +111,6 @@ pub(super) fn json_of((volume, state): &(String, State)) -> Value {
 }
 
 pub(super) fn text_of(states: &[(String, State)]) -> String {
-    if states.is_empty() {
-        return "no volume has a deduplication run or schedule".to_owned();
-    }
     let rows = states.iter().map(|(volume, state)| {
         let cells = [
             Some(volume.clone()),
@@ -125,5 +122,6 @@ pub(super) fn text_of(states: &[(String, State)]) -> String {
         ];
         cells.map(cell).to_vec()
     });
-    listing(["VOLUME", "EVERY", "RATE", "NEXT RUN", "LAST RUN", "STATE"], rows)
+    let head = ["VOLUME", "EVERY", "RATE", "NEXT RUN", "LAST RUN", "STATE"];
+    listing_or(head, rows, "no volume has a deduplication run or schedule")
 }

@@ -16,7 +16,7 @@ use crate::common::admin::{cell, connect, print};
 use crate::common::lag::{json_of, row_of};
 use crate::common::lists::suggest_volume;
 use crate::common::location::{Access, Location};
-use crate::common::output::{listing, show_duration, show_size};
+use crate::common::output::{listing_or, show_duration, show_size};
 use crate::common::place::Sessions;
 
 pub(super) async fn run(sessions: &Sessions, volmgr: &str, volume: Option<Location>, json: bool) -> Result<()> {
@@ -33,7 +33,7 @@ pub(super) async fn run(sessions: &Sessions, volmgr: &str, volume: Option<Locati
         list.add(&end.volume, &policy(&end.open(sessions).await?).await?);
     }
     let head = ["SOURCE", "DESTINATION", "SYNCED", "LAG", "EVERY", "RATE", "LAST SENT", "ERROR"];
-    let table = if list.rows.is_empty() { "no replications".to_owned() } else { listing(head, list.rows) };
+    let table = listing_or(head, list.rows, "no replications");
     print(json, list.values, table.trim_end().to_owned() + &list.rounds)
 }
 

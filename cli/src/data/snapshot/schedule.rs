@@ -19,7 +19,7 @@ use super::ScheduleArgs;
 use crate::common::admin::{AdminArgs, print};
 use crate::common::confirm;
 use crate::common::lists::{self, List};
-use crate::common::output::{listing, show_duration, with_path};
+use crate::common::output::{listing_or, row, show_duration, with_path};
 use crate::common::place::{Place, with_place};
 use crate::common::progress::waiting_for_mounts;
 
@@ -99,16 +99,9 @@ async fn list(place: &Place) -> Result<List> {
     for it in place.fs.query_all(Subject::Schedules(true), |page| page.schedules).await? {
         let Some(path) = place.path_within(it.directory).await? else { continue };
         values.push(json_of(&it, &path));
-        rows.push(vec![place.show(&path), it.name.clone(), period_of(&it), it.keep_count.to_string()]);
+        rows.push(row![place.show(&path), it.name, period_of(&it), it.keep_count]);
     }
-    Ok((
-        values.into(),
-        if rows.is_empty() {
-            format!("{place} has no schedules")
-        } else {
-            listing(["PATH", "NAME", "EVERY", "KEEP"], rows)
-        },
-    ))
+    Ok((values.into(), listing_or(["PATH", "NAME", "EVERY", "KEEP"], rows, &format!("{place} has no schedules"))))
 }
 
 fn period_of(schedule: &Schedule) -> String {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::common::admin::AdminArgs;
 use crate::common::job;
 use crate::common::location::{Access, Location};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 use crate::common::place::Sessions;
 
 #[derive(Default)]
@@ -49,9 +49,8 @@ impl Histories {
             (true, true) => "some are locked, immutable or in use, and were not repaired".to_owned(),
             (true, false) => "all are repaired".to_owned(),
         };
-        let row = |it: &Duplicate| {
-            vec![show_path(it.key.as_ref()), id_of(it).to_owned(), if it.is_repaired { "yes" } else { "no" }.to_owned()]
-        };
+        let row =
+            |it: &Duplicate| row![show_path(it.key.as_ref()), id_of(it), if it.is_repaired { "yes" } else { "no" }];
         let rows = listing(["KEY", "VERSION", "REPAIRED"], self.duplicates.iter().take(rows_max).map(row));
         format!("the histories of {keys} have {}; {advice}\n\n{rows}", counted(count, "duplicate version ID"))
     }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::common::admin::{AdminArgs, cell, print};
 use crate::common::confirm;
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 
 /// Shows the lowest level of each role, and the minimum.
 pub(crate) async fn show(args: AdminArgs) -> Result<()> {
@@ -36,7 +36,7 @@ fn text_of(levels: &Levels) -> String {
         ("datanodes", levels.datanodes, levels.minimum_nodes),
         ("clients", levels.clients, levels.minimum_clients),
     ];
-    let rows = roles.map(|(role, lowest, minimum)| vec![role.to_owned(), cell(lowest), minimum.to_string()]);
+    let rows = roles.map(|(role, lowest, minimum)| row![role, cell(lowest), minimum]);
     let table = listing(["ROLE", "LOWEST", "REQUIRED"], rows);
     match &levels.older[..] {
         [] => table,

@@ -95,13 +95,13 @@ impl CanStopArgs {
 
 fn reason_to_wait(outcome: &Result<Vec<Obstacle>>) -> Option<String> {
     match outcome {
-        Ok(obstacles) => obstacles.iter().find(|it| !it.is_permanent()).map(ToString::to_string),
+        Ok(obstacles) => obstacles.iter().find(|it| !it.is_permanent).map(ToString::to_string),
         Err(error) => error.downcast_ref::<Error>().filter(|it| it.is_outage()).map(ToString::to_string),
     }
 }
 
 fn report(obstacles: &[Obstacle], json: bool) -> Result<()> {
-    let entry = |it: &Obstacle| json!({ "kind": it.code(), "volume": it.volume(), "permanent": it.is_permanent(), "text": it.to_string() });
+    let entry = |it: &Obstacle| json!({ "kind": it.code, "volume": it.volume, "permanent": it.is_permanent, "text": it.to_string() });
     let mut lines: Vec<String> = obstacles.iter().take(LINES_MAX).map(ToString::to_string).collect();
     match obstacles.len() {
         0 => lines.push("safe to stop".to_owned()),
@@ -110,7 +110,7 @@ fn report(obstacles: &[Obstacle], json: bool) -> Result<()> {
     }
     let value = json!({ "safe": obstacles.is_empty(), "obstacles": obstacles.iter().map(entry).collect::<Value>() });
     print(json, value, lines.join("\n"))?;
-    ensure!(!obstacles.iter().any(Obstacle::is_permanent), "not safe to stop, and waiting will not change that");
+    ensure!(!obstacles.iter().any(|it| it.is_permanent), "not safe to stop, and waiting will not change that");
     ensure!(obstacles.is_empty(), "not safe to stop now");
     Ok(())
 }

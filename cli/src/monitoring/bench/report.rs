@@ -6,7 +6,7 @@ use holdfast_admin::text::word;
 use holdfast_client_fuse::bench::{BLOCK_BYTES, Layer, Outcome, Shares, Test, Warning};
 use serde_json::{Value, json};
 
-use crate::common::output::table;
+use crate::common::output::{row, table};
 
 fn test_json(outcome: &Outcome) -> Value {
     let (seconds, bytes) = (outcome.elapsed.as_secs_f64(), outcome.operations_count * outcome.test.bytes() as u64);
@@ -21,8 +21,7 @@ fn test_json(outcome: &Outcome) -> Value {
 }
 
 fn row(outcome: &Outcome) -> Vec<String> {
-    let mut row =
-        vec![outcome.test.name().to_owned(), show_rate(outcome.test, outcome.operations_count, outcome.elapsed)];
+    let mut row = row![outcome.test.name(), show_rate(outcome.test, outcome.operations_count, outcome.elapsed)];
     row.extend([outcome.median_ms, outcome.p99_ms].map(|ms| format!("{ms:.3}")));
     row.extend(Layer::ALL.map(|layer| outcome.shares.map_or("-".into(), |it| format!("{:.0}%", it.of(layer) * 100.0))));
     row

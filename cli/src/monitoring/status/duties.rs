@@ -5,13 +5,13 @@ use holdfast_admin::text::show_ms;
 use serde_json::{Value, json};
 
 use crate::common::admin::cell;
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 
 pub(super) fn text_of(status: &Status) -> String {
     let row = |duty: &DutyStatus| {
         let success = duty.report.success_age_ms.map(|age_ms| format!("{} ago", show_ms(age_ms)));
         let error = duty.report.failure.as_ref().map(|it| format!("{} ago: {}", show_ms(it.age_ms), it.error));
-        vec![duty.report.duty.clone(), duty.scope(), duty.state().to_owned(), cell(success), cell(error)]
+        row![duty.report.duty, duty.scope(), duty.state(), cell(success), cell(error)]
     };
     let mut rows: Vec<_> = status.duties.iter().map(row).collect();
     rows.sort();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::duties;
 use crate::common::admin::cell;
 use crate::common::lag;
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 use crate::maintenance::cluster::{self, levels};
 use crate::maintenance::inventory::{node_json, nodes_text};
 use crate::maintenance::tasks;
@@ -43,7 +43,7 @@ fn volumes_text(volumes: &[Volume]) -> String {
         let code = format!("{}+{}", volume.data_shards, volume.parity_shards);
         let (used, available) = (show_size(volume.used_bytes), show_size(volume.available_bytes));
         let tolerance = cell(survival::summary(volume));
-        vec![volume.name.clone(), state_name(volume).to_owned(), code, used, available, tolerance]
+        row![volume.name, state_name(volume), code, used, available, tolerance]
     };
     listing(["VOLUME", "STATE", "CODE", "USED", "AVAILABLE", "FAULT TOLERANCE"], volumes.iter().map(row))
 }

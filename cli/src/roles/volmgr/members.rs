@@ -9,7 +9,7 @@ use holdfast_proto::control::{ChangeVolmgrsRequest, Cluster, Node, Role, VolmgrP
 use serde_json::json;
 
 use crate::common::admin::{AdminArgs, observer, print};
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 use crate::maintenance::inventory::node_state;
 
 const CHANGE_HELP: &str = "\
@@ -47,7 +47,6 @@ pub(crate) enum VolmgrChange {
     #[command(after_help = CHANGE_HELP)]
     Replace {
         /// ID of the volume manager to replace; see 'holdfast volmgr list'
-        #[arg(value_name = "NODE")]
         node: u64,
         /// ID of the replacement
         #[arg(long, value_name = "NODE")]
@@ -101,7 +100,7 @@ fn show(cluster: &Cluster, json: bool) -> Result<()> {
         let part = node.part().as_str_name().to_lowercase();
         let value = json!({ "id": node.node, "address": node.address, "alive": node.alive, "part": part });
         let role = if node.part() == VolmgrPart::Waiting { "spare".to_owned() } else { part };
-        (value, vec![node.node.to_string(), node.address.clone(), node_state(node), role])
+        (value, row![node.node, node.address, node_state(node), role])
     };
     let (values, rows): (Vec<_>, Vec<_>) = nodes_of(cluster, Role::Volmgr).map(entry).unzip();
     print(json, values, listing(["NODE", "ADDRESS", "STATE", "ROLE"], rows))

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{all, read};
 use crate::common::admin::print_all;
-use crate::common::output::listing;
+use crate::common::output::{listing, row};
 
 pub(super) fn policy(name: &str, document: String) -> Result<Definition> {
     let parsed = NamedPolicy::validate(&document, ACTIONS)?;
@@ -38,7 +38,7 @@ pub(super) async fn import(admin: &Admin, file: &Path, replace: bool, json: bool
         outcomes.push((Box::pin(outcome).await.err().map(|error| format!("{error:#}")), name));
     }
     let row = |(error, name): &(Option<String>, String)| {
-        vec![name.escape_debug().to_string(), error.as_ref().map_or("imported".into(), |it| format!("refused: {it}"))]
+        row![name.escape_debug(), error.as_ref().map_or("imported".into(), |it| format!("refused: {it}"))]
     };
     let value =
         |(error, name): &(Option<String>, String)| json!({ "name": name, "imported": error.is_none(), "error": error });

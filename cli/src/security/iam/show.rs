@@ -5,7 +5,7 @@ use holdfast_proto::security::Definition;
 use holdfast_security::show_time;
 use serde_json::{Value, json};
 
-use crate::common::output::shell_quoted;
+use crate::common::output::{row, shell_quoted};
 use crate::security::credential::grant_json;
 
 const LOST: &str = "a restore has lost a later change; set or delete it";
@@ -61,7 +61,7 @@ pub(super) fn row(it: &Definition) -> Vec<String> {
     let (kind, name) = split(it);
     let (changed, settings) =
         if it.is_lost { ("-".into(), LOST.into()) } else { (show_time(it.changed_s), settings(it)) };
-    vec![kind.into(), name.into(), changed, settings]
+    row![kind, name, changed, settings]
 }
 
 /// A policy is shown as its document, so that it can be saved and edited.

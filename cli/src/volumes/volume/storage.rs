@@ -5,7 +5,7 @@ use holdfast_proto::control::Volume;
 use holdfast_proto::storage::{Conversion, Usage};
 use serde_json::{Value, json};
 
-use crate::common::output::show_size;
+use crate::common::output::{row, show_size};
 
 /// The bytes of all chunks: before compression, after it, and with parity.
 fn totals(volume: &Volume) -> [u64; 3] {
@@ -39,7 +39,7 @@ pub(super) fn lines(volume: &Volume) -> Vec<Vec<String>> {
         let reason = if held_back.is_empty() || state == "done" { String::new() } else { format!(": {held_back}") };
         lines.push(("conversion", format!("{state}{left}{reason}")));
     }
-    lines.into_iter().map(|(label, text)| vec![label.to_owned(), text]).collect()
+    lines.into_iter().map(|(label, text)| row![label, text]).collect()
 }
 
 /// Adds the fields to a volume's JSON.

@@ -54,7 +54,7 @@ fn verdict(hosts: &str, change: impl FnOnce(&mut World)) -> String {
     change(&mut world);
     let nodes: Vec<u64> = hosts.split(' ').flat_map(|host| nodes_on(&world.cluster, host)).collect();
     let found = obstacles(&world.cluster, &[world.volume], &world.remainders, &nodes);
-    let name = |it: &Obstacle| if it.is_permanent() { it.code().to_uppercase() } else { it.code().to_owned() };
+    let name = |it: &Obstacle| if it.is_permanent { it.code.to_uppercase() } else { it.code.to_owned() };
     found.iter().map(name).collect::<Vec<_>>().join(" ")
 }
 

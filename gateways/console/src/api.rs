@@ -65,9 +65,7 @@ pub(crate) async fn get(console: &Console, call: Call<'_>, query: &str) -> Resul
             Err(Error::ViewerCredential)
         }
         "clients" => console.clients.page(&seen, &query),
-        "snapshots" => contents::page(console, contents::Kind::Snapshots, &query).await,
-        "quotas" => contents::page(console, contents::Kind::Quotas, &query).await,
-        "protection" => contents::page(console, contents::Kind::Protection, &query).await,
+        "snapshots" | "quotas" | "protection" => contents::page(console, call.name, &query).await,
         name => views::render(name, &seen, &query),
     }
 }

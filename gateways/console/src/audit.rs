@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use holdfast_admin::Admin;
 use holdfast_proto::security::{AuditRecord, Mode};
+use holdfast_security::now_ms;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::error::{Error, Result, within};
 use crate::listing::{Listing, Query};
-use crate::monitor::{Observation, QUERY_TIMEOUT, now_ms};
+use crate::monitor::{Observation, QUERY_TIMEOUT};
 use crate::users::{Change, User, Users};
 
 /// That of cluster events, which are logged by default.

@@ -18,13 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Each path takes one request.
 const PATHS_MAX: usize = 1024;
 
-pub(crate) enum Kind {
-    Snapshots,
-    Quotas,
-    Protection,
-}
-
-pub(crate) async fn page(console: &Console, kind: Kind, query: &Query) -> Result<Value> {
+pub(crate) async fn page(console: &Console, name: &str, query: &Query) -> Result<Value> {
     let seen = console.monitor.latest();
     let volume = seen.volume(query.volume.as_deref().unwrap_or_default())?;
     if volume.asleep && !query.wake {
@@ -32,10 +26,11 @@ pub(crate) async fn page(console: &Console, kind: Kind, query: &Query) -> Result
     }
     let _permit = console.table_queries.try_acquire().map_err(|_| Error::Busy)?;
     let table = Table::of(&console.admin, volume)?;
-    match kind {
-        Kind::Snapshots => within(TIMEOUT, snapshots(table, query)).await,
-        Kind::Quotas => within(TIMEOUT, quotas(table, query)).await,
-        Kind::Protection => within(TIMEOUT, protection(table)).await,
+    match name {
+        "snapshots" => within(TIMEOUT, snapshots(table, query)).await,
+        "quotas" => within(TIMEOUT, quotas(table, query)).await,
+        "protection" => within(TIMEOUT, protection(table)).await,
+        _ => Err(Error::NotFound),
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use holdfast_admin::health::Status;
 use holdfast_admin::{Admin, tasks};
 use holdfast_proto::control::{Cluster, Task, Volume, VolumeState};
 use holdfast_proto::security::Mode;
+use holdfast_security::now_ms;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -17,10 +18,6 @@ use crate::history::{History, Rates};
 
 /// Longer than an election of the volume managers.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
-
-pub(crate) fn now_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(i64::MAX)
-}
 
 /// The cluster at one moment.
 pub(crate) struct Observation {

@@ -63,7 +63,7 @@ pub(crate) struct Change {
 
 impl Change {
     fn by(actor: &str, name: &str, is_added: bool) -> Self {
-        let time_ms = holdfast_security::now_ns() / 1_000_000;
+        let time_ms = holdfast_security::now_ms();
         Self { time_ms, actor: actor.to_owned(), is_added, name: name.to_owned(), role: None, created_s: 0 }
     }
 

@@ -9,7 +9,7 @@ use crate::error::{Error, Result, required};
 
 /// Ends the name of a volume until it is complete.
 pub(crate) const PARTIAL_SUFFIX: &str = ".partial";
-const NAME_BYTES_MAX: usize = 63 - PARTIAL_SUFFIX.len();
+const NAME_BYTES_MAX: usize = holdfast_proto::VOLUME_NAME_BYTES_MAX - PARTIAL_SUFFIX.len();
 /// Leaves space for a hyphen and a UUID.
 const PREFIX_BYTES_MAX: usize = NAME_BYTES_MAX - 37;
 

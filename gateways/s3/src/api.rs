@@ -21,7 +21,6 @@ pub(crate) use multipart::RECORD_BYTES_MAX;
 pub(crate) use settings::BUCKET_TAGS_MAX;
 pub(crate) use version_order::VersionOrder;
 
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -233,7 +232,7 @@ fn body_bytes(operation: &str, headers: &HeaderMap) -> S3Result<u64> {
 #[async_trait]
 impl S3Access for Api {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
-        let address = request.extensions_mut().get::<SocketAddr>().expect("the server sets it").ip();
+        let address = request.extensions_mut().get::<Origin>().expect("the server sets it").address;
         let identity: Identity = request.extensions_mut().remove().expect("the server sets it");
         let slot = request.extensions_mut().get::<Slot<Access>>().cloned();
         let (gateway, operation, uri) = (&self.0, request.s3_op().name(), request.uri());
@@ -241,7 +240,7 @@ impl S3Access for Api {
         let action =
             action_of(operation).ok_or_else(|| s3_error!(NotImplemented, "{} is not supported.", operation))?;
         let version = parameter(uri, "versionId");
-        guard::check_version(version.as_deref())?;
+        require!(version.as_deref() != Some(""), InvalidArgument, "A version ID cannot be empty.");
         let action = for_version(action, version.is_some());
         if matches!(operation, "CreateBucket" | "DeleteBucket" | "PutObject" | "CopyObject" | "DeleteObject") {
             guard::check_plain(operation, uri, request.headers())?;

@@ -1,7 +1,6 @@
 //! The blob API over HTTP. Requests are signed as for S3, and a caller uses the blob volumes in which it may act on every object.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -22,6 +21,7 @@ use crate::gateway::Gateway;
 use crate::guard::parameter;
 use crate::sending::{self, Content};
 use crate::transfer::{Incoming, TRANSFER_BYTES, body_failure};
+use crate::webhook::Origin;
 
 /// The first part of the path. No bucket can have this name.
 pub(crate) const ROUTE: &str = "_blobs";
@@ -88,7 +88,7 @@ impl BlobRoute {
             request.extensions.get::<Identity>().filter(|it| it.proof.is_some_and(|it| it.version == v4::ALGORITHM));
         let identity = identity.ok_or_else(|| s3_error!(AccessDenied, "The blob API needs Signature Version 4."))?;
         let link =
-            (request.extensions.get::<SocketAddr>().expect("the front sets it").ip(), self.0.config.tls.is_some());
+            (request.extensions.get::<Origin>().expect("the front sets it").address, self.0.config.tls.is_some());
         let caller = Caller::new(identity.clone(), link, "", &request.uri, &request.headers);
         let action = match request.method {
             Method::GET => "GetObject",

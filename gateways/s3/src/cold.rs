@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_client::store_waits::{Store, StoreMemory, fits_share};
-use hyper::HeaderMap;
-use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
 use parking_lot::Mutex;
 use s3s::s3_error;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::config::Config;
 use crate::error::{Failure, Result};
+use crate::guard::headers_of;
 
 /// The memory of each store, as a fraction of that for transfers.
 const MEMORY_DIVISOR: usize = 4;
@@ -79,8 +78,10 @@ impl Drop for Place {
 /// The connection is closed, because it is what the gateway is short of.
 fn too_many() -> Failure {
     let mut error = s3_error!(SlowDown, "Too many requests are waiting for the object store that has this data.");
-    let headers = [(CONNECTION, "close"), (CONTENT_TYPE, "application/xml")];
-    error.set_headers(HeaderMap::from_iter(headers.map(|(name, value)| (name, HeaderValue::from_static(value)))));
+    error.set_headers(headers_of([
+        ("connection", Some("close".into())),
+        ("content-type", Some("application/xml".into())),
+    ]));
     error.into()
 }
 

@@ -5,11 +5,11 @@
 
 use std::net::IpAddr;
 
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Uri};
 use wildmatch::WildMatch;
 
-use crate::guard::{header, parameter};
+use crate::guard::{header, headers_of, parameter};
 
 const HEADERS: [(&str, &str); 4] = [
     ("access-control-allow-methods", "GET, HEAD, PUT, POST, DELETE"),
@@ -32,10 +32,7 @@ pub(crate) fn grant(origins: &[String], uri: &Uri, headers: &HeaderMap) -> Optio
     let is_allowed = [own.host()?, "localhost"].contains(&host)
         || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
         || origins.iter().any(|it| WildMatch::new_case_insensitive(it).matches(origin));
-    let mut granted: HeaderMap = HEADERS
-        .into_iter()
-        .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)))
-        .collect();
+    let mut granted = headers_of(HEADERS.map(|(name, value)| (name, Some(value.into()))));
     granted.insert("access-control-allow-origin", HeaderValue::from_str(origin).ok()?);
     is_allowed.then_some(granted)
 }

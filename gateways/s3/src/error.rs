@@ -5,7 +5,8 @@ use hyper::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 
 /// An S3 error that other errors convert to.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.message().unwrap_or(.0.code().as_str()))]
 pub(crate) struct Failure(pub(crate) S3Error);
 
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
@@ -33,14 +34,6 @@ impl Failure {
         self.0.code() == code
     }
 }
-
-impl std::fmt::Display for Failure {
-    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        to.write_str(self.0.message().unwrap_or(self.0.code().as_str()))
-    }
-}
-
-impl std::error::Error for Failure {}
 
 impl From<S3Error> for Failure {
     fn from(error: S3Error) -> Self {

@@ -21,6 +21,12 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
 
+/// Response headers, without those whose value is absent or invalid.
+pub(crate) fn headers_of(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> HeaderMap {
+    let parsed = |(name, value): (_, Option<String>)| Some((HeaderName::from_static(name), value?.try_into().ok()?));
+    pairs.into_iter().filter_map(parsed).collect()
+}
+
 fn is_supported(name: &str) -> bool {
     match name.strip_prefix("x-amz-") {
         None | Some("checksum-algorithm" | "checksum-type" | "checksum-mode") => true,
@@ -70,10 +76,5 @@ pub(crate) fn check_plain(operation: &str, uri: &Uri, headers: &HeaderMap) -> Re
         let is_known = name == "x-id" || (deletes && name == "versionId");
         require!(is_known, NotImplemented, "The parameter {} is not supported here.", name.escape_debug());
     }
-    Ok(())
-}
-
-pub(crate) fn check_version(id: Option<&str>) -> Result<()> {
-    require!(id != Some(""), InvalidArgument, "A version ID cannot be empty.");
     Ok(())
 }

@@ -23,7 +23,6 @@ pub(crate) use entry::{Entry, Path, signed};
 pub(crate) use histories::{Edit, History, Slot};
 pub(crate) use listing::{Cursor, Scope, Versions};
 pub(crate) use objects::{Actor, Condition};
-pub(crate) use transaction::now_ms;
 pub(crate) use uploads::Upload;
 
 use std::hash::{BuildHasher as _, RandomState};

@@ -5,7 +5,7 @@
 
 use holdfast_objects::Element;
 use quick_xml::events::Event;
-use s3s::xml::{DeResult, Deserializer};
+use s3s::xml::{DeResult, Deserialize, Deserializer};
 use s3s::{S3Error, StdError, s3_error};
 
 use crate::error::require;
@@ -174,6 +174,10 @@ pub fn normalize(body: &[u8]) -> Result<String, S3Error> {
 
 pub(crate) fn parse<T>(body: &[u8], read: impl FnOnce(&mut Deserializer<'_>) -> DeResult<T>) -> Result<T, S3Error> {
     read(&mut Deserializer::new(normalize(body)?.as_bytes())).map_err(malformed)
+}
+
+pub(crate) fn document<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<T, S3Error> {
+    parse(body, |reader| T::deserialize(reader))
 }
 
 #[cfg(test)]

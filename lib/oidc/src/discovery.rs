@@ -35,7 +35,7 @@ pub async fn discover(mut issuer: OidcIssuer) -> Result<OidcIssuer, Error> {
     let lacks_keys = issuer.keys.is_empty() && issuer.keys_url.is_empty();
     if lacks_keys || issuer.client.is_some() {
         let url = format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
-        let found: Value = serde_json::from_slice(&get(&url, &issuer.authorities).await?).unwrap_or_default();
+        let found: Value = serde_json::from_slice(&get(&url, &issuer.authorities, None).await?).unwrap_or_default();
         let (name, keys_url) =
             found["issuer"].as_str().zip(found["jwks_uri"].as_str()).ok_or(Error::NoConfiguration(url))?;
         if name != issuer.url {

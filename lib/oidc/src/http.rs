@@ -65,11 +65,7 @@ async fn send(mut request: Request<Vec<u8>>, authorities: &str) -> Result<Respon
     Ok(response.map_err(failed)?.map(Into::into))
 }
 
-pub(crate) async fn get(url: &str, authorities: &str) -> Result<Vec<u8>, Error> {
-    get_with_token(url, authorities, None).await
-}
-
-pub(crate) async fn get_with_token(url: &str, authorities: &str, token: Option<&str>) -> Result<Vec<u8>, Error> {
+pub(crate) async fn get(url: &str, authorities: &str, token: Option<&str>) -> Result<Vec<u8>, Error> {
     let failed = |error| Error::Fetch(url.to_owned(), error);
     let mut request = Request::get(check_url(url).map_err(failed)?).body(Vec::new()).expect("the URL is valid");
     if let Some(token) = token {

@@ -24,7 +24,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn keys_of(issuer: &OidcIssuer) -> Result<KeySet, Error> {
     let text = if issuer.keys.is_empty() {
-        get(&issuer.keys_url, &issuer.authorities).await?
+        get(&issuer.keys_url, &issuer.authorities, None).await?
     } else {
         issuer.keys.clone().into()
     };

@@ -6,7 +6,7 @@ use ring::digest::{SHA256, SHA384, SHA512, digest};
 use serde_json::Value;
 
 use crate::claims::is_thin;
-use crate::http::get_with_token;
+use crate::http::get;
 use crate::{Claims, Error, Refusal};
 
 /// The access token that was issued with an ID token.
@@ -47,7 +47,7 @@ pub(crate) async fn complete(mut all: Value, issuer: &OidcIssuer, access: Access
     let Some((url, token)) = url.zip(access.belonging_to(&all)).filter(|_| is_thin(&all, issuer)) else {
         return Claims::new(all, issuer);
     };
-    let merged = get_with_token(url, &issuer.authorities, Some(token)).await.and_then(|it| merge(&mut all, &it));
+    let merged = get(url, &issuer.authorities, Some(token)).await.and_then(|it| merge(&mut all, &it));
     let merged = merged.inspect_err(|error| tracing::warn!(%error, "cannot get the user information of a login"));
     let mut claims = Claims::new(all, issuer)?;
     claims.is_partial = merged.is_err();

@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -15,6 +14,7 @@ use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection}
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::timeout;
+use tower::util::BoxCloneSyncService;
 
 use crate::connector::{Breaker, Connector, Counter, Stream};
 use crate::{StdError, Trust, has_tls};
@@ -140,26 +140,9 @@ impl Body {
     }
 }
 
-#[derive(Clone)]
-struct Open(Arc<Connector>);
-
-impl tower::Service<Uri> for Open {
-    type Response = Stream;
-    type Error = StdError;
-    type Future = Pin<Box<dyn Future<Output = Result<Stream, StdError>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, url: Uri) -> Self::Future {
-        Box::pin(Arc::clone(&self.0).open(url))
-    }
-}
-
 /// A pool of connections.
 pub struct Client {
-    pool: hyper_util::client::legacy::Client<Open, Full<Bytes>>,
+    pool: hyper_util::client::legacy::Client<BoxCloneSyncService<Uri, Stream, StdError>, Full<Bytes>>,
     connector: Arc<Connector>,
 }
 
@@ -191,12 +174,14 @@ impl Client {
 
     fn build(connector: Connector, idle_connections_max: usize) -> Self {
         let connector = Arc::new(connector);
+        let shared = Arc::clone(&connector);
+        let open = tower::service_fn(move |url| Arc::clone(&shared).open(url));
         let pool = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIME_MAX)
             .pool_max_idle_per_host(idle_connections_max)
             .http1_max_headers(HEADERS_MAX)
-            .build(Open(Arc::clone(&connector)));
+            .build(BoxCloneSyncService::new(open));
         Self { pool, connector }
     }
 

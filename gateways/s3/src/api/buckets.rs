@@ -67,15 +67,11 @@ pub(super) async fn create(context: &Context<'_>, input: dto::CreateBucketInput)
             );
         }
         None => {
-            let created = gateway
-                .admin
-                .create_volume(CreateVolumeRequest { name: name.clone(), ..gateway.config.template.clone() })
-                .await;
-            created
-                .map_err(Failure::from)
-                .err()
-                .filter(|failure| !failure.is(&S3ErrorCode::BucketAlreadyOwnedByYou))
-                .map_or(Ok(()), Err)?;
+            let request = CreateVolumeRequest { name: name.clone(), ..gateway.config.template.clone() };
+            match gateway.admin.create_volume(request).await.map_err(Failure::from) {
+                Err(failure) if !failure.is(&S3ErrorCode::BucketAlreadyOwnedByYou) => return Err(failure),
+                _ => {}
+            }
         }
     }
     if input.object_lock_enabled_for_bucket == Some(true) {

@@ -67,6 +67,6 @@ impl Context<'_> {
     }
 
     pub(super) fn take_document<T: for<'a> Deserialize<'a>>(&self) -> Result<T> {
-        Ok(xml::parse(&self.take_body()?, |reader| T::deserialize(reader))?)
+        Ok(xml::document(&self.take_body()?)?)
     }
 }

@@ -1,6 +1,7 @@
 //! The Object Lock headers of uploads, reads and deletions.
 
 use holdfast_proto::object::Lock;
+use holdfast_security::now_ms;
 
 use super::Context;
 use crate::access::Caller;
@@ -8,7 +9,7 @@ use crate::error::{Result, require};
 use crate::guard::header;
 use crate::settings::lock::{self, DATE_HEADER, HOLD_HEADER, MODE_HEADER};
 use crate::settings::policy::actions::BYPASS_GOVERNANCE;
-use crate::store::{Entry, now_ms};
+use crate::store::Entry;
 
 pub(super) fn require_enabled(context: &Context<'_>) -> Result<()> {
     let is_enabled = context.bucket().known_settings().stored.object_lock.is_some();

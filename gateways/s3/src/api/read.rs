@@ -13,7 +13,7 @@ use super::{Context, list, lock_headers, metadata};
 use crate::access::for_version;
 use crate::checksum::{self, with_checksum};
 use crate::error::{Result, require};
-use crate::guard::header;
+use crate::guard::{header, headers_of};
 use crate::sending::{self, Content};
 use crate::settings::lifecycle::seconds_of;
 use crate::store::{Bucket, Entry, signed};
@@ -21,13 +21,6 @@ use crate::transfer::Source;
 
 /// A body of up to this size is read before the response begins, and counts as memory of its connection.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
-
-fn headers_of(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> HeaderMap {
-    pairs
-        .into_iter()
-        .filter_map(|(name, value)| Some((HeaderName::from_static(name), value?.try_into().ok()?)))
-        .collect()
-}
 
 /// A version that is not a delete marker.
 pub(super) async fn find(bucket: &Bucket, key: &str, version: Option<&str>) -> Result<Entry> {

@@ -104,11 +104,7 @@ pub(super) async fn get_lifecycle(context: &Context<'_>) -> Result<dto::GetBucke
 }
 
 pub(super) async fn put_lifecycle(context: &Context<'_>) -> Result<dto::PutBucketLifecycleConfigurationOutput> {
-    let mut lifecycle: dto::BucketLifecycleConfiguration = context.take_document()?;
-    for (number, rule) in lifecycle.rules.iter_mut().enumerate() {
-        rule.id.get_or_insert_with(|| format!("unnamed-{number}"));
-    }
-    lifecycle::check(&lifecycle)?;
+    let lifecycle = lifecycle::accept(context.take_document()?)?;
     for class in lifecycle::transition::classes(&lifecycle) {
         context.bucket().class_named(class).await?;
     }

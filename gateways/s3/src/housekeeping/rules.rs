@@ -9,6 +9,7 @@ use s3s::S3ErrorCode;
 use tokio::time::Instant;
 
 use crate::error::Result;
+use crate::settings::Settings;
 use crate::settings::lifecycle::{self, Candidate, Clock, Standing, transition};
 use crate::settings::notification::EXPIRED;
 use crate::store::{Actor, Bucket, Condition, Entry, Scope, Versions};
@@ -68,17 +69,18 @@ impl Rules<'_> {
         !classes.is_empty()
     }
 
+    fn due_class<'a>(&self, settings: &'a Settings, entry: &Entry, candidate: Candidate<'_>) -> Option<&'a str> {
+        let rules = (&settings.lifecycle, settings.transition_minimum);
+        candidate.transition(rules, &self.bucket.class_of(entry), &self.clock)
+    }
+
     /// Only sets the class; the table's leader moves the data. A directory is skipped, because new objects would inherit its class.
     async fn transition(&self, entry: &Entry, candidate: Candidate<'_>) -> Result<()> {
         if entry.record.is_delete_marker || entry.is_directory() {
             return Ok(());
         }
         let settings = self.bucket.settings().await?;
-        let due = candidate.transition(
-            (&settings.lifecycle, settings.transition_minimum),
-            &self.bucket.class_of(entry),
-            &self.clock,
-        );
+        let due = self.due_class(&settings, entry, candidate);
         let Some(class) = due.and_then(|name| self.bucket.fs.storage().class_named(name)) else { return Ok(()) };
         let _measuring = Stopwatch::start(Layer::S3, "transition");
         Ok(self.bucket.fs.set_storage(&[InodeId(entry.attr.inode)], Some(class), None).await?)
@@ -88,13 +90,7 @@ impl Rules<'_> {
     async fn consider_moves(&self, entry: &mut Entry) -> Result<()> {
         let (settings, candidate) = (self.bucket.settings().await?, entry.candidate(Standing::Current));
         let seems_due = candidate.has_expired(&settings.lifecycle, &self.clock)
-            || candidate
-                .transition(
-                    (&settings.lifecycle, settings.transition_minimum),
-                    &self.bucket.class_of(entry),
-                    &self.clock,
-                )
-                .is_some();
+            || self.due_class(&settings, entry, candidate).is_some();
         if entry.key.contains('/') {
             // Until it is known, also to rules that change meanwhile, the object counts as new.
             entry.moved_ns = entry.moved_ns.max(self.clock.now_ns);

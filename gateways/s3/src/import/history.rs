@@ -2,13 +2,14 @@
 
 use futures::future::{BoxFuture, join_all};
 use holdfast_proto::object::Record;
+use holdfast_security::now_ms;
 
 use super::error::Result;
 use super::listing::{NULL, VERSIONS_MAX, Version};
 use super::plan::{Plan, Yielding, merge_locks, plan};
 use super::{Removal, Run, download, metadata};
 use crate::error::require;
-use crate::store::{Bucket, Edit, Entry, History, now_ms};
+use crate::store::{Bucket, Edit, Entry, History};
 
 pub(super) const MISSING: &str = "the volume lacks it, or has other contents";
 

@@ -72,21 +72,12 @@ async fn has_own_upload(client: &Client, bucket: &str, listing: &[u8]) -> Result
     Ok(listing.get("IsTruncated") == "true")
 }
 
-fn strictly<T: for<'a> s3s::xml::Deserialize<'a>>(text: &[u8]) -> Result<T> {
-    Ok(xml::parse(text, |reader| T::deserialize(reader))?)
-}
-
 fn lifecycle_of(text: &[u8]) -> Result<dto::BucketLifecycleConfiguration> {
     let mut document = Element::parse(text)?;
     // MinIO's time of the last change.
     document.children.retain(|it| it.name != "ExpiryUpdatedAt");
     document.name = "LifecycleConfiguration".into();
-    let mut rules: dto::BucketLifecycleConfiguration = strictly(document.to_xml().as_bytes())?;
-    for (number, rule) in rules.rules.iter_mut().enumerate() {
-        rule.id.get_or_insert_with(|| format!("unnamed-{number}"));
-    }
-    lifecycle::check(&rules)?;
-    Ok(rules)
+    Ok(lifecycle::accept(xml::document(document.to_xml().as_bytes())?)?)
 }
 
 /// Its resources get the volume's name.
@@ -119,13 +110,13 @@ async fn parse(run: &Run, name: &str, text: &[u8]) -> Result<Settings> {
             );
             it.set_versioning(if is_enabled { Versioning::Enabled } else { Versioning::Suspended });
         }
-        "object-lock" => it.object_lock = Some(lock::parse(&strictly(text)?)?),
+        "object-lock" => it.object_lock = Some(lock::parse(&xml::document(text)?)?),
         "policy" => it.policy = policy_of(run, text)?,
         "tagging" => it.tags = metadata::tags_of(&Element::parse(text)?, BUCKET_TAGS_MAX)?,
         "publicAccessBlock" => {
             // Ceph RGW gives it another name.
             let text = Element { name: "PublicAccessBlockConfiguration".into(), ..Element::parse(text)? }.to_xml();
-            it.public_access_block = to_xml(&strictly::<dto::PublicAccessBlockConfiguration>(text.as_bytes())?)?;
+            it.public_access_block = to_xml(&xml::document::<dto::PublicAccessBlockConfiguration>(text.as_bytes())?)?;
         }
         "ownershipControls" => {
             it.ownership = Element::parse(text)?.all("ObjectOwnership").iter().map(|it| &*it.text).collect();
@@ -139,12 +130,12 @@ async fn parse(run: &Run, name: &str, text: &[u8]) -> Result<Settings> {
                 .children
                 .iter_mut()
                 .for_each(|rule| rule.children.retain(|it| it.name != "BlockedEncryptionTypes"));
-            let configuration = strictly(document.to_xml().as_bytes())?;
+            let configuration = xml::document(document.to_xml().as_bytes())?;
             encryption::check(&configuration, true)?;
             it.encryption = to_xml(&configuration)?;
         }
         "cors" => {
-            let rules = strictly(text)?;
+            let rules = xml::document(text)?;
             cors::check(&rules)?;
             it.cors = to_xml(&rules)?;
         }

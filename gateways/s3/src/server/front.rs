@@ -61,7 +61,6 @@ impl Front {
         // hyper sends no 100 Continue for an empty body. botocore then misreads the next response on that connection, and stalls.
         let has_body = !request.body().is_end_stream();
         let must_close = request.headers().contains_key("expect") && !has_body;
-        request.extensions_mut().insert(peer);
         let origin = Origin { address: peer.ip().to_canonical(), id: self.next_id.fetch_add(1, Ordering::Relaxed) };
         request.extensions_mut().insert(origin);
         let entry = self.gateway.access_log.as_ref().map(|log| log.begin((&method, &uri), request.extensions_mut()));

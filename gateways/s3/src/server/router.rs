@@ -1,6 +1,5 @@
 //! Gives authenticated requests to s3s, which routes them to the access check and their handlers.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -157,7 +156,6 @@ pub(super) fn put_for(
             put.headers.insert(name, value.clone());
         }
     }
-    put.extensions.insert(*origin.extensions.get::<SocketAddr>().expect("the front sets it"));
     put.extensions.insert(*origin.extensions.get::<Origin>().expect("the front sets it"));
     put.extensions.insert(origin.extensions.get::<Identity>().cloned().unwrap_or_default());
     if let Some(slot) = origin.extensions.get::<Slot<Access>>() {

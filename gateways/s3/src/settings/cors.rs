@@ -6,7 +6,7 @@ use s3s::dto::{CORSConfiguration, CORSRule};
 use wildmatch::WildMatch;
 
 use crate::error::{Result, require};
-use crate::guard::header;
+use crate::guard::{header, headers_of};
 
 pub(crate) fn check(cors: &CORSConfiguration) -> Result<()> {
     require!((1..=100).contains(&cors.cors_rules.len()), MalformedXML, "A CORS configuration has 1 to 100 rules.");
@@ -70,7 +70,7 @@ pub(crate) fn grant(cors: &CORSConfiguration, method: &str, request: &HeaderMap)
     };
     let rule = cors.cors_rules.iter().find(allows)?;
     let is_public = rule.allowed_origins.iter().any(|it| it == "*");
-    let headers = [
+    Some(headers_of([
         ("access-control-allow-origin", Some(if is_public { "*" } else { origin }.to_owned())),
         ("access-control-allow-credentials", (!is_public).then(|| "true".to_owned())),
         ("access-control-allow-methods", Some(rule.allowed_methods.join(", "))),
@@ -78,11 +78,5 @@ pub(crate) fn grant(cors: &CORSConfiguration, method: &str, request: &HeaderMap)
         ("access-control-expose-headers", rule.expose_headers.as_ref().map(|names| names.join(", "))),
         ("access-control-max-age", rule.max_age_seconds.map(|it| it.to_string())),
         ("vary", Some("Origin, Access-Control-Request-Headers, Access-Control-Request-Method".to_owned())),
-    ];
-    Some(
-        headers
-            .into_iter()
-            .filter_map(|(name, value)| Some((HeaderName::from_static(name), value?.try_into().ok()?)))
-            .collect(),
-    )
+    ]))
 }

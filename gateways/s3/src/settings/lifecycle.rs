@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 pub(crate) use clock::Clock;
 
 use holdfast_proto::object::Tag;
-use s3s::dto::{self, BucketLifecycleConfiguration, LifecycleRule, Timestamp, TimestampFormat};
+use s3s::dto::{self, BucketLifecycleConfiguration, LifecycleRule, Timestamp};
+use time::OffsetDateTime;
 
 use crate::error::{Result, require};
 use crate::key;
@@ -19,9 +20,7 @@ const SECOND_NS: i64 = 1_000_000_000;
 
 /// Whole seconds since the epoch.
 pub(crate) fn seconds_of(time: &Timestamp) -> i64 {
-    let mut text = Vec::new();
-    let _ = time.format(TimestampFormat::EpochSeconds, &mut text);
-    String::from_utf8_lossy(&text).split('.').next().and_then(|digits| digits.parse().ok()).unwrap_or(i64::MAX)
+    OffsetDateTime::from(time.clone()).unix_timestamp()
 }
 
 fn is_midnight(time: &Timestamp) -> bool {
@@ -94,7 +93,15 @@ fn check_filter(rule: &LifecycleRule) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn check(lifecycle: &BucketLifecycleConfiguration) -> Result<()> {
+/// Gives an ID to each rule of a new configuration that has none, and checks it.
+pub(crate) fn accept(mut lifecycle: BucketLifecycleConfiguration) -> Result<BucketLifecycleConfiguration> {
+    for (number, rule) in lifecycle.rules.iter_mut().enumerate() {
+        rule.id.get_or_insert_with(|| format!("unnamed-{number}"));
+    }
+    check(&lifecycle).map(|()| lifecycle)
+}
+
+fn check(lifecycle: &BucketLifecycleConfiguration) -> Result<()> {
     require!(!lifecycle.rules.is_empty(), MalformedXML, "A lifecycle configuration needs a rule.");
     let mut ids = BTreeSet::new();
     for rule in &lifecycle.rules {

@@ -30,7 +30,7 @@ pub(crate) fn hold_status(is_held: bool) -> &'static str {
     if is_held { "ON" } else { "OFF" }
 }
 
-pub(crate) fn milliseconds_of(time: Timestamp) -> i64 {
+fn milliseconds_of(time: Timestamp) -> i64 {
     let time = OffsetDateTime::from(time);
     (time.unix_timestamp() * 1000 + i64::from(time.millisecond())).min(DATE_MS_MAX)
 }

@@ -3,8 +3,9 @@
 use holdfast_common::Backoff;
 use holdfast_control::poll_until;
 use holdfast_proto::object::{Lock, LockMode, LockSettings, Versioning};
+use holdfast_security::now_ms;
 
-use super::transaction::{Transaction, now_ms};
+use super::transaction::Transaction;
 use super::{Bucket, Entry};
 use crate::error::{Result, require};
 use crate::settings::lock;

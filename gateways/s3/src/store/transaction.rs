@@ -1,7 +1,6 @@
 //! Builds one transaction.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use holdfast_client::{Error, FileSystem};
 use holdfast_common::{InodeId, Owner};
@@ -13,12 +12,13 @@ use holdfast_proto::meta::{
 use holdfast_proto::object::{self, Record};
 use holdfast_proto::volume::Remover;
 use holdfast_proto::{CREATED_INODE, bucket};
+use holdfast_security::now_ms;
 use hyper::StatusCode;
 
 use super::entry::{Entry, Path};
 use crate::error::{Failure, Result, custom, require};
 use crate::key::STORE;
-use crate::settings::{Settings, lock, notification};
+use crate::settings::{Settings, notification};
 use crate::webhook::Origin;
 
 pub(super) const DIRECTORY_MODE: u32 = 0o755;
@@ -32,11 +32,6 @@ pub(super) fn path_conflict() -> Failure {
         "PathConflict",
         "The key cannot be a path. Storing it needs upgraded metanodes, and no foreign entry at or in .holdfast-keys.",
     )
-}
-
-/// The time from which retention is counted.
-pub(crate) fn now_ms() -> i64 {
-    lock::milliseconds_of(SystemTime::now().into())
 }
 
 pub(super) struct Transaction<'a> {

@@ -1,14 +1,9 @@
 //! Which resources of a bucket a pattern can match.
 
+use holdfast_proto::{VOLUME_NAME_BYTES_MAX, is_name_character};
+
 use super::pattern::Pattern;
 use crate::key;
-
-const VOLUME_NAME_BYTES_MAX: usize = 63;
-
-/// Whether the name of a volume or an access key can have this character.
-pub(super) fn is_in_name(character: char) -> bool {
-    matches!(character, 'a'..='z' | '0'..='9' | '.' | '_' | '-')
-}
 
 /// The fixed start of the bucket's name, and whether a wildcard follows it.
 pub(super) fn bucket_start(pattern: &str) -> (&str, bool) {
@@ -19,7 +14,7 @@ pub(super) fn bucket_start(pattern: &str) -> (&str, bool) {
 /// Whether it begins as the name of some volume does.
 pub(super) fn can_name_volume(pattern: &str) -> bool {
     let (start, is_open) = bucket_start(pattern);
-    (is_open || !start.is_empty()) && start.len() <= VOLUME_NAME_BYTES_MAX && start.chars().all(is_in_name)
+    (is_open || !start.is_empty()) && start.len() <= VOLUME_NAME_BYTES_MAX && start.chars().all(is_name_character)
 }
 
 /// Whether it can match an object of the bucket.

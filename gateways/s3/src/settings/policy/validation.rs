@@ -7,12 +7,13 @@ use std::fmt;
 use std::net::IpAddr;
 
 use holdfast_proto::definitions::Kind;
+use holdfast_proto::is_name_character;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Error, Value};
 
 use super::conditions::{Condition, EXISTING_TAGS, LOCK_DATE, LOCK_DAYS, LOCK_HOLD, LOCK_MODE, REQUEST_TAGS, Test};
 use super::pattern::Pattern;
-use super::resources::{can_name_volume, is_in_name, reaches_objects, rebase};
+use super::resources::{can_name_volume, reaches_objects, rebase};
 use super::{Policy, Statement, actions, invalid, is_account, one_or_more};
 use crate::key;
 
@@ -117,7 +118,7 @@ impl Test {
             "s3:x-amz-storage-class" => passes_one(&[text.to_uppercase().as_str()]),
             "s3:x-amz-server-side-encryption" => passes_one(&["AES256", "aws:kms", "aws:kms:dsse", "aws:fsx"]),
             "s3:x-amz-acl" => CANNED_ACLS.split(' ').any(|value| self.passes(Some(value))),
-            "aws:username" => text.chars().all(|it| is_in_name(it) || (!is_exact && matches!(it, '*' | '?'))),
+            "aws:username" => text.chars().all(|it| is_name_character(it) || (!is_exact && matches!(it, '*' | '?'))),
             "s3:if-none-match" => passes_one(&["*"]),
             "aws:sourceip" if is_exact => text.parse().is_ok_and(|it: IpAddr| it.to_canonical().to_string() == text),
             "aws:sourceip" => !text.contains('/'),
@@ -168,7 +169,7 @@ impl Statement {
             let is_valid = if name == "*" {
                 !self.principals.is_negated
             } else {
-                name.chars().all(is_in_name)
+                name.chars().all(is_name_character)
                     || name.strip_prefix("role:").is_some_and(|it| Kind::split(&Kind::Role.path(it)).is_some())
             };
             // A grant to nobody is harmless, but a denial would not protect.

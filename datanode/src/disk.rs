@@ -128,9 +128,7 @@ impl Disk {
             store,
             side: writes.clone(),
             latency: latency.clone(),
-            prepared: mpsc::channel(),
             preparing: None,
-            written: mpsc::channel(),
             checkpointing: None,
             _lock: lock,
         };
@@ -303,17 +301,16 @@ impl WriteSide {
 }
 
 type Prepared = std::io::Result<Arc<Segment>>;
-/// A checkpoint, and whether it could be written.
-type Written = (Frozen, std::io::Result<Stored>);
+/// The outcome of writing a checkpoint, and that checkpoint.
+type Written = (std::io::Result<Stored>, Frozen);
 
 struct Writer {
     store: Store,
     side: Arc<WriteSide>,
     latency: Arc<Mutex<Latency>>,
-    prepared: (mpsc::Sender<Prepared>, mpsc::Receiver<Prepared>),
-    preparing: Option<JoinHandle<()>>,
-    written: (mpsc::Sender<Written>, mpsc::Receiver<Written>),
-    checkpointing: Option<JoinHandle<()>>,
+    /// The results of the last threads that were started. The store plans one of each at a time.
+    preparing: Option<mpsc::Receiver<Prepared>>,
+    checkpointing: Option<mpsc::Receiver<Written>>,
     _lock: Option<DirectoryLock>,
 }
 
@@ -343,13 +340,11 @@ impl Writer {
             self.checkpoint_ahead();
             sleep = if idle { IDLE_SLEEP } else { IDLE_AFTER };
         }
-        if let Some(preparing) = self.preparing.take() {
-            let _ = preparing.join();
-            self.adopt_prepared();
+        if let Some(made) = self.preparing.take().and_then(|result| result.recv().ok()) {
+            self.store.add_spare(made);
         }
-        if let Some(checkpointing) = self.checkpointing.take() {
-            let _ = checkpointing.join();
-            self.adopt_written();
+        if let Some(written) = self.checkpointing.take().and_then(|result| result.recv().ok()) {
+            self.end_checkpoint(written);
         }
         if self.store.is_failed() {
             // The last chance to write down why.
@@ -389,16 +384,13 @@ impl Writer {
 
     /// Has the next segment of small shards filled with zeros before it is needed.
     fn prepare_ahead(&mut self) {
-        self.adopt_prepared();
+        if let Some(made) = self.preparing.as_ref().and_then(|result| result.try_recv().ok()) {
+            self.store.add_spare(made);
+        }
         let Some(header) = self.store.plan_spare() else { return };
-        let (directory, sender) = (self.store.directory(), self.prepared.0.clone());
-        let side = self.side.clone();
-        let prepare = move || {
-            let _ = sender.send(make_segment(&*directory, header, true));
-            side.nudge();
-        };
-        match std::thread::Builder::new().name("disk-prepare".to_owned()).spawn(prepare) {
-            Ok(thread) => self.preparing = Some(thread),
+        let directory = self.store.directory();
+        match self.spawn("disk-prepare", move || make_segment(&*directory, header, true)) {
+            Ok(result) => self.preparing = Some(result),
             // Without a thread the segment is made when it is needed, and its syncs are slower.
             Err(error) => self.store.give_up_spare(&error),
         }
@@ -406,16 +398,12 @@ impl Writer {
 
     /// Has a checkpoint written that is due, from a copy of the index: encoding millions of shards takes seconds.
     fn checkpoint_ahead(&mut self) {
-        self.adopt_written();
+        if let Some(written) = self.checkpointing.as_ref().and_then(|result| result.try_recv().ok()) {
+            self.end_checkpoint(written);
+        }
         let Some(frozen) = self.store.plan_checkpoint() else { return };
-        let (sender, side) = (self.written.0.clone(), self.side.clone());
-        let write = move || {
-            let written = frozen.write();
-            let _ = sender.send((frozen, written));
-            side.nudge();
-        };
-        match std::thread::Builder::new().name("disk-checkpoint".to_owned()).spawn(write) {
-            Ok(thread) => self.checkpointing = Some(thread),
+        match self.spawn("disk-checkpoint", move || (frozen.write(), frozen)) {
+            Ok(result) => self.checkpointing = Some(result),
             Err(error) => {
                 self.store.give_up_checkpoint();
                 tracing::warn!(%error, "checkpoint postponed");
@@ -423,20 +411,24 @@ impl Writer {
         }
     }
 
-    fn adopt_written(&mut self) {
-        while let Ok((frozen, written)) = self.written.1.try_recv() {
-            self.checkpointing = None;
-            if let Err(error) = self.store.end_checkpoint(&frozen, written) {
-                tracing::warn!(%error, "cannot write a checkpoint or recycle segments");
-            }
+    fn end_checkpoint(&mut self, (written, frozen): Written) {
+        if let Err(error) = self.store.end_checkpoint(&frozen, written) {
+            tracing::warn!(%error, "cannot write a checkpoint or recycle segments");
         }
     }
 
-    fn adopt_prepared(&mut self) {
-        while let Ok(made) = self.prepared.1.try_recv() {
-            self.preparing = None;
-            self.store.add_spare(made);
-        }
+    /// Runs `work` on a thread of its own, which wakes the writer when the result is ready.
+    fn spawn<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> std::io::Result<mpsc::Receiver<T>> {
+        let ((sender, result), side) = (mpsc::channel(), self.side.clone());
+        let run = move || {
+            let _ = sender.send(work());
+            side.nudge();
+        };
+        std::thread::Builder::new().name(name.to_owned()).spawn(run).map(|_| result)
     }
 }
 

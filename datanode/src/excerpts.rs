@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_chunk::{ChunkKey, EXCERPTS_MAX, ExcerptPages, TicketKey};
-use holdfast_common::checksum::ShardPlace;
+use holdfast_common::VolumeId;
 use holdfast_common::limits::PAGE_BYTES;
-use holdfast_common::{ChunkId, VolumeId};
 use holdfast_proto::data::{
     Cut, ExcerptSource, ReadShardsRequest, ReadShardsResponse, ShardRange, SourceChunk, Status,
 };
@@ -117,7 +116,7 @@ impl Range {
             return Err(error.into());
         }
         let bytes = self.pages.encode(data);
-        let place = ShardPlace { volume: VolumeId(self.wanted.volume), chunk: ChunkId(self.wanted.chunk), shard: 0 };
+        let place = holdfast_chunk::place(self.wanted.volume, self.wanted.chunk, 0);
         Ok(ReadData { page_checksums: place.page_checksums(self.wanted.offset / PAGE_BYTES, &bytes).into(), bytes })
     }
 }

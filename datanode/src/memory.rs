@@ -55,12 +55,7 @@ impl Memory {
     /// # Errors
     /// Any I/O error; nothing is remembered then.
     pub(crate) fn remember(&self, request: &Request) -> io::Result<()> {
-        let (key, state) = match request {
-            Request::SetFloor { volume, floor } => (*volume, VolumeState { floor: *floor, ..VolumeState::default() }),
-            Request::DropVolume { volume } => (*volume, VolumeState { dropped: true, ..VolumeState::default() }),
-            // A disk that is away is assigned to nothing that it has to know before it is asked again.
-            Request::Put(_) | Request::Delete { .. } | Request::SetAssigned { .. } => return Ok(()),
-        };
+        let Some((key, state)) = VolumeState::set_by(request) else { return Ok(()) };
         let mut volumes = self.volumes.lock();
         let mut next = volumes.clone();
         if next.learn(key, state) {

@@ -4,6 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use backon::Retryable as _;
+use holdfast_common::Backoff;
 use holdfast_node::Duties;
 use holdfast_proto::duties::{Duty, Key};
 use parking_lot::Mutex;
@@ -65,12 +67,7 @@ fn report(duties: &Duties, disk: u64, timing: Timing) {
 
 /// Runs until it is dropped.
 pub(crate) async fn run(service: &DataService, disk: &Disk, duties: &Duties) -> Infallible {
-    let scrub = loop {
-        match disk.run(Scrub::of).await {
-            Ok(scrub) => break scrub,
-            Err(_) => sleep(LOOK_INTERVAL).await,
-        }
-    };
+    let scrub = (|| disk.run(Scrub::of)).retry(Backoff::STEADY).await.expect("the pauses never end");
     // The cluster's last known period applies until a volume manager answers.
     let noted_period = scrub.timing().period;
     let scrub = Arc::new(Mutex::new(scrub));

@@ -186,7 +186,7 @@ impl DataService {
         cancellation: Cancellation,
     ) -> impl Future<Output = Vec<(usize, ReadResult)>> + use<> {
         let numbers: Vec<usize> = part.iter().map(|(number, _)| *number).collect();
-        let started = self.disks.find(disk).map(|disk| {
+        let started = self.disks.find(disk).and_then(|disk| {
             let (traffic, begun) = (Arc::clone(&disk.traffic), Instant::now());
             let running = disk.start_run(move |reader| {
                 // A disk with a long queue must not spend its time on reads that nobody waits for.
@@ -198,18 +198,16 @@ impl DataService {
                 }
                 results
             });
-            running.map(|running| (disk, running))
+            Ok((disk, running?))
         });
         async move {
-            let all = |denied: Denied| numbers.into_iter().map(|n| (n, Err(denied.clone()))).collect();
-            let (disk, running) = match started {
-                Ok(Ok(running)) => running,
-                Ok(Err(error)) => return all(error.into()),
-                Err(denied) => return all(denied),
+            let read = match started {
+                Ok((disk, running)) => disk.answer(running).await.map_err(Denied::from),
+                Err(denied) => Err(denied),
             };
-            match disk.answer(running).await {
+            match read {
                 Ok(read) => read.into_iter().map(|(n, result)| (n, result.map_err(Denied::from))).collect(),
-                Err(error) => all(error.into()),
+                Err(denied) => numbers.into_iter().map(|n| (n, Err(denied.clone()))).collect(),
             }
         }
     }

@@ -243,9 +243,11 @@ impl SteppedDatanode {
                 let planned = protocol::drop_volume(request, &self.judge);
                 Pending::DropVolume(planned.inspect(|request| self.begin_everywhere(number, request, batches)))
             }
-            DataRequest::Read(request) => Pending::Answered(self.read(&request)),
+            DataRequest::Read(request) => Pending::Answered(self.read(&request).unwrap_or_else(DataResponse::Refused)),
             DataRequest::List(request) => Pending::Answered(self.list(&request)),
-            DataRequest::Reserve(request) => Pending::Answered(self.reserve(&request)),
+            DataRequest::Reserve(request) => {
+                Pending::Answered(self.reserve(&request).unwrap_or_else(DataResponse::Refused))
+            }
             DataRequest::Probe(ProbeRequest {}) => {
                 Pending::Answered(DataResponse::Probe(protocol::probe_answer(self.node, self.statuses())))
             }
@@ -298,11 +300,8 @@ impl SteppedDatanode {
         everywhere.finish(if must { self.memory.remember(request) } else { Ok(()) })
     }
 
-    fn read(&self, request: &ReadShardsRequest) -> DataResponse {
-        let ReadPlan { mut results, by_disk } = match protocol::plan_read(request) {
-            Ok(plan) => plan,
-            Err(refusal) => return DataResponse::Refused(refusal),
-        };
+    fn read(&self, request: &ReadShardsRequest) -> Result<DataResponse, Refusal> {
+        let ReadPlan { mut results, by_disk } = protocol::plan_read(request)?;
         for (disk, ranges) in by_disk {
             match self.find(disk).map(Store::reader) {
                 Ok(reader) => {
@@ -314,7 +313,7 @@ impl SteppedDatanode {
             }
         }
         let (response, body) = protocol::read_answer(results, request.verify_only);
-        DataResponse::Read(response, body)
+        Ok(DataResponse::Read(response, body))
     }
 
     fn list(&self, request: &ListShardsRequest) -> DataResponse {
@@ -323,17 +322,14 @@ impl SteppedDatanode {
         DataResponse::List(protocol::list_answer(listed))
     }
 
-    fn reserve(&self, request: &ReserveSpaceRequest) -> DataResponse {
-        let (session, lease) = match protocol::reservation(request) {
-            Ok(reservation) => reservation,
-            Err(refusal) => return DataResponse::Refused(refusal),
-        };
+    fn reserve(&self, request: &ReserveSpaceRequest) -> Result<DataResponse, Refusal> {
+        let (session, lease) = protocol::reservation(request)?;
         let grants = request.disks.iter().map(|wanted| {
             let disk = self.find(wanted.disk);
             let granted = disk.and_then(|disk| Ok(disk.reader().reserve(session, wanted.wanted_bytes, lease)?));
             protocol::grant(wanted.disk, granted)
         });
-        DataResponse::Reserve(ReserveSpaceResponse { grants: grants.collect() })
+        Ok(DataResponse::Reserve(ReserveSpaceResponse { grants: grants.collect() }))
     }
 
     /// One step of upkeep of each disk: a segment prepared ahead, then punches, compaction, a checkpoint; and shards whose turn it is

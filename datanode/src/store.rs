@@ -434,9 +434,7 @@ impl Reader {
         wanted_bytes: u64,
         lease: Duration,
     ) -> Result<DiskGrant, ShardError> {
-        if self.is_failed() {
-            return Err(ShardError::DiskFailed);
-        }
+        self.shared.check_in_service()?;
         // Other processes write to the same file system, too: what is promised is looked at now.
         self.shared.doubt_space();
         let now = self.shared.now();

@@ -33,8 +33,6 @@ use crate::{heartbeat, scrubbing};
 
 /// Interval of checks whether an open disk is still in its place.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Longest pause after a disk could not be loaded. Each attempt may scan it.
-const LOAD_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// State shared by the supervisors of a node.
 pub(crate) struct Context {
@@ -99,7 +97,7 @@ impl Supervisor {
     }
 
     async fn supervise(&mut self, mut claim: Claim) -> Infallible {
-        let mut pauses = Backoff::new(CHECK_INTERVAL, LOAD_PAUSE_MAX);
+        let mut pauses = Backoff::BACKGROUND;
         loop {
             if let Err(error) = self.attempt(claim).await {
                 let was_loading = matches!(error, Own(DiskError::Disk { .. }));
@@ -226,6 +224,7 @@ impl Supervisor {
     }
 
     async fn admit_and_scrub(&mut self, disk: &Arc<Disk>) -> Infallible {
+        let mut pauses = Backoff::STEADY;
         loop {
             let admitted = self.node.service.disks.admit(&self.bay, disk).await;
             self.starting = None;
@@ -233,7 +232,7 @@ impl Supervisor {
                 return scrubbing::run(&self.node.service, disk, self.node.volmgr.duties()).await;
             };
             self.bay.withdraw(Fault::Unusable, &format!("cannot apply the updates that it missed: {error}"), true);
-            sleep(CHECK_INTERVAL).await;
+            sleep(pauses.next_pause()).await;
         }
     }
 
@@ -297,6 +296,7 @@ async fn until_failed(bay: Arc<Bay>, disk: &Arc<Disk>) -> Result<Outage, StartEr
 
 /// The disk's writer keeps trying to record the failure. Without that record the next start would trust the disk.
 async fn until_failure_noted(bay: &Bay, disk: &Disk) -> Result<(), StartError> {
+    let mut pauses = Backoff::STEADY;
     loop {
         let store = disk.reader().shared.clone();
         if spawn_blocking(move || store.is_failure_noted()).await? {
@@ -305,6 +305,6 @@ async fn until_failure_noted(bay: &Bay, disk: &Disk) -> Result<(), StartError> {
         if bay.check.is_requested() {
             bay.check.end(Err(refusal("neither it nor its datanode's directory accepts writes")));
         }
-        sleep(CHECK_INTERVAL).await;
+        sleep(pauses.next_pause()).await;
     }
 }

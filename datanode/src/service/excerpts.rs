@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use holdfast_chunk::{EXCERPT_TIME_FACTOR, EXCERPTS_MAX};
 use holdfast_common::limits::SOURCES_MAX;
 use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, SourceNode};
 use holdfast_proto::method::DATA_READ;
@@ -16,9 +17,6 @@ use super::DataService;
 use crate::excerpts::Excerpts;
 use crate::rebuild::SourceRead;
 
-/// A source gets this fraction of the caller's time, which leaves enough to reconstruct its pages.
-const TIME_DIVISOR: u32 = 3;
-
 impl DataService {
     pub(super) async fn read_excerpts(
         &self,
@@ -29,10 +27,10 @@ impl DataService {
         let sealed_nodes = std::mem::take(&mut request.sealed_nodes);
         let mut excerpts = Excerpts::plan(request, &self.tickets)?;
         // A client must not make this node connect to an address of its choice.
-        let sealed_nodes = sealed_nodes.iter().take(holdfast_chunk::EXCERPTS_MAX * SOURCES_MAX);
+        let sealed_nodes = sealed_nodes.iter().take(EXCERPTS_MAX * SOURCES_MAX);
         let open = || Vec::from_iter(sealed_nodes.clone().filter_map(|sealed| self.tickets.open_node(sealed)));
         let nodes = std::sync::LazyLock::new(open);
-        let timeout = deadline.saturating_duration_since(Instant::now()) / TIME_DIVISOR;
+        let timeout = deadline.saturating_duration_since(Instant::now()) / EXCERPT_TIME_FACTOR;
         let mut under_way = FuturesUnordered::new();
         loop {
             for SourceRead { ticket, node, request } in excerpts.reads() {

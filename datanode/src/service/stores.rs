@@ -39,35 +39,28 @@ impl DataService {
                 tokio::time::sleep(LOOK_INTERVAL).await;
             }
         };
+        let serving = async {
+            Ok(match request {
+                DataRequest::Put(request) => Reply::message(&self.tiers.put(request, body).await),
+                DataRequest::Read(request) => {
+                    let (response, body) = match request.excerpts.is_empty() {
+                        true => self.tiers.read(request).await?,
+                        false => Box::pin(self.read_excerpts(request, deadline, cancellation)).await?,
+                    };
+                    Reply::with_body(&response, body)
+                }
+                DataRequest::Delete(request) => Reply::message(&self.tiers.delete(request).await),
+                DataRequest::SetFloor(request) => Reply::message(&self.tiers.set_floor(request).await),
+                DataRequest::Rebuild(request) => Reply::message(&self.tiers.rebuild(request).await?),
+                DataRequest::Repack(request) => Reply::message(&Box::pin(self.repack(request, deadline)).await?),
+                DataRequest::List(request) => Reply::message(&self.tiers.list(request).await),
+                _ => return Err(Refusal::Malformed("not a request to a store")),
+            })
+        };
         tokio::select! {
             biased;
-            reply = self.ask_store(request, body, deadline, cancellation) => reply,
+            reply = serving => reply,
             () = abandoned => Err(Refusal::Deadline),
         }
-    }
-
-    async fn ask_store(
-        &self,
-        request: DataRequest,
-        body: Bytes,
-        deadline: Instant,
-        cancellation: &Cancellation,
-    ) -> Result<Reply, Refusal> {
-        Ok(match request {
-            DataRequest::Put(request) => Reply::message(&self.tiers.put(request, body).await),
-            DataRequest::Read(request) => {
-                let (response, body) = match request.excerpts.is_empty() {
-                    true => self.tiers.read(request).await?,
-                    false => Box::pin(self.read_excerpts(request, deadline, cancellation)).await?,
-                };
-                Reply::with_body(&response, body)
-            }
-            DataRequest::Delete(request) => Reply::message(&self.tiers.delete(request).await),
-            DataRequest::SetFloor(request) => Reply::message(&self.tiers.set_floor(request).await),
-            DataRequest::Rebuild(request) => Reply::message(&self.tiers.rebuild(request).await?),
-            DataRequest::Repack(request) => Reply::message(&Box::pin(self.repack(request, deadline)).await?),
-            DataRequest::List(request) => Reply::message(&self.tiers.list(request).await),
-            _ => return Err(Refusal::Malformed("not a request to a store")),
-        })
     }
 }

@@ -82,14 +82,7 @@ impl Batch {
         }
     }
 
-    pub(super) fn lane(&self, kind: SegmentKind) -> &Lane {
-        match kind {
-            SegmentKind::Small => &self.small,
-            SegmentKind::Bulk => &self.bulk,
-        }
-    }
-
-    pub(super) fn lane_mut(&mut self, kind: SegmentKind) -> &mut Lane {
+    pub(super) fn lane(&mut self, kind: SegmentKind) -> &mut Lane {
         match kind {
             SegmentKind::Small => &mut self.small,
             SegmentKind::Bulk => &mut self.bulk,
@@ -99,7 +92,7 @@ impl Batch {
     /// Notes what the record just appended to the lane changes.
     pub(super) fn plan(&mut self, kind: SegmentKind, change: Change, request: Option<usize>) {
         let number = self.planned.len();
-        self.lane_mut(kind).pending.push(number);
+        self.lane(kind).pending.push(number);
         self.planned.push(Planned { change, request, failed: None });
     }
 

@@ -169,9 +169,7 @@ impl Store {
     }
 
     fn write_checkpoint(&mut self, may_use_log: bool) -> Result<(), ShardError> {
-        if self.is_failed() {
-            return Err(ShardError::DiskFailed);
-        }
+        self.shared.check_in_service()?;
         self.erase_refused()?;
         let frozen = self.freeze_as(may_use_log);
         let written = frozen.write();

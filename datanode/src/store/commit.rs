@@ -11,7 +11,7 @@ use std::iter::repeat;
 use std::sync::atomic::Ordering;
 
 use super::batch::{Batch, Change, LANE_BYTES, Payload, Written, merge, padded};
-use super::index::{Entry, Location};
+use super::index::Location;
 use super::record::{self, Body, TOMBSTONE_TARGETS_MAX, encode, shard_bytes, tombstone_bytes};
 use super::scan::read_header;
 use super::segment::{Segment, SegmentKind};
@@ -50,11 +50,8 @@ impl Store {
 
     /// Commits a prefix of the requests, at least one.
     fn commit_some(&mut self, requests: &[Request]) -> Vec<Outcome> {
-        match &requests[0] {
-            Request::SetFloor { volume, floor } => return vec![self.set_floor(volume, *floor)],
-            Request::SetAssigned { volume, assigned } => return vec![self.set_assigned(volume, *assigned)],
-            Request::DropVolume { volume } => return vec![self.drop_volume(volume)],
-            Request::Put(_) | Request::Delete { .. } => {}
+        if let Some(state) = VolumeState::set_by(&requests[0]) {
+            return vec![self.learn(&[state])];
         }
         let mut batch = match self.begin_batch() {
             Ok(batch) => batch,
@@ -280,7 +277,7 @@ impl Store {
         }
         self.next_sequence += 1;
         self.checkpoints.count(kind, bytes);
-        batch.lane_mut(kind).used += to_usize(bytes);
+        batch.lane(kind).used += to_usize(bytes);
         Ok((Location { segment: place.segment, offset: place.offset, bytes }, version))
     }
 
@@ -301,16 +298,12 @@ impl Store {
 
     /// Writes a lane to its segment. Records that did not fit on the disk fail alone; anything worse fails the disk.
     fn flush(&mut self, batch: &mut Batch, kind: SegmentKind) -> Result<(), ShardError> {
-        let used = std::mem::take(&mut batch.lane_mut(kind).used);
-        let pending = std::mem::take(&mut batch.lane_mut(kind).pending);
+        let used = std::mem::take(&mut batch.lane(kind).used);
+        let pending = std::mem::take(&mut batch.lane(kind).pending);
         if used == 0 {
             return Ok(());
         }
-        let cursor = match kind {
-            SegmentKind::Small => self.small.as_mut(),
-            SegmentKind::Bulk => self.bulk.as_mut(),
-        };
-        let cursor = cursor.expect("a lane with bytes has a segment");
+        let cursor = self.cursor_mut(kind).as_mut().expect("a lane with bytes has a segment");
         let (segment, append) = (cursor.segment.clone(), cursor.append);
         batch.touch(&segment, append..append + used as u64);
         let written = match kind {
@@ -376,9 +369,7 @@ impl Store {
         for Written { segment, .. } in &batch.touched {
             self.sync(batch, segment)?;
         }
-        if self.is_failed() {
-            return Err(ShardError::DiskFailed);
-        }
+        self.shared.check_in_service()?;
         self.durable_sequence = self.next_sequence - 1;
         Ok(())
     }
@@ -409,15 +400,7 @@ impl Store {
             self.records_since_checkpoint += 1;
             match &planned.change {
                 Change::Put { key, meta, version, at, replaces } => {
-                    let stripe = index.intern(&meta.stripe);
-                    let entry = Entry {
-                        at: *at,
-                        version: *version,
-                        nonce: meta.nonce,
-                        shard_length_bytes: meta.shard_length_bytes,
-                        chunk_length_bytes: meta.chunk_length_bytes,
-                        stripe,
-                    };
+                    let entry = index.entry_for(meta, *at, *version);
                     if *replaces {
                         index.replace_shard(*key, entry);
                     } else {
@@ -437,18 +420,6 @@ impl Store {
         }
     }
 
-    fn set_floor(&mut self, volume: &VolumeKey, floor: ChunkId) -> Outcome {
-        self.learn(&[(*volume, VolumeState { floor, ..VolumeState::default() })])
-    }
-
-    fn set_assigned(&mut self, volume: &VolumeKey, assigned: u64) -> Outcome {
-        self.learn(&[(*volume, VolumeState { assigned, ..VolumeState::default() })])
-    }
-
-    fn drop_volume(&mut self, volume: &VolumeKey) -> Outcome {
-        self.learn(&[(*volume, VolumeState { dropped: true, ..VolumeState::default() })])
-    }
-
     /// Records floors, assignments and drops, durably, as far as they say more than is known.
     pub(crate) fn learn(&mut self, states: &[(VolumeKey, VolumeState)]) -> Outcome {
         let mut volumes = self.shared.state.read().volumes.clone();
@@ -461,20 +432,12 @@ impl Store {
             }
         }
         if learnt {
-            self.store_volumes(volumes)?;
+            // After a failure the old file stands, and nothing was promised.
+            let stored = volumes.store(&*self.shared.directory);
+            stored.map_err(|error| self.shared.unchanged("replacing the volumes file", &error))?;
+            self.shared.state.write().volumes = volumes;
             self.dropping.extend(dropped);
         }
         Ok(Done::default())
-    }
-
-    fn store_volumes(&mut self, volumes: super::Volumes) -> Outcome {
-        match volumes.store(&*self.shared.directory) {
-            Ok(()) => {
-                self.shared.state.write().volumes = volumes;
-                Ok(Done::default())
-            }
-            // The old file stands, and nothing was promised.
-            Err(error) => Err(self.shared.unchanged("replacing the volumes file", &error)),
-        }
     }
 }

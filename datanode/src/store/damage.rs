@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_common::{ChunkId, DiskId, Incarnation, VolumeId};
+use holdfast_common::{ChunkId, DiskId};
 
 use bytes::BufMut as _;
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
 use holdfast_storage::Directory;
 use parking_lot::Mutex;
 
-use super::fields::FieldReader;
+use super::fields::Fields as _;
 use super::index::{Entry, Index};
 use super::types::{ChunkKey, ShardKey, VolumeKey};
 
@@ -87,10 +87,9 @@ impl Damage {
 
     /// `None` if the file is damaged.
     fn recall(&self, bytes: &[u8], index: &Index) -> Option<()> {
-        let mut fields = FieldReader::new(strip_crc32c(bytes)?.strip_prefix(&DAMAGE_MAGIC)?);
+        let mut fields = strip_crc32c(bytes)?.strip_prefix(&DAMAGE_MAGIC)?;
         while !fields.is_empty() {
-            let volume = VolumeKey { volume: VolumeId(fields.u64()?), incarnation: Incarnation(fields.u64()?) };
-            let chunk = ChunkKey { volume, chunk: ChunkId(fields.u64()?) };
+            let chunk = fields.chunk()?;
             let (key, version) = (ShardKey { chunk, shard: u8::try_from(fields.u64()?).ok()? }, fields.u64()?);
             if index.get(&key).is_some_and(|entry| entry.version == version) {
                 self.note(&key, version);

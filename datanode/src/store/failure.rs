@@ -11,7 +11,7 @@ use holdfast_common::DiskId;
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
 use holdfast_storage::{Directory, is_no_space};
 
-use super::fields::FieldReader;
+use super::fields::Fields as _;
 
 /// Name of the note on the disk; in the node's directory the disk's id stands behind.
 pub(crate) const FAILED_FILE: &str = "failed";
@@ -35,11 +35,10 @@ pub(crate) fn encode(disk: DiskId, reason: &str) -> Vec<u8> {
 
 /// The reason of a note; in general terms if the note itself is damaged.
 fn reason(bytes: &[u8]) -> String {
-    let text = strip_crc32c(bytes).and_then(|body| {
-        let mut fields = FieldReader::new(body);
+    let text = strip_crc32c(bytes).and_then(|mut fields| {
         let known = fields.take(4)? == FAILED_MAGIC && fields.u16()? == FAILED_VERSION;
         let _ = (fields.u16()?, fields.u64()?);
-        known.then(|| String::from_utf8_lossy(&body[16..]).into_owned())
+        known.then(|| String::from_utf8_lossy(fields).into_owned())
     });
     text.unwrap_or_else(|| "the failure record is damaged".to_owned())
 }

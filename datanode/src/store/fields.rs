@@ -1,38 +1,47 @@
-//! Little-endian fields of on-disk structures: a bounded reader that never panics on what a disk gives it.
+//! Little-endian fields of on-disk structures. Reading them never panics, whatever a disk returns.
+
+use bytes::BufMut as _;
+use holdfast_common::{ChunkId, Incarnation, VolumeId};
+
+use super::types::{ChunkKey, VolumeKey};
 
 /// Reads fields one after another; `None` once the bytes are used up.
-pub(super) struct FieldReader<'a> {
-    rest: &'a [u8],
-}
+pub(super) trait Fields {
+    fn take(&mut self, count: usize) -> Option<&[u8]>;
 
-impl<'a> FieldReader<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
+    fn u8(&mut self) -> Option<u8> {
+        self.take(1).map(|bytes| bytes[0])
     }
 
-    pub(super) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(count)?;
-        self.rest = rest;
-        Some(taken)
-    }
-
-    pub(super) fn u8(&mut self) -> Option<u8> {
-        self.take(1).map(|b| b[0])
-    }
-
-    pub(super) fn u16(&mut self) -> Option<u16> {
+    fn u16(&mut self) -> Option<u16> {
         self.take(2)?.try_into().ok().map(u16::from_le_bytes)
     }
 
-    pub(super) fn u32(&mut self) -> Option<u32> {
+    fn u32(&mut self) -> Option<u32> {
         self.take(4)?.try_into().ok().map(u32::from_le_bytes)
     }
 
-    pub(super) fn u64(&mut self) -> Option<u64> {
+    fn u64(&mut self) -> Option<u64> {
         self.take(8)?.try_into().ok().map(u64::from_le_bytes)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.rest.is_empty()
+    fn volume(&mut self) -> Option<VolumeKey> {
+        Some(VolumeKey { volume: VolumeId(self.u64()?), incarnation: Incarnation(self.u64()?) })
     }
+
+    fn chunk(&mut self) -> Option<ChunkKey> {
+        Some(ChunkKey { volume: self.volume()?, chunk: ChunkId(self.u64()?) })
+    }
+}
+
+impl Fields for &[u8] {
+    fn take(&mut self, count: usize) -> Option<&[u8]> {
+        self.split_off(..count)
+    }
+}
+
+/// Writes what [`Fields::volume`] reads.
+pub(super) fn put_volume(out: &mut Vec<u8>, volume: &VolumeKey) {
+    out.put_u64_le(volume.volume.0);
+    out.put_u64_le(volume.incarnation.0);
 }

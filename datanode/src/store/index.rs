@@ -19,7 +19,7 @@ use imbl::{OrdMap, Vector};
 pub(super) use self::marks::Mark;
 pub(super) use self::shards::LEAF_ENTRIES_MAX;
 use super::segment::{DATA_START, SegmentHeader, SegmentKind};
-use super::types::{ChunkKey, Grave, ShardKey, Stripe, Target, VolumeKey};
+use super::types::{ChunkKey, Grave, ShardKey, ShardMeta, Stripe, Target, VolumeKey};
 
 /// Changes that are remembered for the next checkpoint. After as many, it writes all shards.
 pub(super) const CHANGES_MAX: usize = 1 << 20;
@@ -178,6 +178,12 @@ impl Index {
         shared
     }
 
+    /// The entry for a shard's record. It is not inserted.
+    pub(super) fn entry_for(&mut self, meta: &ShardMeta, at: Location, version: u64) -> Entry {
+        let ShardMeta { nonce, shard_length_bytes, chunk_length_bytes, .. } = *meta;
+        Entry { at, version, nonce, shard_length_bytes, chunk_length_bytes, stripe: self.intern(&meta.stripe) }
+    }
+
     pub(super) fn forget_unused_stripes(&mut self) {
         self.stripes.retain(|stripe| Arc::strong_count(stripe) > 1);
     }
@@ -305,14 +311,18 @@ impl Index {
             .map(|((_, shard), _)| shard)
             .collect();
         for shard in &dead {
-            let shard_key = ShardKey { chunk: ChunkKey { volume: grave.volume, chunk }, shard: *shard };
-            let entry = self.remove_entry(&shard_key).expect("just listed");
-            self.bury(entry.at, Some(*grave));
-            for copy in self.stale.remove(&shard_key).unwrap_or_default() {
-                self.bury(copy, Some(*grave));
-            }
+            self.kill(&ShardKey { chunk: ChunkKey { volume: grave.volume, chunk }, shard: *shard }, Some(*grave));
         }
         u32::try_from(dead.len()).expect("at most 256 shards")
+    }
+
+    /// Removes a shard that is here, and buries its record and its stale copies.
+    fn kill(&mut self, key: &ShardKey, grave: Option<Grave>) {
+        let entry = self.remove_entry(key).expect("the caller has just found it");
+        self.bury(entry.at, grave);
+        for copy in self.stale.remove(key).unwrap_or_default() {
+            self.bury(copy, grave);
+        }
     }
 
     fn remove_entry(&mut self, key: &ShardKey) -> Option<Entry> {
@@ -454,12 +464,7 @@ impl Index {
         for _ in 0..max_count {
             let first = self.volumes.get(volume).and_then(|shards| shards.iter().next());
             let Some(((chunk, shard), _)) = first else { return true };
-            let key = ShardKey { chunk: ChunkKey { volume: *volume, chunk }, shard };
-            let entry = self.remove_entry(&key).expect("just found");
-            self.bury(entry.at, None);
-            for copy in self.stale.remove(&key).unwrap_or_default() {
-                self.bury(copy, None);
-            }
+            self.kill(&ShardKey { chunk: ChunkKey { volume: *volume, chunk }, shard }, None);
         }
         !self.volumes.contains_key(volume)
     }

@@ -63,9 +63,7 @@ impl Reader {
         read: impl FnOnce(&Segment, &Entry) -> Result<ReadData, ReadError>,
     ) -> Result<ReadData, ShardError> {
         let shared = &self.shared;
-        if shared.is_failed() {
-            return Err(ShardError::DiskFailed);
-        }
+        shared.check_in_service()?;
         if range.length_bytes == 0 || !(range.offset | range.length_bytes).is_multiple_of(PAGE_BYTES) {
             return Err(ShardError::Invalid("a range must be non-empty and aligned to 4 KiB"));
         }
@@ -135,9 +133,7 @@ impl Reader {
     /// # Errors
     /// [`ShardError::DiskFailed`], [`ShardError::Dropped`].
     pub(crate) fn attempt(&self, key: &ShardKey) -> Result<Option<Nonce>, ShardError> {
-        if self.is_failed() {
-            return Err(ShardError::DiskFailed);
-        }
+        self.shared.check_in_service()?;
         let state = self.shared.state.read();
         if state.volumes.get(&key.chunk.volume).dropped {
             return Err(ShardError::Dropped);
@@ -161,9 +157,7 @@ impl Reader {
         after: ChunkId,
         max_count: usize,
     ) -> Result<(Vec<(ShardKey, Entry)>, bool), ShardError> {
-        if self.is_failed() {
-            return Err(ShardError::DiskFailed);
-        }
+        self.shared.check_in_service()?;
         let state = self.shared.state.read();
         if state.volumes.get(volume).dropped {
             return Ok((Vec::new(), true));

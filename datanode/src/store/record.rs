@@ -7,11 +7,11 @@
 use bytes::{BufMut as _, Bytes};
 use holdfast_common::checksum::{crc32c, crc32c_append};
 use holdfast_common::limits::{ENCODED_BYTES_MAX, PAGE_BYTES, SHARDS_MAX};
-use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, Nonce, VolumeId};
+use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Nonce};
 use holdfast_erasure::geometry::is_extended;
 
-use super::fields::FieldReader;
-use super::types::{ChunkKey, ShardKey, ShardMeta, Stripe, Target, VolumeKey};
+use super::fields::{Fields as _, put_volume};
+use super::types::{ShardKey, ShardMeta, Stripe, Target, VolumeKey};
 use super::units::to_usize;
 use holdfast_storage::{BLOCK_BYTES, SECTOR_BYTES};
 
@@ -103,11 +103,6 @@ pub(crate) enum DecodeError {
     Unsupported,
 }
 
-#[must_use]
-pub(crate) fn alignment_bytes(bulk: bool) -> u64 {
-    if bulk { BLOCK_BYTES } else { SECTOR_BYTES }
-}
-
 /// Bytes that a shard's header takes with its padding.
 #[must_use]
 pub(crate) fn shard_header_area_bytes(stripe: &Stripe, shard_length_bytes: u32, alignment: u64) -> u64 {
@@ -188,8 +183,7 @@ pub(crate) fn encode(
 fn encode_identity(out: &mut Vec<u8>, body: &Body) {
     match body {
         Body::Shard(meta) => {
-            out.put_u64_le(meta.key.chunk.volume.volume.0);
-            out.put_u64_le(meta.key.chunk.volume.incarnation.0);
+            put_volume(out, &meta.key.chunk.volume);
             out.put_u64_le(meta.key.chunk.chunk.0);
             out.put_u64_le(meta.nonce.0);
             out.put_u64_le(meta.stripe.group.0);
@@ -201,8 +195,7 @@ fn encode_identity(out: &mut Vec<u8>, body: &Body) {
             out.put_u32_le(meta.pages_count());
         }
         Body::Tombstone { volume, targets } => {
-            out.put_u64_le(volume.volume.0);
-            out.put_u64_le(volume.incarnation.0);
+            put_volume(out, volume);
             out.extend_from_slice(&[0; 44]);
             out.put_u32_le(u32::try_from(targets.len()).expect("TOMBSTONE_TARGETS_MAX fits"));
         }
@@ -219,7 +212,7 @@ fn header_crc(place: &Place, header: &[u8]) -> u32 {
 /// # Errors
 /// See [`DecodeError`]; never panics, whatever the bytes.
 pub(crate) fn decode(bytes: &[u8], place: &Place, alignment: u64) -> Result<Header, DecodeError> {
-    let mut fields = FieldReader::new(bytes);
+    let mut fields = bytes;
     if fields.take(4).is_some_and(|magic| magic != RECORD_MAGIC) {
         return Err(DecodeError::NotARecord);
     }
@@ -251,7 +244,7 @@ pub(crate) fn decode(bytes: &[u8], place: &Place, alignment: u64) -> Result<Head
     if [sequence, durable_sequence, version].iter().any(|number| *number > SEQUENCE_MAX) {
         return Err(none);
     }
-    let body = decode_body((kind, features), &mut fields, header).ok_or(none)?;
+    let body = decode_body((kind, features), fields, header).ok_or(none)?;
     let header_area_bytes = (header_bytes as u64).next_multiple_of(alignment);
     let payload_bytes = match &body {
         Body::Shard(meta) => u64::from(meta.shard_length_bytes),
@@ -264,22 +257,20 @@ pub(crate) fn decode(bytes: &[u8], place: &Place, alignment: u64) -> Result<Head
     Ok(Header { sequence, durable_sequence, version, record_bytes, header_area_bytes, body })
 }
 
-fn decode_body((kind, features): (u8, u32), fields: &mut FieldReader<'_>, header: &[u8]) -> Option<Body> {
-    let volume = VolumeKey { volume: VolumeId(fields.u64()?), incarnation: Incarnation(fields.u64()?) };
-    let chunk = ChunkId(fields.u64()?);
-    let nonce = Nonce(fields.u64()?);
+fn decode_body((kind, features): (u8, u32), mut fields: &[u8], header: &[u8]) -> Option<Body> {
+    let (chunk, nonce) = (fields.chunk()?, Nonce(fields.u64()?));
     let (group, epoch) = (GroupId(fields.u64()?), Epoch(fields.u64()?));
     let (chunk_length_bytes, shard_length_bytes) = (fields.u32()?, fields.u32()?);
     let (shard, data_shards, parity_shards) = (fields.u8()?, fields.u8()?, fields.u8()?);
     let slots_count = usize::from(fields.u8()?);
     let items_count = to_usize(fields.u32()?.into());
-    let mut tail = FieldReader::new(header.get(FIXED_BYTES..)?);
+    let mut tail = header.get(FIXED_BYTES..)?;
     let body = match kind {
         1 => {
             let slots = tail.take(slots_count)?.into();
             let page_checksums = Bytes::copy_from_slice(tail.take(items_count.checked_mul(4)?)?);
             let stripe = Stripe { group, epoch, data_shards, parity_shards, slots };
-            let key = ShardKey { chunk: ChunkKey { volume, chunk }, shard };
+            let key = ShardKey { chunk, shard };
             let meta = ShardMeta { key, nonce, stripe, chunk_length_bytes, shard_length_bytes, page_checksums };
             meta.check().ok()?;
             Body::Shard(meta)
@@ -291,7 +282,7 @@ fn decode_body((kind, features): (u8, u32), fields: &mut FieldReader<'_>, header
                 let shard = if features & NAMES_SHARDS == 0 { None } else { Some(tail.u8()?) };
                 targets.push(Target { chunk, shard });
             }
-            Body::Tombstone { volume, targets }
+            Body::Tombstone { volume: chunk.volume, targets }
         }
         3 => Body::Filler,
         _ => return None,

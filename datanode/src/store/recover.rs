@@ -21,7 +21,7 @@ use super::checkpoint::{self, CHECKPOINT_FILE, Checkpoint};
 use super::checkpointing::Checkpoints;
 use super::damage::Damage;
 use super::headers::{self, Survey};
-use super::index::{Entry, Index, Phase, SegmentState};
+use super::index::{Index, Phase, SegmentState};
 use super::record::{Body, RECORD_BYTES_MAX, encode};
 use super::scan::{Found, Gap, ScanError, SegmentScan, read_header, scan};
 use super::segment::{DATA_START, Segment, SegmentKind, is_unreadable, write_header};
@@ -361,15 +361,7 @@ impl Recovery {
                 let mark = newest.entry(kind).or_default();
                 *mark = (*mark).max((header.sequence, number));
                 if let Body::Shard(meta) = header.body {
-                    let stripe = self.index.intern(&meta.stripe);
-                    let entry = Entry {
-                        at,
-                        version: header.version,
-                        nonce: meta.nonce,
-                        shard_length_bytes: meta.shard_length_bytes,
-                        chunk_length_bytes: meta.chunk_length_bytes,
-                        stripe,
-                    };
+                    let entry = self.index.entry_for(&meta, at, header.version);
                     self.index.restore_shard(meta.key, entry);
                 }
             }

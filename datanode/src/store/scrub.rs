@@ -50,6 +50,7 @@ pub(super) struct Place {
 }
 
 /// Progress of a disk's scrub. Its place is the disk's, so that others can tell of it.
+#[derive(Default)]
 pub(crate) struct Scrub {
     place: Place,
     timing: Timing,
@@ -74,19 +75,7 @@ impl Scrub {
         let noted = reader.shared.directory.read(SCRUB_FILE).ok().and_then(|bytes| note::decode(&bytes));
         let ((place, timing), now) = (noted.unwrap_or_default(), reader.shared.now());
         *reader.shared.scrubbed.lock() = place;
-        let (window, checked) = Default::default();
-        Self {
-            place,
-            timing,
-            window,
-            checked,
-            next_header: 0,
-            since: now,
-            shard_bytes: 0,
-            started: now,
-            stepped: now,
-            noted: now,
-        }
+        Self { place, timing, since: now, started: now, stepped: now, noted: now, ..Self::default() }
     }
 
     /// Whether a round is under way that people asked for.

@@ -13,9 +13,9 @@ use holdfast_common::DiskId;
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
 use parking_lot::RwLock;
 
-use super::fields::FieldReader;
-use super::record::{Place, SEQUENCE_MAX, alignment_bytes};
-use holdfast_storage::{BLOCK_BYTES, DiskFile};
+use super::fields::Fields as _;
+use super::record::{Place, SEQUENCE_MAX};
+use holdfast_storage::{BLOCK_BYTES, DiskFile, SECTOR_BYTES};
 
 pub(crate) const SEGMENT_MAGIC: [u8; 4] = *b"HFsg";
 pub(crate) const SEGMENT_VERSION: u16 = 1;
@@ -52,7 +52,7 @@ pub(crate) enum SegmentKind {
 impl SegmentKind {
     #[must_use]
     pub(crate) fn alignment_bytes(self) -> u64 {
-        alignment_bytes(self == Self::Bulk)
+        if self == Self::Bulk { BLOCK_BYTES } else { SECTOR_BYTES }
     }
 
     /// Whether a segment of this kind can have this length.
@@ -98,11 +98,10 @@ impl SegmentHeader {
             return Err(HeaderError::Blank);
         }
         let fields = strip_crc32c(sector).and_then(|fields| fields.strip_prefix(&SEGMENT_MAGIC));
-        let decoded = fields.and_then(|fields| Self::decode_fields(&mut FieldReader::new(fields)));
-        decoded.ok_or(HeaderError::Damaged)?
+        fields.and_then(Self::decode_fields).ok_or(HeaderError::Damaged)?
     }
 
-    fn decode_fields(fields: &mut FieldReader<'_>) -> Option<Result<Self, HeaderError>> {
+    fn decode_fields(mut fields: &[u8]) -> Option<Result<Self, HeaderError>> {
         let version = fields.u16()?;
         let kind = fields.u8()?;
         let _reserved = fields.u8()?;

@@ -98,6 +98,10 @@ impl Shared {
         self.failed.load(Ordering::Acquire)
     }
 
+    pub(super) fn check_in_service(&self) -> Result<(), ShardError> {
+        if self.is_failed() { Err(ShardError::DiskFailed) } else { Ok(()) }
+    }
+
     /// Takes the disk out of service until it passes a check (D6): what the kernel holds of it is unknown from now on, so nothing is retried,
     /// and it is written down so that no later start retries either.
     pub(crate) fn poison(&self, what: &str, error: &std::io::Error) -> ShardError {

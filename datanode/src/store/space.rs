@@ -101,34 +101,32 @@ impl Budget {
 
     #[must_use]
     pub(crate) fn total_bytes(&self) -> u64 {
-        self.limit.map_or(u64::MAX, |limit| limit.total_bytes).min(self.file_system.total_bytes)
+        self.least(|room| room.total_bytes)
     }
 
     /// Bytes a session may reserve that has `own_bytes` reserved here.
     #[must_use]
     pub(crate) fn for_session(&self, own_bytes: u64) -> u64 {
-        let limited = self.limit.map_or(u64::MAX, |limit| limit.for_session(own_bytes));
-        self.file_system.for_session(own_bytes).min(limited)
+        self.least(|room| room.for_session(own_bytes))
     }
 
     /// The longest shard that such a session may write. It may exceed what is left of a reservation: clients reserve for the widest
     /// stripe, but write a narrower one, with longer shards, if the chunk is small or they avoid a disk.
     #[must_use]
     pub(crate) fn for_put(&self, own_bytes: u64) -> u64 {
-        let bytes = |room: Room| if own_bytes == 0 { room.for_session(0) } else { room.for_holder(own_bytes) };
-        bytes(self.file_system).min(self.limit.map_or(u64::MAX, bytes))
+        self.least(|room| if own_bytes == 0 { room.for_session(0) } else { room.for_holder(own_bytes) })
     }
 
     /// Bytes that repair may write.
     #[must_use]
     pub(crate) fn for_repair(&self) -> u64 {
-        self.above(|thresholds| thresholds.hard_bytes)
+        self.least(|room| room.above(|thresholds| thresholds.hard_bytes))
     }
 
     /// Bytes that chunks may take which others are repacked into.
     #[must_use]
     pub(crate) fn for_repacking(&self) -> u64 {
-        self.above(|thresholds| thresholds.repacking_bytes)
+        self.least(|room| room.above(|thresholds| thresholds.repacking_bytes))
     }
 
     /// Bytes that a segment may take which is written ahead of need. It counts against no limit, and never takes what is kept from clients.
@@ -143,8 +141,9 @@ impl Budget {
         1 << (Thresholds::of(self.file_system.total_bytes).soft_bytes / 2).max(1).ilog2()
     }
 
-    fn above(&self, threshold: fn(Thresholds) -> u64) -> u64 {
-        self.file_system.above(threshold).min(self.limit.map_or(u64::MAX, |limit| limit.above(threshold)))
+    /// A measure of the file system or of the limit, whichever is less.
+    fn least(&self, bytes: impl Fn(Room) -> u64) -> u64 {
+        bytes(self.file_system).min(self.limit.map_or(u64::MAX, bytes))
     }
 
     /// Bytes a disk may call available, so that the sum over disks that share a file system counts them once.
@@ -158,8 +157,7 @@ impl Budget {
     /// a file system, so this is not divided.
     #[must_use]
     pub(crate) fn unreserved(&self) -> u64 {
-        let room = |room: Room| Room { reserved_bytes: 0, ..room }.for_session(0);
-        room(self.file_system).min(self.limit.map_or(u64::MAX, room))
+        self.least(|room| Room { reserved_bytes: 0, ..room }.for_session(0))
     }
 
     /// Whether clients have less room left than is kept from them.

@@ -1,15 +1,15 @@
 //! Facts of volumes that a disk must remember beyond their shards: floors (R4), assignments to slots and drops. A small file,
 //! replaced as a whole.
 
-use holdfast_common::{ChunkId, Incarnation, VolumeId};
+use holdfast_common::ChunkId;
 use std::collections::BTreeMap;
 use std::io;
 
 use bytes::BufMut as _;
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
 
-use super::fields::FieldReader;
-use super::types::VolumeKey;
+use super::fields::{Fields as _, put_volume};
+use super::types::{Request, VolumeKey};
 use holdfast_storage::Directory;
 
 pub(crate) const VOLUMES_FILE: &str = "volumes";
@@ -29,6 +29,18 @@ pub(crate) struct VolumeState {
     pub(crate) assigned: u64,
     /// Its life is over: everything of it is garbage.
     pub(crate) dropped: bool,
+}
+
+impl VolumeState {
+    /// What a request says about a volume. `None` for a request that appends records instead.
+    pub(crate) fn set_by(request: &Request) -> Option<(VolumeKey, Self)> {
+        match *request {
+            Request::SetFloor { volume, floor } => Some((volume, Self { floor, ..Self::default() })),
+            Request::SetAssigned { volume, assigned } => Some((volume, Self { assigned, ..Self::default() })),
+            Request::DropVolume { volume } => Some((volume, Self { dropped: true, ..Self::default() })),
+            Request::Put(_) | Request::Delete { .. } => None,
+        }
+    }
 }
 
 /// Floors, assignments and drops of a disk.
@@ -80,8 +92,7 @@ impl Volumes {
         out.put_u16_le(0);
         out.put_u64_le(self.0.len() as u64);
         for (key, state) in &self.0 {
-            out.put_u64_le(key.volume.0);
-            out.put_u64_le(key.incarnation.0);
+            put_volume(&mut out, key);
             out.put_u64_le(state.floor.0);
             out.push(u8::from(state.dropped));
             if has_assigned {
@@ -98,7 +109,7 @@ impl Volumes {
     /// [`VolumesError::Damaged`] or [`VolumesError::Unsupported`].
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, VolumesError> {
         let damaged = || VolumesError::Damaged;
-        let mut fields = FieldReader::new(strip_crc32c(bytes).ok_or_else(damaged)?);
+        let mut fields = strip_crc32c(bytes).ok_or_else(damaged)?;
         if fields.take(4) != Some(&VOLUMES_MAGIC) {
             return Err(VolumesError::Damaged);
         }
@@ -110,10 +121,10 @@ impl Volumes {
         Self::decode_entries(&mut fields, has_assigned).filter(|_| fields.is_empty()).ok_or_else(damaged)
     }
 
-    fn decode_entries(fields: &mut FieldReader<'_>, has_assigned: bool) -> Option<Self> {
+    fn decode_entries(fields: &mut &[u8], has_assigned: bool) -> Option<Self> {
         let mut volumes = Self::default();
         for _ in 0..fields.u64()? {
-            let key = VolumeKey { volume: VolumeId(fields.u64()?), incarnation: Incarnation(fields.u64()?) };
+            let key = fields.volume()?;
             let (floor, dropped) = (ChunkId(fields.u64()?), fields.u8()? != 0);
             let assigned = if has_assigned { fields.u64()? } else { 0 };
             let state = VolumeState { floor, assigned, dropped };

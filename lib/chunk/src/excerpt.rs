@@ -20,6 +20,8 @@ use crate::{ChunkKey, SALT_BYTES, Seal, VolumeKey, frames, open_inline, seal_inl
 
 /// Most ranges of excerpts in one request.
 pub const EXCERPTS_MAX: usize = 256;
+/// A read of excerpts has this multiple of the time that each source gets, so that a silent source can be reconstructed.
+pub const EXCERPT_TIME_FACTOR: u32 = 3;
 /// Set in the id of every excerpt, and of no stored chunk.
 const EXCERPT_BIT: u64 = 1 << 63;
 

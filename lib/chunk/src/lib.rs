@@ -22,10 +22,10 @@ mod shard;
 mod tests;
 
 pub use cipher::{ChunkKey, SALT_BYTES, Seal, VolumeKey};
-pub use excerpt::{EXCERPTS_MAX, ExcerptPages, TicketKey};
+pub use excerpt::{EXCERPT_TIME_FACTOR, EXCERPTS_MAX, ExcerptPages, TicketKey};
 pub use frames::{Frame, frames, is_consistent, is_verbatim, stored_range};
 pub use inline::{open_inline, seal_inline};
 pub use layout::{Piece, decode, encode, geometry, locate, locate_in_shard, mode};
 pub use packing::{Packed, UnpackError, Unpacker, pack};
 pub use recovery::{OwnShard, Recovery, TooFewShards};
-pub use shard::{Fault, Verified, header, range, record, verify};
+pub use shard::{Fault, Verified, header, place, range, record, verify};

@@ -29,7 +29,9 @@ pub enum Fault {
     Unanswered,
 }
 
-pub(crate) fn place(volume: u64, chunk: u64, shard: u8) -> ShardPlace {
+/// The seed of a shard's page checksums.
+#[must_use]
+pub fn place(volume: u64, chunk: u64, shard: u8) -> ShardPlace {
     ShardPlace { volume: VolumeId(volume), chunk: ChunkId(chunk), shard }
 }
 

@@ -29,7 +29,7 @@ use crate::{Error, FileHandle};
 use bytes::Bytes;
 pub(crate) use disk::{Disk, Filled};
 pub(crate) use hedging::Hedging;
-use holdfast_common::{ChunkId, VolumeId};
+use holdfast_common::VolumeId;
 use holdfast_metrics::serial::Mutex;
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::meta::ChunkRecord;
@@ -85,14 +85,7 @@ struct ShardPart {
 
 impl ShardPart {
     fn key(&self) -> BlockKey {
-        let Range { start, end } = self.block;
-        BlockKey {
-            chunk: ChunkId(self.chunk.chunk),
-            nonce: self.chunk.nonce,
-            shard: self.shard,
-            offset: start,
-            length_bytes: end - start,
-        }
+        BlockKey::new(&self.chunk, self.shard, &self.block)
     }
 
     /// This part of its whole block; nothing if the block is too short for it.
@@ -136,7 +129,7 @@ impl ChunkReader {
     /// Whether a read that has failed waits for the disks of its ranges. `None` if all are available.
     pub(crate) fn awaits_disks(&self, ranges: &[ChunkRange], deadline: Moment) -> Option<bool> {
         let (disks, now) = self.shell.with(|core, now| {
-            let stored = ranges.iter().map(|it| excerpts::stored_chunk(&it.chunk));
+            let stored = ranges.iter().map(|it| it.chunk.stored());
             let shards = stored.flat_map(|chunk| (0..chunk.slots.len()).map(move |shard| (chunk, shard)));
             let members = shards.filter_map(|(chunk, shard)| core.cluster.members.locate(chunk, shard));
             (Vec::from_iter(members.map(|member| member.disk)), now)

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::network::VOLMGR_TIMEOUT;
-use holdfast_common::VolumeId;
+use holdfast_common::{Backoff, VolumeId};
 use holdfast_control::{EVENT_TARGET, Volmgrs};
 use holdfast_proto::control::{ShowVolumeRequest, Volume};
 use holdfast_proto::security::claims::Grant;
@@ -10,12 +10,11 @@ use holdfast_proto::security::security_client::SecurityClient;
 use holdfast_proto::security::{ClientGrant, DelegateRequest};
 use holdfast_security::{Credential, CredentialError, Keyring, PrivateKey};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tonic::Status;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Where a mount gets its credential. Without one, it takes that of its user's cluster on this machine.
 #[derive(Clone, Debug)]
@@ -97,23 +96,23 @@ impl Credentials {
         Ok((volume.clone(), JoinSet::from_iter([self.follow(volume, epoch)])))
     }
 
+    /// Switches to the file's credential whenever that changes. After a failure, it tries again until the next change.
     async fn follow(self, mounted: Volume, mut epoch: u64) {
-        let mut last_error = String::new();
+        let (mut last_error, mut pauses, mut retry_at) = (String::new(), Backoff::BACKGROUND, None);
         loop {
             tokio::time::sleep(FOLLOW_INTERVAL).await;
             let current = self.file.epoch();
-            if current == epoch {
-                continue;
+            if current != epoch {
+                (epoch, pauses, retry_at) = (current, Backoff::BACKGROUND, Some(Instant::now()));
             }
-            let Err(error) = self.switch(&mounted).await else {
-                epoch = current;
-                continue;
-            };
-            if error != last_error {
-                tracing::warn!(error, "the new credential is not used");
+            if retry_at.take_if(|at| *at <= Instant::now()).is_some()
+                && let Err(error) = self.switch(&mounted).await
+            {
+                if error != last_error {
+                    tracing::warn!(error, "the new credential is not used");
+                }
+                (last_error, retry_at) = (error, Some(Instant::now() + pauses.next_pause()));
             }
-            last_error = error;
-            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 

@@ -4,8 +4,10 @@
 //! anyway. The threads are the cache's own, because a hung disk must not exhaust the runtime's or block its shutdown.
 
 use crate::runtime::{Runtime, within};
+use backon::BlockingRetryable as _;
 use bytes::Bytes;
 use holdfast_cache::{Pages, Store, Unavailable, Writer};
+use holdfast_common::Backoff;
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
 use parking_lot::Mutex;
 use std::path::Path;
@@ -161,11 +163,10 @@ fn serve_reads(mut store: Arc<Store>, jobs: &Mutex<Receiver<Job<Arc<Store>>>>) {
 }
 
 fn serve_writes(mut writer: Writer, jobs: &Receiver<Job<Writer>>) {
-    // umount(8) can return before the previous mount has exited.
     let mut due = Instant::now() + MAINTENANCE_INTERVAL;
-    while writer.maintain() == Err(Unavailable::IN_USE) && Instant::now() < due {
-        thread::sleep(MAINTENANCE_INTERVAL / 10);
-    }
+    // umount(8) can return before the previous mount has exited.
+    let pauses = Backoff::PROMPT.within(MAINTENANCE_INTERVAL);
+    let _ = (|| writer.maintain()).retry(pauses).when(|error| *error == Unavailable::IN_USE).call();
     loop {
         match jobs.recv_timeout(due.saturating_duration_since(Instant::now())) {
             Ok(job) => job(&mut writer),

@@ -12,7 +12,6 @@ use crate::runtime::compute;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use holdfast_chunk::{Frame, UnpackError, Unpacker, VolumeKey, is_consistent, is_verbatim, stored_range};
-use holdfast_common::ChunkId;
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_metrics::{Layer, count_bytes};
 use holdfast_proto::meta::ChunkRecord;
@@ -229,14 +228,7 @@ fn parts_of(range: &ChunkRange) -> Result<Vec<Part<'_>>, Error> {
 }
 
 fn key_of(chunk: &ChunkRecord, frame: &Frame) -> BlockKey {
-    let Range { start, end } = frame.plain;
-    BlockKey {
-        chunk: ChunkId(chunk.chunk),
-        nonce: chunk.nonce,
-        shard: DECODED,
-        offset: start,
-        length_bytes: end - start,
-    }
+    BlockKey::new(chunk, DECODED, &frame.plain)
 }
 
 fn unreadable(chunk: &ChunkRecord, error: UnpackError) -> Error {

@@ -239,7 +239,7 @@ pub struct DirectoryPage {
     pub is_last: bool,
     /// Names that are made later have this cookie or a higher one.
     pub next_cookie: u64,
-    /// Of the directory itself; older metanodes do not say.
+    /// Of the directory itself.
     pub attributes: Option<Attributes>,
 }
 

@@ -1,7 +1,7 @@
 //! The bytes of a checkpoint and of its shard log; see `docs/internals/formats/shard-store.md`. Decoders return `None` for anything
 //! that no store writes.
 
-use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Incarnation, Nonce, VolumeId};
+use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Nonce};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use holdfast_erasure::geometry::is_extended;
 
 use super::stream::{Prefix, Sink, Source};
 use super::{Head, ShardLog};
+use crate::store::fields::{Fields as _, put_volume};
 use crate::store::index::{Entry, Index, LEAF_ENTRIES_MAX, Location, Phase, SegmentState, ShardsByVolume};
 use crate::store::record::SEQUENCE_MAX;
 use crate::store::segment::{DATA_START, SEGMENT_NUMBER_MAX, SegmentKind};
-use crate::store::types::{ChunkKey, Grave, ShardKey, Stripe, Target, VolumeKey};
+use crate::store::types::{Grave, ShardKey, Stripe, Target};
 use crate::store::units::{saturating_u32, to_usize};
 
 const CHECKPOINT_MAGIC: [u8; 4] = *b"HFck";
@@ -154,11 +155,6 @@ fn put_target(out: &mut Vec<u8>, target: &Target) {
     out.extend_from_slice(&[u8::from(target.shard.is_some()), target.shard.unwrap_or(0)]);
 }
 
-fn put_volume(out: &mut Vec<u8>, volume: &VolumeKey) {
-    out.put_u64_le(volume.volume.0);
-    out.put_u64_le(volume.incarnation.0);
-}
-
 fn put_key(out: &mut Vec<u8>, key: &ShardKey) {
     put_volume(out, &key.chunk.volume);
     out.put_u64_le(key.chunk.chunk.0);
@@ -283,7 +279,7 @@ fn decode_shards(fields: &mut Source<'_>, index: &mut Index) -> Option<u64> {
     }
     let mut count = 0;
     for _ in 0..fields.u64()? {
-        let (shards, mut run) = (index.volumes.entry(volume(fields)?).or_default(), Vec::new());
+        let (shards, mut run) = (index.volumes.entry(fields.volume()?).or_default(), Vec::new());
         for _ in 0..fields.u64()? {
             let key = (ChunkId(fields.u64()?), fields.u8()?);
             let at = Location { segment: fields.u32()?, offset: fields.u64()?, bytes: fields.u64()? };
@@ -307,7 +303,7 @@ fn decode_tombstones(fields: &mut Source<'_>, index: &mut Index) -> Option<()> {
         // Its bytes are what keeps its segment, and only a small one is kept so.
         let is_possible = |at: &Location| at.bytes > 0 && index.segments[&at.segment].kind == SegmentKind::Small;
         let at = location(fields, index).filter(is_possible)?;
-        let volume = volume(fields)?;
+        let volume = fields.volume()?;
         let targets: Option<Vec<Target>> = (0..fields.u32()?).map(|_| target(fields)).collect();
         index.apply_tombstone(volume, &targets?, version, at);
     }
@@ -323,17 +319,12 @@ fn decode_stale(fields: &mut Source<'_>, index: &mut Index) -> Option<()> {
     Some(())
 }
 
-fn volume(fields: &mut Source<'_>) -> Option<VolumeKey> {
-    Some(VolumeKey { volume: VolumeId(fields.u64()?), incarnation: Incarnation(fields.u64()?) })
-}
-
 fn key(fields: &mut Source<'_>) -> Option<ShardKey> {
-    let chunk = ChunkKey { volume: volume(fields)?, chunk: ChunkId(fields.u64()?) };
-    Some(ShardKey { chunk, shard: fields.u8()? })
+    Some(ShardKey { chunk: fields.chunk()?, shard: fields.u8()? })
 }
 
 fn grave(fields: &mut Source<'_>) -> Option<Grave> {
-    Some(Grave { volume: volume(fields)?, target: target(fields)? })
+    Some(Grave { volume: fields.volume()?, target: target(fields)? })
 }
 
 fn target(fields: &mut Source<'_>) -> Option<Target> {

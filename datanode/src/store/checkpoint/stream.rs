@@ -6,6 +6,7 @@ use std::io;
 use holdfast_common::checksum::crc32c_append;
 use holdfast_storage::DiskFile;
 
+use crate::store::fields::Fields;
 use crate::store::units::to_usize;
 
 const PIECE_BYTES: usize = 1 << 20;
@@ -109,30 +110,6 @@ impl<'a> Source<'a> {
         self.outcome.is_ok().then_some(())
     }
 
-    pub(super) fn take(&mut self, count: usize) -> Option<&[u8]> {
-        while self.buffer.len() - self.position < count {
-            self.refill()?;
-        }
-        self.position += count;
-        Some(&self.buffer[self.position - count..self.position])
-    }
-
-    pub(super) fn u8(&mut self) -> Option<u8> {
-        self.take(1).map(|bytes| bytes[0])
-    }
-
-    pub(super) fn u16(&mut self) -> Option<u16> {
-        self.take(2)?.try_into().ok().map(u16::from_le_bytes)
-    }
-
-    pub(super) fn u32(&mut self) -> Option<u32> {
-        self.take(4)?.try_into().ok().map(u32::from_le_bytes)
-    }
-
-    pub(super) fn u64(&mut self) -> Option<u64> {
-        self.take(8)?.try_into().ok().map(u64::from_le_bytes)
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.position == self.buffer.len() && self.read.length_bytes == self.expected.length_bytes
     }
@@ -151,5 +128,15 @@ impl<'a> Source<'a> {
                 return self.finish();
             }
         }
+    }
+}
+
+impl Fields for Source<'_> {
+    fn take(&mut self, count: usize) -> Option<&[u8]> {
+        while self.buffer.len() - self.position < count {
+            self.refill()?;
+        }
+        self.position += count;
+        Some(&self.buffer[self.position - count..self.position])
     }
 }

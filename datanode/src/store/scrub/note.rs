@@ -6,7 +6,7 @@ use bytes::BufMut as _;
 use holdfast_common::checksum::{append_crc32c, strip_crc32c};
 
 use super::{Place, Timing};
-use crate::store::fields::FieldReader;
+use crate::store::fields::Fields as _;
 
 pub(super) const SCRUB_FILE: &str = "scrub";
 const SCRUB_MAGIC: [u8; 4] = *b"HFsc";
@@ -29,7 +29,7 @@ pub(super) fn encode(place: &Place, timing: &Timing) -> Vec<u8> {
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Option<(Place, Timing)> {
-    let mut fields = FieldReader::new(strip_crc32c(bytes)?.strip_prefix(&SCRUB_MAGIC)?);
+    let mut fields = strip_crc32c(bytes)?.strip_prefix(&SCRUB_MAGIC)?;
     let version = fields.u16().filter(|version| (1..=SCRUB_VERSION).contains(version))?;
     let (_shard, volume, _incarnation) = (fields.u16()?, fields.u64()?, fields.u64()?);
     let (after, bytes, passes) = (fields.u64()?, fields.u64()?, fields.u64()?);

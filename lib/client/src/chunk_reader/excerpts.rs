@@ -3,13 +3,12 @@
 //! Any member of the stored chunk can compute an excerpt. The one that has its first byte is asked first, and usually needs no other.
 
 use super::locality::is_rebuilt_locally;
-use super::request::{Request, gather, requests};
+use super::request::Request;
 use super::{ChunkReader, Effort, ShardPart};
 use crate::Error;
 use crate::core::Core;
 use crate::core::cluster::members::Member;
 use crate::core::time::Moment;
-use futures::future::join_all;
 use holdfast_chunk::Verified;
 use holdfast_proto::data::{ExcerptSource, ReadShardsRequest, ShardSource};
 use holdfast_proto::meta::ChunkRecord;
@@ -17,11 +16,6 @@ use std::collections::BTreeSet;
 
 /// Members that the first attempt of a read asks in turn. After these, a fresh map is the likelier remedy.
 const FIRST_SERVERS_MAX: usize = 2;
-
-/// The record that says where a chunk's data is stored.
-pub(super) fn stored_chunk(chunk: &ChunkRecord) -> &ChunkRecord {
-    chunk.excerpt.as_ref().and_then(|excerpt| excerpt.source.as_deref()).unwrap_or(chunk)
-}
 
 impl ShardPart {
     pub(super) fn is_excerpt(&self) -> bool {
@@ -34,7 +28,7 @@ impl ShardPart {
         let within = (u64::from(self.offset) * u64::from(excerpt.stored_bytes))
             .checked_div(self.chunk.shard_length_bytes.into())?;
         let stored = u64::from(excerpt.stored_offset) + within;
-        stored.checked_div(stored_chunk(&self.chunk).shard_length_bytes.into())?.try_into().ok()
+        stored.checked_div(self.chunk.stored().shard_length_bytes.into())?.try_into().ok()
     }
 }
 
@@ -42,7 +36,7 @@ impl ShardPart {
 fn members_of(core: &Core, part: &ShardPart, now: Moment) -> (Vec<(u8, Member)>, usize) {
     let (members, first) = (&core.cluster.members, part.first_stored_shard().unwrap_or(0));
     // The id spreads the objects of a store over its servers.
-    let chunk = ChunkRecord { chunk: part.chunk.chunk, ..stored_chunk(&part.chunk).clone() };
+    let chunk = ChunkRecord { chunk: part.chunk.chunk, ..part.chunk.stored().clone() };
     let stays_local = is_rebuilt_locally(core, &chunk, first, now);
     let is_avoided = |member: &Member| members.is_doubtful(member, now) || (stays_local && member.is_remote);
     let shards = (0u8..).take(chunk.slots.len());
@@ -63,9 +57,8 @@ impl ChunkReader {
             if places.is_empty() {
                 break;
             }
-            let requests = requests(parts, &places);
-            let answers = join_all(requests.iter().map(|request| self.ask(request, effort))).await;
-            for (result, came) in results.iter_mut().zip(gather(parts.len(), &requests, answers)) {
+            let answers = self.ask_all(parts, &places, effort).await;
+            for (result, came) in results.iter_mut().zip(answers) {
                 *result = result.take().or(came);
             }
         }

@@ -11,8 +11,10 @@ use crate::runtime::within;
 use bytes::Bytes;
 use futures::future::{join, join_all};
 use holdfast_chunk::Verified;
+use holdfast_common::Backoff;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_transport::Turn;
+use std::time::Duration;
 
 impl ChunkReader {
     /// Fetches parts, in their order.
@@ -101,9 +103,7 @@ impl ChunkReader {
         if !self.hedging.lock().hedge_with(members.iter().map(|member| member.disk), cost_bytes) {
             return None;
         }
-        let requests = requests(&parts, &members.into_iter().enumerate().collect::<Vec<_>>());
-        let answers = join_all(requests.iter().map(|request| self.ask(request, effort))).await;
-        gather(parts.len(), &requests, answers).into_iter().collect()
+        self.ask_all(&parts, &members.into_iter().enumerate().collect::<Vec<_>>(), effort).await.into_iter().collect()
     }
 
     /// As [`Self::ask`]. If the answer is late and not because of the link, the parts are also rebuilt from other members, as far as
@@ -116,15 +116,14 @@ impl ChunkReader {
         let mut asking = std::pin::pin!(self.send(request, pass, effort));
         let cost = |(_, part, _): &(usize, &ShardPart, Member)| part.length_bytes * part.chunk.data_shards;
         let cost_bytes = request.wanted.iter().map(cost).fold(0, u32::saturating_add);
-        let mut wait = self.hedging.lock().hedge_after();
-        loop {
+        let first_wait = self.hedging.lock().hedge_after();
+        for wait in Backoff::new(first_wait, Duration::MAX) {
             if let Some(came) = within(&*self.shell.runtime, wait, asking.as_mut()).await {
                 return came;
             }
             if !self.shell.network.is_receiving(request.address) && self.hedging.lock().hedge(cost_bytes) {
                 break;
             }
-            wait *= 2;
         }
         let parts: Vec<&ShardPart> = request.wanted.iter().map(|(_, part, _)| *part).collect();
         // Boxed: it is rare, and would make every request's future large.

@@ -14,7 +14,7 @@ const STORE_DOUBT: Duration = Duration::from_secs(5);
 /// A transfer of a store fails within this time after its last byte.
 const STORE_SILENCE: Duration = Duration::from_secs(30);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Outage {
     timeout: Duration,
     /// Disks that did not serve their last request, for a reason that may pass.
@@ -28,13 +28,7 @@ pub(crate) struct Outage {
 
 impl Outage {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self {
-            timeout,
-            unavailable: BTreeSet::new(),
-            timed_out_at: BTreeMap::new(),
-            store_failed_at: BTreeMap::new(),
-            store_served_at: BTreeMap::new(),
-        }
+        Self { timeout, ..Self::default() }
     }
 
     pub(super) fn note(&mut self, disk: DiskId, is_available: bool) {

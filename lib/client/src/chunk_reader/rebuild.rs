@@ -3,12 +3,10 @@
 //! All parts of a read are rebuilt at once: each round asks, for every part, as many others as it still lacks, with one request a
 //! node. There is a second round only if replacements fail, too. Pages that several parts need are read once.
 
-use super::request::{gather, requests};
 use super::{ChunkReader, Effort, ShardPart, inconsistent};
 use crate::Error;
 use crate::core::cluster::members::{Member, Members};
 use crate::core::time::Moment;
-use futures::future::join_all;
 use holdfast_chunk::{Fault, OwnShard, Recovery, TooFewShards, Verified};
 use std::collections::BTreeMap;
 
@@ -64,10 +62,9 @@ impl ChunkReader {
             if whose.is_empty() {
                 return Ok(recoveries.into_iter().map(|done| done.pages().expect("it needs no more reads")).collect());
             }
-            let requests = requests(&replacements, &wanted);
-            let answers = join_all(requests.iter().map(|request| self.ask(request, effort))).await;
+            let answers = self.ask_all(&replacements, &wanted, effort).await;
             let keys = replacements.iter().map(|part| pages_key(part, part.shard));
-            fetched.extend(keys.zip(gather(replacements.len(), &requests, answers)));
+            fetched.extend(keys.zip(answers));
             for (index, source, key) in whose {
                 recoveries[index].answered(source, |_| fetched[&key].clone().ok_or(Fault::Unanswered));
             }

@@ -5,7 +5,8 @@ use crate::core::cluster::depth::Pipe;
 use crate::core::cluster::members::Member;
 use crate::core::effects::Input;
 use bytes::Bytes;
-use holdfast_chunk::{Fault, Verified};
+use futures::future::join_all;
+use holdfast_chunk::{EXCERPT_TIME_FACTOR, Fault, Verified};
 use holdfast_common::DiskId;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_metrics::{Layer, count_bytes};
@@ -18,8 +19,6 @@ use std::net::SocketAddr;
 /// Payload of one answer at most. The window has at least two requests in flight, however slow the link is.
 const REQUEST_BYTES_MAX: u32 = 1 << 20;
 const _: () = assert!((REQUEST_BYTES_MAX / PAGE_BYTES) as usize <= holdfast_chunk::EXCERPTS_MAX);
-/// A datanode gives the sources of an excerpt a third of the caller's time.
-const EXCERPT_TIME_FACTOR: u32 = 3;
 
 /// Parts that one node is asked for, each with its index among the parts of the read.
 pub(super) struct Request<'a> {
@@ -80,6 +79,13 @@ fn is_routine(fault: Fault) -> bool {
 }
 
 impl ChunkReader {
+    /// Asks the members in `places` for their parts, all at once. The result is in the order of `parts`.
+    pub(super) async fn ask_all(&self, parts: &[ShardPart], places: &[(usize, Member)], effort: Effort) -> Came {
+        let requests = requests(parts, places);
+        let answers = join_all(requests.iter().map(|request| self.ask(request, effort))).await;
+        gather(parts.len(), &requests, answers)
+    }
+
     /// Sends a request when the window admits it.
     pub(super) async fn ask(&self, request: &Request<'_>, effort: Effort) -> Came {
         if request.is_for_store() {

@@ -1,6 +1,5 @@
 //! Keeps the reads of each object store apart from all others, and queues their requests (decision 41).
 
-use super::excerpts::stored_chunk;
 use super::request::{Came, Request};
 use super::{ChunkRange, ChunkReader};
 use crate::core::time::Moment;
@@ -21,14 +20,14 @@ pub(crate) type StoreQueues = BTreeMap<(Store, SocketAddr), Arc<Semaphore>>;
 
 impl ChunkRange {
     pub(crate) fn is_in_store(&self) -> bool {
-        stored_chunk(&self.chunk).is_in_store()
+        self.chunk.stored().is_in_store()
     }
 }
 
 impl ChunkReader {
     /// It is 0 while the range's block group is unknown.
     pub(crate) fn store_of(&self, range: &ChunkRange) -> Option<Store> {
-        let locate = || self.shell.with(|core, _| core.cluster.members.locate(stored_chunk(&range.chunk), 0));
+        let locate = || self.shell.with(|core, _| core.cluster.members.locate(range.chunk.stored(), 0));
         range.is_in_store().then(|| locate().map_or(0, |member| member.disk.0))
     }
 

@@ -76,6 +76,10 @@ impl Operations {
         self.0.iter().take(extended_count + 1).map(|(op, it)| (*op, &**it)).min_by_key(|(_, it)| it.deadline)
     }
 
+    fn ids_where(&self, is_meant: impl Fn(&Operation) -> bool) -> Vec<OpId> {
+        self.0.iter().filter(|(_, operation)| is_meant(operation)).map(|(op, _)| *op).collect()
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         self.first_due().map(|(_, operation)| operation.deadline)
     }
@@ -174,19 +178,15 @@ impl Core {
     }
 
     pub(super) fn abort_all(&mut self, error: &Error) {
-        for op in Vec::from_iter(self.operations.0.keys().copied()) {
-            self.abort(op, error.clone());
-        }
+        self.abort_where(|_| true, error);
     }
 
     pub(super) fn abort_where(&mut self, is_meant: impl Fn(&State) -> bool, error: &Error) {
-        let meant = self.operations.0.iter().filter(|(_, it)| is_meant(&it.state)).map(|(op, _)| *op);
-        Vec::from_iter(meant).into_iter().for_each(|op| self.abort(op, error.clone()));
+        self.operations.ids_where(|it| is_meant(&it.state)).into_iter().for_each(|op| self.abort(op, error.clone()));
     }
 
     pub(super) fn abort_all_but_reads(&mut self, error: &Error) {
-        let others = self.operations.0.iter().filter(|(_, it)| !it.is_read).map(|(op, _)| *op);
-        Vec::from_iter(others).into_iter().for_each(|op| self.abort(op, error.clone()));
+        self.operations.ids_where(|it| !it.is_read).into_iter().for_each(|op| self.abort(op, error.clone()));
     }
 
     /// Ends an operation with an error. It may be a write that waits for admission.
@@ -197,8 +197,7 @@ impl Core {
 
     /// Ends the wait for the first session and the first groups.
     pub(super) fn end_starting(&mut self, outcome: &Result<(), Error>) {
-        let starting = self.operations.0.iter().filter(|(_, operation)| matches!(operation.state, State::Starting));
-        for op in Vec::from_iter(starting.map(|(op, _)| *op)) {
+        for op in self.operations.ids_where(|it| matches!(it.state, State::Starting)) {
             self.finish(op, outcome.clone().map(|()| Answer::Done));
         }
     }

@@ -94,8 +94,7 @@ impl Core {
                     self.readers.locality.note(chunk.chunk, *offset, inode.size_bytes());
                 }
                 if let Some(PlanPiece::Chunk { chunk, .. }) = pieces.first() {
-                    let source = chunk.excerpt.as_ref().and_then(|excerpt| excerpt.source.as_deref());
-                    file.readahead.is_in_store = source.unwrap_or(chunk).is_in_store();
+                    file.readahead.is_in_store = chunk.stored().is_in_store();
                 }
                 // A read of the whole file fetches only its pages, and may find them in the block of a neighbour.
                 if file.readahead.is_isolated

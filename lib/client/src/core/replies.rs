@@ -47,7 +47,7 @@ impl Core {
     /// Sends a request once the table has the deferred changes that it depends on.
     fn request(&mut self, body: Body, uid: Option<u32>, asker: Asker, changed: Changed) -> RequestId {
         let position = self.position_before(&body);
-        let id = self.requests.hold_as(uid, body, Asked { asker, question: self.files.questions.begin(), changed });
+        let id = self.requests.hold(uid, body, Asked { asker, question: self.files.questions.begin(), changed });
         if self.asyncdirs.journal.has_applied(position) {
             self.requests.release(id, self.now, &self.cluster.members, &mut self.out);
         } else {

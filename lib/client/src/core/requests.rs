@@ -28,9 +28,8 @@ use std::time::Duration;
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Later attempts: what is written again and again would never be answered by a disk that takes longer.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause between attempts while there is no leader; doubles. The longest is what a mount stands still for beyond the election.
-const RETRY_PAUSE: Duration = Duration::from_millis(30);
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Pauses between attempts while there is no leader. The longest is what a mount stands still for beyond the election.
+const RETRY_PAUSES: Backoff = Backoff::from_ms(30, 100);
 /// Pause while the credential is refused. It may be replaced.
 const DENIED_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before a named leader is asked: two replicas that name each other during an election must not make a busy loop.
@@ -161,18 +160,18 @@ impl<A> Requests<A> {
         ended.into_iter().filter_map(|id| self.remove(id)).map(|request| request.asker).collect()
     }
 
-    /// Makes a request that is not sent before it is [released](Self::release).
-    pub(crate) fn hold(&mut self, body: Body, asker: A) -> RequestId {
+    /// Makes a request that is not sent before it is [released](Self::release). `uid` is the caller of a mutation, if known.
+    pub(crate) fn hold(&mut self, uid: Option<u32>, body: Body, asker: A) -> RequestId {
         let id = RequestId(self.next_id);
         self.next_id += 1;
         let request = Request {
             asker,
             body,
-            uid: None,
+            uid,
             sequence: None,
             session: SessionId(0),
             is_foreign: false,
-            pauses: Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX),
+            pauses: RETRY_PAUSES,
             retry_at: None,
             attempts: 0,
             postponed_at: None,
@@ -182,16 +181,9 @@ impl<A> Requests<A> {
         id
     }
 
-    /// The same for the mutation of a known user.
-    pub(crate) fn hold_as(&mut self, uid: Option<u32>, body: Body, asker: A) -> RequestId {
-        let id = self.hold(body, asker);
-        self.requests.get_mut(&id).into_iter().for_each(|request| request.uid = uid);
-        id
-    }
-
     /// The same in the session of another process, or in none. If that session has ended, the request is refused.
     pub(crate) fn hold_foreign(&mut self, session: SessionId, body: Body, asker: A) -> RequestId {
-        let id = self.hold(body, asker);
+        let id = self.hold(None, body, asker);
         if let Some(request) = self.requests.get_mut(&id) {
             (request.is_foreign, request.session, request.sequence) = (true, session, Some(FOREIGN_SEQUENCE));
         }

@@ -120,7 +120,7 @@ impl FileSystem {
 
     /// The quota of the whole volume, or 0.
     pub async fn quota_bytes(&self) -> Result<u64, Error> {
-        Ok(self.ask(read_request::Op::StatFs(Default::default())).await?.stat.ok_or_else(missing)?.quota_bytes)
+        Ok(self.volume_usage().await?.quota_bytes)
     }
 
     pub async fn summary(&self) -> Result<Summary, Error> {

@@ -270,8 +270,7 @@ impl FileSystem {
         Ok(DirectoryPage {
             entries,
             is_last: response.end_of_directory,
-            // Older metanodes do not say.
-            next_cookie: if response.next_cookie == 0 { u64::MAX } else { response.next_cookie },
+            next_cookie: response.next_cookie,
             attributes: response.attr.as_ref().map(attributes_of).transpose()?,
         })
     }

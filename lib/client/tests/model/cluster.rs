@@ -279,13 +279,13 @@ impl State {
                 self.check_session(request.session)?;
                 let attr = table.get_attr(InodeId(op.inode))?;
                 let (_, map) = table.read_map(InodeId(op.inode), FileOffset(0), attr.size_bytes, 16)?;
-                response.map = (map.covered_bytes == attr.size_bytes).then_some(map);
-                response.attr = Some(attr);
+                (response.attr, response.map) = (Some(attr), (map.covered_bytes == attr.size_bytes).then_some(map));
             }
             Question::ReadDirectory(op) => {
                 let most = usize::try_from(op.max_entries).unwrap();
                 let page = table.read_directory(InodeId(op.inode), op.after_cookie, most, op.with_attributes)?;
                 (response.entries, response.end_of_directory) = (page.entries, page.end);
+                response.next_cookie = page.next_cookie;
             }
             Question::ReadMap(op) => {
                 let most = usize::try_from(op.max_extents).unwrap();

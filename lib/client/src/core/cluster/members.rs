@@ -10,7 +10,7 @@ mod zones;
 
 use crate::core::Moment;
 use bytes::Bytes;
-use holdfast_common::{DiskId, GroupId, NodeId};
+use holdfast_common::{Backoff, DiskId, GroupId, NodeId};
 use holdfast_proto::control::Endpoint;
 use holdfast_proto::meta::{BlockGroup, ChunkRecord, GroupSlot, GroupState, NodeAddress};
 pub(crate) use paths::PROBE_TIMEOUT;
@@ -47,6 +47,7 @@ struct NodePlace {
 #[derive(Clone, Copy, Debug, Default)]
 struct Health {
     failures: u32,
+    pauses: Option<Backoff>,
     failing_since: Option<Moment>,
     avoid_until: Moment,
 }
@@ -235,7 +236,7 @@ impl Members {
 
     pub(crate) fn failed(&mut self, disk: DiskId, now: Moment) {
         let entry = self.health.entry(disk).or_default();
-        let pause = AVOID_FIRST.saturating_mul(1 << entry.failures.min(8)).min(AVOID_MAX);
+        let pause = entry.pauses.get_or_insert(Backoff::new(AVOID_FIRST, AVOID_MAX)).next_pause();
         entry.failures = entry.failures.saturating_add(1);
         entry.failing_since.get_or_insert(now);
         entry.avoid_until = now + pause;

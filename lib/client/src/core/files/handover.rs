@@ -5,7 +5,6 @@ use super::loss::{Guard, Loss};
 use super::{Files, OpenFile};
 use crate::core::formats::records::{Flags, Record, lost_with_process};
 use crate::core::formats::saved::SavedFile;
-use crate::core::reading::readahead::Readahead;
 use crate::core::{Key, Sabotage};
 use crate::{Error, FileHandle, OpenMode};
 use holdfast_common::InodeId;
@@ -55,7 +54,6 @@ impl Files {
         let file = OpenFile {
             inode: InodeId(number),
             mode: OpenMode { read, write, append, sync },
-            readahead: Readahead::default(),
             error: flags.loss(),
             is_inherited: flags.contains(Flags::INHERITED),
             guard: flags.guard(),

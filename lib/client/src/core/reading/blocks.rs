@@ -15,7 +15,9 @@
 
 use crate::store_waits::{Store, fits_share};
 use holdfast_common::ChunkId;
+use holdfast_proto::meta::ChunkRecord;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 /// Bytes of a block: a part of one shard. Shorter at a shard's end, and at the ends of a long extent.
 pub(crate) const BLOCK_BYTES: u32 = 256 << 10;
@@ -33,6 +35,13 @@ pub(crate) struct BlockKey {
     pub(crate) shard: u8,
     pub(crate) offset: u32,
     pub(crate) length_bytes: u32,
+}
+
+impl BlockKey {
+    pub(crate) fn new(chunk: &ChunkRecord, shard: u8, bytes: &Range<u32>) -> Self {
+        let (offset, length_bytes) = (bytes.start, bytes.end - bytes.start);
+        Self { chunk: ChunkId(chunk.chunk), nonce: chunk.nonce, shard, offset, length_bytes }
+    }
 }
 
 /// State of a block that is looked up.

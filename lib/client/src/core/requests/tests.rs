@@ -32,7 +32,7 @@ impl Bench {
     }
 
     fn start(&mut self, body: Body, asker: u32) -> RequestId {
-        let id = self.requests.hold(body, asker);
+        let id = self.requests.hold(None, body, asker);
         self.requests.release(id, self.now, &self.members, &mut self.out);
         id
     }

@@ -19,7 +19,7 @@ const BROKEN_PROBES_MIN: u32 = 2;
 const DEAD_PAUSE: Duration = Duration::from_secs(1);
 const DEAD_TIME_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Suspect {
     since: Moment,
     /// `None` while a probe is in flight.
@@ -36,13 +36,7 @@ impl Members {
         if self.suspects.contains_key(&node) {
             return;
         }
-        let first = || Suspect {
-            since: now,
-            probe_at: Some(now),
-            failed_probes_count: 0,
-            loses_only_large: false,
-            disks: BTreeSet::new(),
-        };
+        let first = || Suspect { since: now, probe_at: Some(now), ..Suspect::default() };
         let host = self.address(node).map(|address| address.ip());
         let neighbours = self.nodes.iter().filter(|(_, it)| Some(it.address.ip()) == host).map(|(node, _)| *node);
         let has_other_hosts = self.nodes.values().any(|it| Some(it.address.ip()) != host);

@@ -12,9 +12,8 @@ use std::time::Duration;
 /// A disk that the volume manager calls alive must fail for this long to count towards an outage, unless its path is broken: twice a shard's
 /// usual longest deadline.
 const CUT_OFF_TIME: Duration = Duration::from_secs(10);
-/// Pause before another chunk leaves out online nodes, after the table has refused one; doubles. Each refused chunk wastes space.
-const REFUSED_PAUSE: Duration = Duration::from_secs(1);
-const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(120);
+/// Pauses before another chunk leaves out online nodes, after the table has refused one. Each refused chunk wastes space.
+const REFUSED_PAUSES: Backoff = Backoff::from_ms(1_000, 120_000);
 
 /// The table refuses this client's chunks with reduced parity, because another zone goes on (decision 38).
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +88,7 @@ impl Members {
         if !is_refused {
             self.refused = None;
         } else if has_reduced_parity && self.refused.is_none_or(|it| it.until <= now) {
-            let mut pauses = self.refused.map_or(Backoff::new(REFUSED_PAUSE, REFUSED_PAUSE_MAX), |it| it.pauses);
+            let mut pauses = self.refused.map_or(REFUSED_PAUSES, |it| it.pauses);
             self.refused = Some(Refused { until: now + pauses.next_pause(), pauses });
         }
     }

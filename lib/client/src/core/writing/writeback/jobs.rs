@@ -15,7 +15,6 @@ use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX};
 use holdfast_common::{Backoff, InodeId};
 use holdfast_proto::meta::{ChunkRecord, Extent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
 /// Most bytes of one job: four chunks.
 const JOB_BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX as usize;
@@ -31,9 +30,8 @@ const INLINE_JOBS_MAX: usize = 16;
 const JOINED_BYTES_MAX: usize = 512 << 10;
 /// Most unflushed bytes of a file that passes bulk data.
 pub(crate) const EXPEDITED_BYTES_MAX: usize = 256 << 10;
-/// Pause before what was refused is written anew; doubles.
-const REWRITE_PAUSE: Duration = Duration::from_millis(20);
-const REWRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Pauses before what was refused is written anew.
+const REWRITE_PAUSES: Backoff = Backoff::from_ms(20, 1_000);
 
 /// One generation in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -290,7 +288,7 @@ impl Jobs {
             is_small,
             lane,
             is_in_range,
-            pauses: Backoff::new(REWRITE_PAUSE, REWRITE_PAUSE_MAX),
+            pauses: REWRITE_PAUSES,
             sequel: None,
         };
         (id, self.jobs.entry(id).or_insert(job))

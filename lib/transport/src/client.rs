@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::error::RpcError;
 use crate::frame::{Head, Kind};
 use crate::handshake::Identity;
-use crate::limits::{CALL_TIMEOUT_MAX, ClientLimits, PEERS_MAX};
+use crate::limits::{BULK_BYTES_MIN, CALL_TIMEOUT_MAX, ClientLimits, PEERS_MAX};
 use crate::outbox::{Framed, Outgoing};
 use crate::tcp_info::{TcpInfo, header_bytes};
 use lane::Lane;
@@ -56,12 +56,15 @@ pub struct Client {
     inner: Arc<Inner>,
 }
 
+/// The connections to one peer.
+type Lanes = Arc<[Arc<Lane>]>;
+
 struct Inner {
     keyring: Keyring,
     identity: Identity,
     limits: ClientLimits,
     runtime: Handle,
-    peers: Mutex<BTreeMap<SocketAddr, Arc<[Lane]>>>,
+    peers: Mutex<BTreeMap<SocketAddr, Lanes>>,
 }
 
 impl Client {
@@ -111,8 +114,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<Answer, RpcError> {
         let deadline = Instant::now() + timeout.min(CALL_TIMEOUT_MAX);
-        let limits = &self.inner.limits;
-        let bulk = body.iter().map(Bytes::len).sum::<usize>() >= limits.bulk_bytes;
+        let bulk = body.iter().map(Bytes::len).sum::<usize>() >= BULK_BYTES_MIN;
         let link = self.link(to, bulk, deadline).await?;
         link.check_role(method)?;
         let _place = match link.places.try_acquire() {
@@ -159,14 +161,14 @@ impl Client {
     /// Whether an answer of this peer is arriving at the moment, so that others wait for the link and not for the peer.
     #[must_use]
     pub fn is_receiving(&self, from: SocketAddr) -> bool {
-        self.lanes(from).iter().any(Lane::is_receiving)
+        self.lanes(from).iter().any(|lane| lane.is_receiving())
     }
 
     /// The peers to which a connection has failed or stalled since the last call of this.
     #[must_use]
     pub fn take_failed(&self) -> Vec<SocketAddr> {
         let peers = self.inner.peers.lock();
-        let has_failed = |lanes: &[Lane]| lanes.iter().filter(|lane| lane.take_failure()).count() > 0;
+        let has_failed = |lanes: &[Arc<Lane>]| lanes.iter().filter(|lane| lane.take_failure()).count() > 0;
         peers.iter().filter(|(_, lanes)| has_failed(lanes)).map(|(to, _)| *to).collect()
     }
 
@@ -200,10 +202,10 @@ impl Client {
         }
     }
 
-    fn lanes(&self, to: SocketAddr) -> Arc<[Lane]> {
+    fn lanes(&self, to: SocketAddr) -> Lanes {
         let mut peers = self.inner.peers.lock();
         if peers.len() >= PEERS_MAX && !peers.contains_key(&to) {
-            peers.retain(|_, lanes| lanes.iter().any(Lane::is_up));
+            peers.retain(|_, lanes| lanes.iter().any(|lane| lane.is_up()));
         }
         let lanes = peers.entry(to).or_insert_with(|| {
             let count = self.inner.limits.connections_per_peer.max(1);

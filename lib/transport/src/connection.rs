@@ -162,7 +162,7 @@ async fn send(writer: &Writer, kind: Kind, method: u16, header: &[u8]) -> io::Re
 
 /// Pings a peer that is silent for an interval; returns when it stays so. A peer that keeps acknowledging a backlog is not
 /// silent: the ping waits behind that backlog.
-pub(crate) async fn watch<T>(life: &Life, outbox: &Outbox<T>, interval: Duration, queue_max: usize) -> Ended {
+pub(crate) async fn watch<T>(life: &Life, outbox: &Outbox<T>, interval: Duration) -> Ended {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
@@ -178,7 +178,7 @@ pub(crate) async fn watch<T>(life: &Life, outbox: &Outbox<T>, interval: Duration
         }
         if silent_intervals > 0 {
             // A full queue shows that the peer does not read; silence will end it if it does not send either.
-            match outbox.push(Outgoing::bare(Kind::Ping, 0, 0), QueueMax::frames(queue_max), false) {
+            match outbox.push(Outgoing::bare(Kind::Ping, 0, 0), QueueMax::FRAMES, false) {
                 Ok(()) | Err(PushError::Full) => {}
                 Err(PushError::Closed) => return Ended::Closed,
             }

@@ -17,6 +17,14 @@ pub(crate) const WRITE_SLICES_MAX: usize = 64;
 /// Bytes that wait on one connection while one-way frames are still taken. Two of the largest frames, and a quarter of a
 /// second of a 1 Gbit/s link: what waits longer was sent again by then, and a peer that does not read costs no more memory.
 pub(crate) const ONE_WAY_BYTES_MAX: usize = 2 * BODY_BYTES_MAX as usize;
+/// Frames that wait on one connection. A client drops further one-way frames, and a server disconnects a peer that lets more pile up.
+pub(crate) const QUEUED_FRAMES_MAX: usize = 4096;
+/// Bytes of request bodies in a server's memory, of all connections together; more are refused as overload.
+pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 30;
+/// Body length from which a call counts as bulk.
+pub(crate) const BULK_BYTES_MIN: usize = 64 << 10;
+/// Longest wait for a connection and its handshake.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Peers that a client remembers; beyond, those without a connection are forgotten. Above any cluster we know of.
 pub(crate) const PEERS_MAX: usize = 4096;
 /// Longest deadline of a call; longer ones are cut to this.
@@ -32,21 +40,11 @@ const _: () = assert!(HELLO_BYTES_MAX < HEADER_BYTES_MAX);
 pub struct ClientLimits {
     /// Calls waiting for their answer on one connection; more wait for a place until their deadline.
     pub in_flight_max: usize,
-    /// One-way frames waiting to be written on one connection; more are dropped.
-    pub one_way_queue_max: usize,
     /// Bytes waiting to be written on one connection beyond which one-way frames are dropped; a frame that waits alone may be
     /// larger.
     pub one_way_bytes_max: usize,
     /// Connections to one peer. Calls with bulk bodies use the last one, so that small calls do not queue behind them.
     pub connections_per_peer: usize,
-    /// Body length from which a call counts as bulk.
-    pub bulk_bytes: usize,
-    /// Longest wait for a connection and its handshake.
-    pub connect_timeout: Duration,
-    /// Pause after a first failed connect; doubles up to `backoff_max`. Calls in the pause fail at once.
-    pub backoff_min: Duration,
-    /// Longest pause between attempts to connect.
-    pub backoff_max: Duration,
     /// Silence after which the peer is pinged; three times this and the connection is given up.
     pub ping_interval: Duration,
     /// Largest packet in either direction. Without it, the kernels choose.
@@ -60,13 +58,8 @@ impl Default for ClientLimits {
         Self {
             server_level_min: holdfast_common::limits::PROTOCOL_LEVEL_MIN,
             in_flight_max: 256,
-            one_way_queue_max: 4096,
             one_way_bytes_max: ONE_WAY_BYTES_MAX,
             connections_per_peer: 1,
-            bulk_bytes: 64 << 10,
-            connect_timeout: Duration::from_secs(2),
-            backoff_min: Duration::from_millis(10),
-            backoff_max: Duration::from_millis(200),
             ping_interval: Duration::from_secs(5),
             mtu_max: None,
         }
@@ -84,10 +77,6 @@ pub struct ServerLimits {
     pub in_flight_per_connection_max: usize,
     /// Requests of all connections together; more are refused as overload.
     pub in_flight_max: usize,
-    /// Bytes of request bodies in memory, of all connections together; more are refused as overload.
-    pub request_bytes_max: usize,
-    /// Frames waiting to be written on one connection; a peer that lets more pile up is disconnected.
-    pub send_queue_max: usize,
     /// Longest wait for a new connection's hello.
     pub handshake_timeout: Duration,
     /// Silence after which the peer is pinged; three times this and the connection is given up.
@@ -111,8 +100,6 @@ impl Default for ServerLimits {
             in_flight_per_peer_max: 8 << 10,
             in_flight_per_connection_max: 1024,
             in_flight_max: 16 << 10,
-            request_bytes_max: 1 << 30,
-            send_queue_max: 4096,
             handshake_timeout: Duration::from_secs(5),
             ping_interval: Duration::from_secs(10),
             drain_timeout: Duration::from_secs(5),

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use crate::error::RpcError;
 use crate::frame::{CHECKSUM_BYTES, FIXED_BYTES, Head, Kind};
-use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, WRITE_SLICES_MAX};
+use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, QUEUED_FRAMES_MAX, WRITE_SLICES_MAX};
 use crate::tcp_info::TcpInfo;
 use crate::wire::Writer;
 
@@ -149,14 +149,12 @@ impl QueueMax {
     /// For frames that something else bounds.
     pub(crate) const NONE: Self = Self { frames: usize::MAX, bytes: usize::MAX };
 
-    /// A bound for frames of a few bytes.
-    pub(crate) fn frames(frames: usize) -> Self {
-        Self { frames, ..Self::NONE }
-    }
+    /// For frames of a few bytes.
+    pub(crate) const FRAMES: Self = Self::bytes(usize::MAX);
 
-    /// A frame that finds nothing waiting is taken, however long it is.
-    pub(crate) fn frames_and_bytes(frames: usize, bytes: usize) -> Self {
-        Self { frames, bytes }
+    /// For frames with a payload. One that finds nothing waiting is taken, however long it is.
+    pub(crate) const fn bytes(bytes: usize) -> Self {
+        Self { frames: QUEUED_FRAMES_MAX, bytes }
     }
 }
 

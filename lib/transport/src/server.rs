@@ -22,7 +22,7 @@ use crate::connection::{self, Agreed, Ended, Incoming};
 use crate::error::{DENIED_CODE, Refusal};
 use crate::frame::{Frame, FrameError, Head, Kind};
 use crate::handshake::{CHECKSUMS, Identity};
-use crate::limits::ServerLimits;
+use crate::limits::{REQUEST_BYTES_MAX, ServerLimits};
 use crate::outbox::{Outbox, Outgoing, PushError, QueueMax};
 use crate::path::ECHO_BYTES_MAX;
 use crate::service::{Call, Reply, Service};
@@ -160,9 +160,7 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
         }
     });
     let (for_watch, life, limits) = (Arc::clone(&link), Arc::clone(&incoming.life), shared.limits);
-    tasks.spawn(async move {
-        connection::watch(&life, &for_watch.outbox, limits.ping_interval, limits.send_queue_max).await
-    });
+    tasks.spawn(async move { connection::watch(&life, &for_watch.outbox, limits.ping_interval).await });
     let _closing = CloseOnDrop(Arc::clone(&link));
     let reading = holdfast_metrics::serial::task("incoming connections", Box::pin(read(incoming, &shared, &link)));
     let why = tokio::select! {
@@ -208,11 +206,7 @@ async fn read<S: Service>(mut incoming: Incoming, shared: &Arc<Shared<S>>, link:
                 shared.service.one_way(&link.caller, frame.head.method, frame.header, frame.body);
                 Ok(())
             }
-            Kind::Ping => link.outbox.push(
-                Outgoing::bare(Kind::Pong, 0, 0),
-                QueueMax::frames(shared.limits.send_queue_max),
-                false,
-            ),
+            Kind::Ping => link.outbox.push(Outgoing::bare(Kind::Pong, 0, 0), QueueMax::FRAMES, false),
             Kind::Pong => Ok(()),
             Kind::Cancel => {
                 link.cancellations.cancel(frame.head.stream);
@@ -238,11 +232,7 @@ fn start<S: Service>(frame: Frame, shared: &Arc<Shared<S>>, link: &Arc<Link>) ->
         ms => Duration::from_millis(ms.into()),
     };
     let Some(ticket) = Ticket::take(shared, link, body.len()) else {
-        return link.outbox.push(
-            refusal(&head, Refusal::Overloaded),
-            QueueMax::frames(shared.limits.send_queue_max),
-            false,
-        );
+        return link.outbox.push(refusal(&head, Refusal::Overloaded), QueueMax::FRAMES, false);
     };
     let (arrived, cancellation, peer_level) = (Instant::now(), link.cancellations.of(head.stream), link.peer_level);
     let (deadline, caller) = (arrived + timeout, link.caller.clone());
@@ -356,7 +346,7 @@ impl Ticket {
         let granted = of_link < limits.in_flight_per_connection_max
             && of_peer < limits.in_flight_per_peer_max
             && of_all < limits.in_flight_max
-            && bytes.saturating_add(body_bytes) <= limits.request_bytes_max;
+            && bytes.saturating_add(body_bytes) <= REQUEST_BYTES_MAX;
         granted.then_some(ticket)
     }
 }

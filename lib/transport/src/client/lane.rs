@@ -18,7 +18,7 @@ use super::link::{Link, NoTicket};
 use crate::connection::{self, Ended};
 use crate::error::RpcError;
 use crate::handshake::Identity;
-use crate::limits::ClientLimits;
+use crate::limits::{CONNECT_TIMEOUT, ClientLimits};
 use crate::outbox::Outgoing;
 use crate::tcp_info::header_bytes;
 
@@ -29,10 +29,6 @@ const HELD_BYTES_MAX: usize = 1 << 20;
 type Outcome = Option<Result<Arc<Link>, RpcError>>;
 
 pub(super) struct Lane {
-    shared: Arc<Shared>,
-}
-
-struct Shared {
     to: SocketAddr,
     identity: Identity,
     keyring: Keyring,
@@ -58,19 +54,25 @@ enum State {
     Up(Arc<Link>, Dialed),
 }
 
+enum Current {
+    Link(Arc<Link>),
+    Resting(RpcError),
+    Connecting(watch::Receiver<Outcome>),
+}
+
 impl Lane {
-    pub(super) fn new(to: SocketAddr, identity: Identity, keyring: Keyring, limits: ClientLimits) -> Self {
+    pub(super) fn new(to: SocketAddr, identity: Identity, keyring: Keyring, limits: ClientLimits) -> Arc<Self> {
         let (state, has_failed) = (Mutex::new(State::Down), AtomicBool::new(false));
-        Self { shared: Arc::new(Shared { to, identity, keyring, limits, state, has_failed }) }
+        Arc::new(Self { to, identity, keyring, limits, state, has_failed })
     }
 
     pub(super) fn take_failure(&self) -> bool {
-        self.shared.has_failed.swap(false, Ordering::Relaxed)
+        self.has_failed.swap(false, Ordering::Relaxed)
     }
 
     /// A living connection; waits for the attempt that is under way or starts one.
-    pub(super) async fn link(&self, runtime: &Handle) -> Result<Arc<Link>, RpcError> {
-        let mut outcome = match self.shared.current(runtime) {
+    pub(super) async fn link(self: &Arc<Self>, runtime: &Handle) -> Result<Arc<Link>, RpcError> {
+        let mut outcome = match self.current(runtime) {
             Current::Link(link) => return Ok(link),
             Current::Resting(error) => return Err(error),
             Current::Connecting(outcome) => outcome,
@@ -80,13 +82,12 @@ impl Lane {
             Err(_) => None,
         };
         // Without a result the attempt's task ended with its runtime.
-        result
-            .unwrap_or_else(|| Err(self.shared.error(std::io::ErrorKind::Interrupted, "the runtime is shutting down")))
+        result.unwrap_or_else(|| Err(self.error(std::io::ErrorKind::Interrupted, "the runtime is shutting down")))
     }
 
     /// Whether there is a connection or one is being made.
     pub(super) fn is_up(&self) -> bool {
-        match &*self.shared.state.lock() {
+        match &*self.state.lock() {
             State::Up(link, _) => link.is_open(),
             State::Connecting { .. } => true,
             State::Down | State::Resting { .. } => false,
@@ -94,17 +95,17 @@ impl Lane {
     }
 
     pub(super) fn is_receiving(&self) -> bool {
-        matches!(&*self.shared.state.lock(), State::Up(link, _) if link.is_open() && link.is_receiving())
+        matches!(&*self.state.lock(), State::Up(link, _) if link.is_open() && link.is_receiving())
     }
 
     /// Sends a frame that wants no answer. One that comes before its connection waits for it: followers of a Raft group say nothing to
     /// each other until their leader is dead, and then a lost request for a vote costs all of an election timeout.
-    pub(super) fn send_one_way(&self, frame: Outgoing<NoTicket>, runtime: &Handle) {
-        let limits = &self.shared.limits;
-        match self.shared.current(runtime) {
+    pub(super) fn send_one_way(self: &Arc<Self>, frame: Outgoing<NoTicket>, runtime: &Handle) {
+        let limits = &self.limits;
+        match self.current(runtime) {
             Current::Link(link) => link.send_one_way(frame, limits),
             Current::Resting(_) => {}
-            Current::Connecting(_) => match &mut *self.shared.state.lock() {
+            Current::Connecting(_) => match &mut *self.state.lock() {
                 State::Connecting { held, .. } if held.len() < HELD_MAX => {
                     let held_bytes: usize = held.iter().map(Outgoing::bytes).sum();
                     if held_bytes + frame.bytes() <= HELD_BYTES_MAX {
@@ -118,21 +119,13 @@ impl Lane {
     }
 
     /// The connection if there is one now; otherwise has one made and answers `None`.
-    pub(super) fn ready_link(&self, runtime: &Handle) -> Option<Arc<Link>> {
-        match self.shared.current(runtime) {
+    pub(super) fn ready_link(self: &Arc<Self>, runtime: &Handle) -> Option<Arc<Link>> {
+        match self.current(runtime) {
             Current::Link(link) => Some(link),
             Current::Resting(_) | Current::Connecting(_) => None,
         }
     }
-}
 
-enum Current {
-    Link(Arc<Link>),
-    Resting(RpcError),
-    Connecting(watch::Receiver<Outcome>),
-}
-
-impl Shared {
     fn current(self: &Arc<Self>, runtime: &Handle) -> Current {
         let mut state = self.state.lock();
         // An outdated connection closes when its last call has ended.
@@ -150,9 +143,7 @@ impl Shared {
                 return Current::Resting(error.clone());
             }
             State::Resting { pauses, .. } => *pauses,
-            State::Up(..) | State::Down | State::Connecting { .. } => {
-                Backoff::new(self.limits.backoff_min, self.limits.backoff_max)
-            }
+            State::Up(..) | State::Down | State::Connecting { .. } => Backoff::PROMPT,
         };
         if matches!(&*state, State::Up(link, _) if !link.is_open()) {
             self.has_failed.store(true, Ordering::Relaxed);
@@ -169,7 +160,7 @@ impl Shared {
             let (stream, dialed) = self.keyring.connect(self.dial().await?, Mode::Mixed).await?;
             Ok((connection::greet(stream, self.identity, self.limits.server_level_min).await?, dialed))
         };
-        let result = match tokio::time::timeout(self.limits.connect_timeout, attempt).await {
+        let result = match tokio::time::timeout(CONNECT_TIMEOUT, attempt).await {
             Ok(Ok((agreed, dialed))) => Ok((Link::start(agreed, self.to, dialed.role(), &self.limits), dialed)),
             Ok(Err(Ended::Denied(denied))) => Err(RpcError::denied(self.to, &denied)),
             Ok(Err(Ended::Handshake(reason))) => Err(RpcError::Handshake { to: self.to, reason }),

@@ -113,9 +113,9 @@ impl Link {
             life: Arc::clone(&incoming.life),
             can_cancel: terms.has(CANCELLATION),
         });
-        let limits = *limits;
+        let ping_interval = limits.ping_interval;
         let tasks = [
-            Shared::run(&shared, to, async move |shared| shared.read(incoming, to, &limits).await),
+            Shared::run(&shared, to, async move |shared| shared.read(incoming, to).await),
             Shared::run(&shared, to, async |shared| {
                 shared.outbox.write().await.map_or_else(Ended::from, |()| Ended::Closed)
             }),
@@ -123,7 +123,7 @@ impl Link {
             Shared::run(&shared, to, async move |shared| {
                 tokio::select! {
                     why = shared.expire() => why,
-                    why = connection::watch(&shared.life, &shared.outbox, limits.ping_interval, limits.one_way_queue_max) => why,
+                    why = connection::watch(&shared.life, &shared.outbox, ping_interval) => why,
                 }
             }),
         ];
@@ -186,7 +186,7 @@ impl Link {
     }
 
     pub(super) fn send_one_way(&self, frame: Outgoing<NoTicket>, limits: &ClientLimits) {
-        let max = QueueMax::frames_and_bytes(limits.one_way_queue_max, limits.one_way_bytes_max);
+        let max = QueueMax::bytes(limits.one_way_bytes_max);
         // Lossy by contract.
         if self.check_role(frame.method()).is_ok() {
             let _ = self.shared.outbox.push(frame, max, true);
@@ -270,7 +270,7 @@ impl Shared {
         }
     }
 
-    async fn read(&self, mut incoming: Incoming, to: SocketAddr, limits: &ClientLimits) -> Ended {
+    async fn read(&self, mut incoming: Incoming, to: SocketAddr) -> Ended {
         let mut round_trip = (self.outbox.tcp_info().round_trip_min, Instant::now());
         loop {
             let Frame { head, header, body } = match incoming.next().await {
@@ -291,8 +291,8 @@ impl Shared {
                 }
                 Kind::Refusal => self.complete(head.stream, Err(Refusal::from_code(head.method).into())),
                 Kind::Ping => {
-                    let max = QueueMax::frames(limits.one_way_queue_max);
-                    if self.outbox.push(Outgoing::bare(Kind::Pong, 0, 0), max, false) == Err(PushError::Closed) {
+                    let pong = Outgoing::bare(Kind::Pong, 0, 0);
+                    if self.outbox.push(pong, QueueMax::FRAMES, false) == Err(PushError::Closed) {
                         return Ended::Closed;
                     }
                 }

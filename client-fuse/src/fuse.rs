@@ -50,8 +50,8 @@ use holdfast_client::{FileSystem, RenameMode};
 use holdfast_common::InodeId;
 use holdfast_fuse::answer::{self, Entry, Listing, Opened, Space, Xattr};
 use holdfast_fuse::request::{
-    self, Allocate, Control, CopyRange, Create, Flush, Fsync, GetXattr, Link, Locking, MakeNode, Open, Read,
-    ReadDirectory, Rename, Room, Seek, SetXattr, Write,
+    self, Allocate, Control, CopyRange, Create, Flush, GetXattr, Link, Locking, MakeNode, Open, Read, ReadDirectory,
+    Rename, Room, Seek, SetXattr, Write,
 };
 use holdfast_fuse::{Call, Capabilities, Errno, Handle, Lock, NodeId, Operations, Result, Settings, Work};
 use page_cache::Growth;
@@ -355,13 +355,13 @@ impl Operations for Adapter {
         flushed.and(self.file_system.note_close(inode, file).await).map_err(errno)
     }
 
-    async fn fsync(&self, call: &Call, sync: Fsync) -> Result<()> {
+    async fn fsync(&self, call: &Call, file: Handle) -> Result<()> {
         // The kernel may believe in the size of a write that was lost.
         self.file_system
-            .fsync(handle(sync.handle))
+            .fsync(handle(file))
             .await
             .map_err(errno)
-            .and_then(|()| self.check_sync(call, Some(handle(sync.handle))))
+            .and_then(|()| self.check_sync(call, Some(handle(file))))
             .inspect_err(|_| self.caches.changed(call.node()))
     }
 
@@ -443,7 +443,7 @@ impl Operations for Adapter {
         Ok(request.listing)
     }
 
-    async fn fsyncdir(&self, call: &Call, _: Fsync) -> Result<()> {
+    async fn fsyncdir(&self, call: &Call, _: Handle) -> Result<()> {
         self.file_system.sync_directory(self.inode(call.node())).await.map_err(errno)?;
         self.check_sync(call, None)
     }

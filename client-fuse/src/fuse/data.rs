@@ -215,7 +215,7 @@ impl Adapter {
         self.finish_change(call, file, kills).await
     }
 
-    pub(super) async fn copy(&self, call: &Call, CopyRange { from, to, length_bytes, .. }: CopyRange) -> Result<u64> {
+    pub(super) async fn copy(&self, call: &Call, CopyRange { from, to, length_bytes }: CopyRange) -> Result<u64> {
         self.note_read(from.0, 0);
         let target = handle(to.0);
         let (_, known) = self.file_system.open_file(target).map_err(errno)?;

@@ -22,7 +22,6 @@ macro_rules! structures {
 structures! {
     InHeader = 40 { len: u32, opcode: u32, unique: u64, node: u64, uid: u32, gid: u32, pid: u32, extensions_words: u16, padding: u16 }
     OutHeader = 16 { len: u32, error: i32, unique: u64 }
-    ExtensionHeader = 8 { size: u32, kind: u32 }
 
     InitIn = 16 { major: u32, minor: u32, max_readahead: u32, flags: u32 }
     InitOut = 64 {
@@ -64,9 +63,7 @@ structures! {
     OpenIn = 8 { flags: i32, open_flags: u32 }
     CreateIn = 16 { flags: i32, mode: u32, umask: u32, open_flags: u32 }
     OpenOut = 16 { fh: u64, open_flags: u32, backing_id: i32 }
-    ReleaseIn = 24 { fh: u64, flags: i32, release_flags: u32, lock_owner: u64 }
     FlushIn = 24 { fh: u64, unused: u64, lock_owner: u64 }
-    FsyncIn = 16 { fh: u64, flags: u32, padding: u32 }
     TransferIn = 40 { fh: u64, offset: u64, size: u32, transfer_flags: u32, lock_owner: u64, flags: i32, padding: u32 }
     Size = 8 { size: u32, padding: u32 }
     FallocateIn = 32 { fh: u64, offset: u64, length: u64, mode: i32, padding: u32 }
@@ -97,20 +94,19 @@ numbers! {
         LOOKUP = 1, FORGET = 2, GETATTR = 3, SETATTR = 4, READLINK = 5, SYMLINK = 6, MKNOD = 8, MKDIR = 9, UNLINK = 10, RMDIR = 11,
         RENAME = 12, LINK = 13, OPEN = 14, READ = 15, WRITE = 16, STATFS = 17, RELEASE = 18, FSYNC = 20, SETXATTR = 21, GETXATTR = 22,
         LISTXATTR = 23, REMOVEXATTR = 24, FLUSH = 25, INIT = 26, OPENDIR = 27, READDIR = 28, RELEASEDIR = 29, FSYNCDIR = 30,
-        GETLK = 31, SETLK = 32, SETLKW = 33, ACCESS = 34, CREATE = 35, INTERRUPT = 36, IOCTL = 39, BATCH_FORGET = 42,
+        GETLK = 31, SETLK = 32, SETLKW = 33, CREATE = 35, INTERRUPT = 36, IOCTL = 39, BATCH_FORGET = 42,
         FALLOCATE = 43, READDIRPLUS = 44, RENAME2 = 45, LSEEK = 46, COPY_FILE_RANGE = 47, SYNCFS = 50, TMPFILE = 51, STATX = 52,
         COPY_FILE_RANGE_64 = 53,
     }
     notice: i32 { INVAL_INODE = 2, INVAL_ENTRY = 3, RESEND = 7, PRUNE = 9 }
     valid: u32 {
-        MODE = 1, UID = 1 << 1, GID = 1 << 2, SIZE = 1 << 3, ATIME = 1 << 4, MTIME = 1 << 5, FH = 1 << 6, ATIME_NOW = 1 << 7,
+        MODE = 1, UID = 1 << 1, GID = 1 << 2, SIZE = 1 << 3, ATIME = 1 << 4, MTIME = 1 << 5, ATIME_NOW = 1 << 7,
         MTIME_NOW = 1 << 8, CTIME = 1 << 10, KILL_SUIDGID = 1 << 11,
     }
     flag: u32 {
-        GETATTR_FH = 1, OPEN_KILL_SUIDGID = 1, WRITE_CACHE = 1, LOCKOWNER = 1 << 1, WRITE_KILL_SUIDGID = 1 << 2, FDATASYNC = 1,
+        GETATTR_FH = 1, OPEN_KILL_SUIDGID = 1, WRITE_CACHE = 1, LOCKOWNER = 1 << 1, WRITE_KILL_SUIDGID = 1 << 2,
         ACL_KILL_SGID = 1, LK_FLOCK = 1, EXPIRE_ONLY = 1,
     }
-    extension: u32 { GROUPS = 32 }
 }
 
 /// A length as the protocol has it. One that does not fit becomes one that the kernel refuses.

@@ -62,14 +62,6 @@ bitflags::bitflags! {
         const DIRECT_IO = 1;
         /// Pages from before this open stay.
         const KEEP_CACHE = 1 << 1;
-        /// lseek(2) fails.
-        const NONSEEKABLE = 1 << 2;
-        /// The listing is cached.
-        const CACHE_DIR = 1 << 3;
-        /// The file has no position.
-        const STREAM = 1 << 4;
-        /// close(2) is not told, nor is the end of a process's locks.
-        const NOFLUSH = 1 << 5;
         /// Direct writes inside the file do not wait for each other.
         const PARALLEL_DIRECT_WRITES = 1 << 6;
     }

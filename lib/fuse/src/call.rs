@@ -30,7 +30,6 @@ pub struct Call {
 struct State {
     header: InHeader,
     operation: &'static str,
-    supplementary_group: Option<u32>,
     /// Kept for a request that may become [`crate::Parked`].
     body: Option<Bytes>,
     arrived: Instant,
@@ -52,12 +51,6 @@ impl Call {
     pub fn ids(&self) -> Option<(u32, u32)> {
         let InHeader { uid, gid, .. } = self.state.header;
         (uid != u32::MAX).then_some((uid, gid))
-    }
-
-    /// See [`crate::Capabilities::CREATE_SUPP_GROUP`].
-    #[must_use]
-    pub fn supplementary_group(&self) -> Option<u32> {
-        self.state.supplementary_group
     }
 
     /// Id of the calling thread; 0 for the kernel itself, and for threads outside the PID namespace of the mount.
@@ -243,7 +236,6 @@ impl InFlight {
         let state = State {
             header: message.header,
             operation,
-            supplementary_group: message.supplementary_group(),
             body: message.parkable_body(),
             arrived: Instant::now(),
             listeners: Mutex::new(Some(Vec::new())),

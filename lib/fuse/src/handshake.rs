@@ -16,8 +16,6 @@ bitflags::bitflags! {
         const ASYNC_READ = 1;
         /// Locks of fcntl(2) are the file system's. They end at a flush.
         const POSIX_LOCKS = 1 << 1;
-        /// An open gets O_TRUNC, in place of a change of the size.
-        const ATOMIC_O_TRUNC = 1 << 3;
         /// "." of any inode and ".." are looked up, for open_by_handle_at(2).
         const EXPORT_SUPPORT = 1 << 4;
         /// Writes of more than a page.
@@ -26,16 +24,10 @@ bitflags::bitflags! {
         const DONT_MASK = 1 << 6;
         /// Locks of flock(2) are the file system's. They end at the release.
         const FLOCK_LOCKS = 1 << 10;
-        /// Cached pages go when the mtime changes; each read checks the attributes.
-        const AUTO_INVAL_DATA = 1 << 12;
         /// Listings bring attributes.
         const DO_READDIRPLUS = 1 << 13;
-        /// They do so only where the attributes were used before.
-        const READDIRPLUS_AUTO = 1 << 14;
         /// Parts of a direct read or write come at once.
         const ASYNC_DIO = 1 << 15;
-        /// The kernel keeps written pages, and with them size and mtime.
-        const WRITEBACK_CACHE = 1 << 16;
         /// Several lookups and listings of one directory at once.
         const PARALLEL_DIROPS = 1 << 18;
         /// The kernel enforces ACLs. The file system keeps them in step with the mode, and passes default ones on.
@@ -44,16 +36,12 @@ bitflags::bitflags! {
         const MAX_PAGES = 1 << 22;
         /// Targets of symbolic links are cached.
         const CACHE_SYMLINKS = 1 << 23;
-        /// Cached pages stay when the size changes, until a notification takes them.
-        const EXPLICIT_INVAL_DATA = 1 << 25;
         /// The file system drops suid, sgid and capabilities, where a request says so.
         const HANDLE_KILLPRIV_V2 = 1 << 28;
         /// Setting an ACL says whether sgid goes.
         const SETXATTR_EXT = 1 << 29;
         /// Capabilities from bit 32 on.
         const INIT_EXT = 1 << 30;
-        /// Requests that create name the directory's group, if it is a supplementary one of the caller.
-        const CREATE_SUPP_GROUP = 1 << 34;
         /// Entries can be expired.
         const HAS_EXPIRE_ONLY = 1 << 35;
         /// Files that were opened past the page cache can be mapped all the same.

@@ -75,10 +75,10 @@ struct Lane {
 }
 
 impl Lane {
-    fn start(queue: &Arc<dyn Queue>, threads_max: usize) -> io::Result<Arc<Self>> {
+    fn start(queue: &Arc<dyn Queue>) -> io::Result<Arc<Self>> {
         let (posts, waiting) = mpsc::sync_channel(WAITING_MAX);
         let waiting = Arc::new(Mutex::new(waiting));
-        let threads_max = AtomicUsize::new(threads_max);
+        let threads_max = AtomicUsize::new(THREADS_MAX);
         let lane = Self { posts, waiting, unsent_count: Arc::default(), threads_count: Mutex::new(0), threads_max };
         lane.grow(queue, 1).map(|()| Arc::new(lane))
     }
@@ -107,18 +107,11 @@ pub struct Notifier {
     queue: Arc<dyn Queue>,
     names: Arc<Lane>,
     pages: Arc<Lane>,
-    /// For those that wait for no request.
-    others: Arc<Lane>,
 }
 
 impl Notifier {
     pub(crate) fn start(queue: &Arc<dyn Queue>) -> io::Result<Self> {
-        Ok(Self {
-            queue: Arc::clone(queue),
-            names: Lane::start(queue, THREADS_MAX)?,
-            pages: Lane::start(queue, THREADS_MAX)?,
-            others: Lane::start(queue, 1)?,
-        })
+        Ok(Self { queue: Arc::clone(queue), names: Lane::start(queue)?, pages: Lane::start(queue)? })
     }
 
     /// Sends [`Notification::Attributes`] from this thread, for it waits for no request. Answers under way are not believed after it.
@@ -151,8 +144,7 @@ impl Notifier {
     pub fn post(&self, notification: Notification, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         let lane = match notification {
             Notification::Entry(..) | Notification::Expire(..) => &self.names,
-            Notification::Pages(..) | Notification::Prune(_) => &self.pages,
-            Notification::Attributes(_) | Notification::Resend => &self.others,
+            _ => &self.pages,
         };
         // Without a further thread it waits for one of those that there are.
         let _ = lane.grow(&self.queue, lane.unsent_count.fetch_add(1, Ordering::Relaxed) + 1);

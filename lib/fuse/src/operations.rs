@@ -7,8 +7,8 @@ use crate::call::{Call, InFlight};
 use crate::handshake::{Capabilities, Settings};
 use crate::request::parse::{Message, Parse};
 use crate::request::{
-    Allocate, Control, CopyRange, Create, Flush, Fsync, GetXattr, Link, Locking, MakeNode, Open, Read, ReadDirectory,
-    Rename, Room, Seek, SetAttributes, SetXattr, Write,
+    Allocate, Control, CopyRange, Create, Flush, GetXattr, Link, Locking, MakeNode, Open, Read, ReadDirectory, Rename,
+    Room, Seek, SetAttributes, SetXattr, Write,
 };
 use crate::transport::Queue;
 use crate::types::{Handle, Lock, NodeId, Result};
@@ -84,8 +84,6 @@ operations! {
     GETATTR | STATX => getattr(handle: Option<Handle>) -> Attributes;
     /// Changes attributes, and answers all of them.
     SETATTR => setattr(request: SetAttributes) -> Attributes;
-    /// access(2) and chdir(2), on a mount without `default_permissions`.
-    ACCESS => access(mask: i32) -> ();
     /// Target of a symbolic link.
     READLINK => readlink(nothing: ()) -> Bytes;
     /// Makes an inode of any kind.
@@ -110,7 +108,7 @@ operations! {
     /// Its error is the one of close(2).
     FLUSH => flush(request: Flush) -> ();
     /// Makes a file durable.
-    FSYNC => fsync(request: Fsync) -> ();
+    FSYNC => fsync(handle: Handle) -> ();
     /// The last descriptor and mapping of a file are gone. Nobody waits for this: later requests may overtake it.
     RELEASE => release(handle: Handle) -> ();
     /// Allocates, zeroes or punches.
@@ -131,7 +129,7 @@ operations! {
     /// Lists a directory, "." and ".." included.
     READDIR | READDIRPLUS => readdir(request: ReadDirectory) -> Listing;
     /// Makes a directory durable.
-    FSYNCDIR => fsyncdir(request: Fsync) -> ();
+    FSYNCDIR => fsyncdir(handle: Handle) -> ();
     /// As [`Operations::release`], of a directory.
     RELEASEDIR => releasedir(handle: Handle) -> ();
 

@@ -35,8 +35,6 @@ pub struct SetAttributes {
     pub mtime: Option<SetTime>,
     /// Only with a write-back cache.
     pub ctime: Option<Time>,
-    /// The file of ftruncate(2).
-    pub handle: Option<Handle>,
     /// Suid goes, and sgid if the group may execute.
     pub kill_suid_sgid: bool,
 }
@@ -143,15 +141,6 @@ pub struct Flush {
     pub owner: LockOwner,
 }
 
-/// fsync(2).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fsync {
-    /// The open file or directory.
-    pub handle: Handle,
-    /// fdatasync(2).
-    pub is_data_only: bool,
-}
-
 /// getdents(2).
 #[derive(Debug)]
 pub struct ReadDirectory {
@@ -249,8 +238,6 @@ pub struct Seek {
 pub struct CopyRange {
     /// The open source, and an offset in it.
     pub from: (Handle, u64),
-    /// Inode of the target.
-    pub to_node: NodeId,
     /// The open target, and an offset in it.
     pub to: (Handle, u64),
     /// Less may be copied.

@@ -1,10 +1,10 @@
 //! From the kernel's bytes to requests. Bytes that are missing give EINVAL; a later kernel's additions at the end are left.
 
 use super::{
-    Allocate, Control, CopyRange, Create, Flush, Fsync, GetXattr, Link, Locking, MakeNode, Open, Read, ReadDirectory,
-    Rename, Room, Seek, SetAttributes, SetTime, SetXattr, Write,
+    Allocate, Control, CopyRange, Create, Flush, GetXattr, Link, Locking, MakeNode, Open, Read, ReadDirectory, Rename,
+    Room, Seek, SetAttributes, SetTime, SetXattr, Write,
 };
-use crate::abi::{self, InHeader, extension, flag, opcode, valid};
+use crate::abi::{self, InHeader, flag, opcode, valid};
 use crate::answer::Listing;
 use crate::handshake::Capabilities;
 use crate::types::{Handle, Lock, LockKind, LockOwner, NodeId, Result, Time};
@@ -55,20 +55,6 @@ impl Message {
         self.rest.advance(1);
         Ok(name)
     }
-
-    /// The group in the extensions, which stand at the end.
-    pub(crate) fn supplementary_group(&self) -> Option<u32> {
-        let start = self.rest.len().checked_sub(usize::from(self.header.extensions_words) * 8)?;
-        let mut rest = &self.rest[start..];
-        loop {
-            let (header, body) = abi::ExtensionHeader::read_from_prefix(rest).ok()?;
-            if header.kind == extension::GROUPS {
-                let ([count, first], _) = <[u32; 2]>::read_from_prefix(body).ok()?;
-                return (count > 0).then_some(first);
-            }
-            rest = body.get((header.size as usize).checked_sub(size_of_val(&header))?..)?;
-        }
-    }
 }
 
 /// Arguments of an operation.
@@ -89,17 +75,10 @@ impl Parse for Bytes {
     }
 }
 
-/// The mask of ACCESS.
-impl Parse for i32 {
-    fn parse(from: &mut Message) -> Result<Self> {
-        from.take()
-    }
-}
-
-/// Of RELEASE and RELEASEDIR.
+/// Of releases and syncs, which all begin with it.
 impl Parse for Handle {
     fn parse(from: &mut Message) -> Result<Self> {
-        Ok(Self(from.take::<abi::ReleaseIn>()?.fh))
+        from.take().map(Self)
     }
 }
 
@@ -126,7 +105,6 @@ impl Parse for SetAttributes {
             atime: has(valid::ATIME).then(|| chosen(valid::ATIME_NOW, atime)),
             mtime: has(valid::MTIME).then(|| chosen(valid::MTIME_NOW, mtime)),
             ctime: has(valid::CTIME).then_some(ctime),
-            handle: has(valid::FH).then_some(Handle(set.fh)),
             kill_suid_sgid: has(valid::KILL_SUIDGID),
         })
     }
@@ -214,13 +192,6 @@ impl Parse for Flush {
     }
 }
 
-impl Parse for Fsync {
-    fn parse(from: &mut Message) -> Result<Self> {
-        let abi::FsyncIn { fh, flags, .. } = from.take()?;
-        Ok(Self { handle: Handle(fh), is_data_only: flags & flag::FDATASYNC != 0 })
-    }
-}
-
 impl Parse for ReadDirectory {
     fn parse(from: &mut Message) -> Result<Self> {
         let abi::TransferIn { fh, offset, size, flags, .. } = from.take()?;
@@ -294,7 +265,6 @@ impl Parse for CopyRange {
         let bytes_max = if from.header.opcode == opcode::COPY_FILE_RANGE { 1 << 31 } else { u64::MAX };
         Ok(Self {
             from: (Handle(copy.fh_in), copy.offset_in),
-            to_node: NodeId(copy.node_out),
             to: (Handle(copy.fh_out), copy.offset_out),
             length_bytes: copy.length.min(bytes_max),
         })

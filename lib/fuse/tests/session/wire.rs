@@ -70,7 +70,7 @@ impl Probe {
 
 impl Operations for Probe {
     fn init(&mut self, _: Capabilities) -> io::Result<Settings> {
-        let capabilities = Capabilities::SETXATTR_EXT | Capabilities::CREATE_SUPP_GROUP | Capabilities::HAS_RESEND;
+        let capabilities = Capabilities::SETXATTR_EXT | Capabilities::HAS_EXPIRE_ONLY | Capabilities::HAS_RESEND;
         Ok(Settings { capabilities, ..Settings::default() })
     }
 
@@ -99,7 +99,7 @@ impl Operations for Probe {
     }
 
     async fn create(&self, call: &Call, Create { name, .. }: Create) -> Result<(Entry, Opened)> {
-        self.tell(format!("{name:?} {:?}", call.supplementary_group()))?;
+        self.tell(format!("{name:?}"))?;
         call.interrupted().await;
         call.fail(Errno::EINTR);
         Ok((entry(), Opened { handle: Handle(22), flags: OpenFlags::empty() }))
@@ -160,7 +160,7 @@ impl Kernel {
     /// Offers every capability but resending.
     fn new() -> Self {
         let kernel = Self::unannounced();
-        let agreed = [7, 45, 999, 0x6040_0020, 96 << 16 | 128, 1 << 20, 1, 256, 4, 0, 0, 0, 0, 0, 0, 0];
+        let agreed = [7, 45, 999, 0x6040_0020, 96 << 16 | 128, 1 << 20, 1, 256, 8, 0, 0, 0, 0, 0, 0, 0];
         assert_eq!(kernel.ask(26, &[7, 45, 999, u32::MAX, 0x7f], b"").unwrap(), agreed);
         kernel
     }
@@ -295,7 +295,7 @@ fn the_result_of_a_call_that_failed_early_is_given_back() {
     kernel.send(35, &[0, 0, 0, 0, 0x0061_6161, 16, 32, 1, 77], b"");
     kernel.send(36, &[70, 0], b"");
     assert_eq!(kernel.answer(35), Err(libc::EINTR));
-    assert_eq!([(); 3].map(|()| kernel.told()), [r#"Some(b"aaa") Some(77)"#, "release 18 22", "forget 18 1"]);
+    assert_eq!([(); 3].map(|()| kernel.told()), [r#"Some(b"aaa")"#, "release 18 22", "forget 18 1"]);
     assert_eq!(kernel.end(), 0);
 }
 

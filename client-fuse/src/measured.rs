@@ -13,9 +13,7 @@ use std::path::Path;
 pub(crate) const MEASURED_XATTR: &CStr = c"holdfast.measured";
 /// Likewise. The kernel checks no permission in this namespace, so that the root answers while the cluster does not.
 pub(crate) const REQUESTS_XATTR: &CStr = c"system.holdfast.requests";
-/// Likewise. Reading it makes all that was written durable.
-pub(crate) const SYNC_XATTR: &CStr = c"system.holdfast.sync";
-/// The same, with a [`LossReport`] in JSON instead of a list of inodes.
+/// Likewise. Reading it makes all that was written durable, and gives a [`LossReport`] in JSON.
 pub(crate) const SYNC_REPORT_XATTR: &CStr = c"system.holdfast.sync_report";
 /// Likewise. The value is JSON.
 pub(crate) const TIMELINE_XATTR: &CStr = c"system.holdfast.timeline";
@@ -39,18 +37,18 @@ pub fn measured(path: &Path) -> io::Result<String> {
 /// Asks the mount that has this path what its requests have waited for.
 ///
 /// # Errors
-/// [`io::ErrorKind::Unsupported`] outside Holdfast, and on a mount of a release that keeps no timeline.
+/// It is in no volume of Holdfast.
 pub fn timeline(path: &Path) -> io::Result<Timeline> {
     Ok(serde_json::from_str(&ask(path, TIMELINE_XATTR)?)?)
 }
 
-/// Asks the mount that has this path for the id of its volume. Mounts of earlier releases do not tell.
+/// Asks the mount that has this path for the id of its volume.
 #[must_use]
 pub fn volume_id(path: &Path) -> Option<u64> {
     ask(path, VOLUME_XATTR).ok()?.parse().ok()
 }
 
-/// As [`volume_id`], for the id of its cluster.
+/// As [`volume_id`], for the id of its cluster. A mount of 0.3.0 does not tell.
 #[must_use]
 pub fn cluster_id(path: &Path) -> Option<holdfast_common::ClusterId> {
     ask(path, CLUSTER_XATTR).ok()?.parse().ok()
@@ -106,22 +104,11 @@ pub fn requests(path: &Path) -> io::Result<Vec<Request>> {
 pub fn sync(path: &Path) -> io::Result<LossReport> {
     // Pages of mappings first. If the kernel passes this call on, it fails for a loss, of which the report says more.
     let synced = nix::unistd::syncfs(std::fs::File::open(path)?);
-    let report = ask_for_sync(path)?;
+    let report: LossReport = serde_json::from_str(&ask(path, SYNC_REPORT_XATTR)?)?;
     if report.is_empty() {
         synced?;
     }
     Ok(report)
-}
-
-fn ask_for_sync(path: &Path) -> io::Result<LossReport> {
-    match ask(path, SYNC_REPORT_XATTR) {
-        // A mount of an earlier release.
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            let data = ask(path, SYNC_XATTR)?.lines().filter_map(|line| line.parse().ok()).collect();
-            Ok(LossReport { data, ..LossReport::default() })
-        }
-        report => Ok(serde_json::from_str(&report?)?),
-    }
 }
 
 pub(crate) fn ask(path: &Path, name: &CStr) -> io::Result<String> {

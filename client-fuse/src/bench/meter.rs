@@ -1,6 +1,6 @@
 //! Runs one test at a time within its time limit, and reads the counters before and after it.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -49,10 +49,7 @@ impl<'a> Meter<'a> {
         let latencies = self.repeat(test, count.min(OPERATIONS_MAX), operation).context(test.name())?;
         let flushing = timed(flush).context(test.name())?;
         let elapsed = begun.elapsed();
-        let timeline = match (before, self.timeline()?) {
-            (Some(before), Some(after)) => after.since(&before).ok_or(Warning::MountRestarted),
-            _ => Err(Warning::OldMount),
-        };
+        let timeline = self.timeline()?.since(&before).ok_or(Warning::MountRestarted);
         let done_count = latencies.len() as u64;
         let mut outcome = Outcome::new(test, latencies, flushing, elapsed, timeline);
         outcome.warnings.extend(Ticks::now().is_busy_since(ticks).then_some(Warning::BusyCpus));
@@ -78,10 +75,7 @@ impl<'a> Meter<'a> {
         Ok(latencies)
     }
 
-    fn timeline(&self) -> Result<Option<Timeline>> {
-        match crate::timeline(self.directory) {
-            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
-            read => read.map(Some).context("cannot read the mount's counters"),
-        }
+    fn timeline(&self) -> Result<Timeline> {
+        crate::timeline(self.directory).context("cannot read the mount's counters")
     }
 }

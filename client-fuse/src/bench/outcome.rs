@@ -20,13 +20,11 @@ pub enum Warning {
     OtherLoad,
     UnansweredCalls,
     MountRestarted,
-    OldMount,
 }
 
 impl Warning {
     /// In the order of a report.
-    pub const ALL: [Self; 5] =
-        [Self::BusyCpus, Self::OtherLoad, Self::UnansweredCalls, Self::MountRestarted, Self::OldMount];
+    pub const ALL: [Self; 4] = [Self::BusyCpus, Self::OtherLoad, Self::UnansweredCalls, Self::MountRestarted];
 
     /// Its name in JSON, and its text.
     pub fn words(self) -> (&'static str, &'static str) {
@@ -37,7 +35,6 @@ impl Warning {
                 ("unanswered_calls", "Calls failed, or servers are too old to time them; see 'holdfast status'.")
             }
             Self::MountRestarted => ("mount_restarted", "The mount's process was replaced, which reset its counters."),
-            Self::OldMount => ("old_mount", "The mount runs a release that does not measure layers; mount it again."),
         }
     }
 }

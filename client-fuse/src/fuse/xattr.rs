@@ -4,8 +4,7 @@ use super::convert::errno;
 use super::{Adapter, caller};
 use crate::losses::LossReport;
 use crate::measured::{
-    CLUSTER_XATTR, MEASURED_XATTR, REQUESTS_XATTR, SYNC_REPORT_XATTR, SYNC_XATTR, TAG_XATTR, TIMELINE_XATTR,
-    VOLUME_XATTR,
+    CLUSTER_XATTR, MEASURED_XATTR, REQUESTS_XATTR, SYNC_REPORT_XATTR, TAG_XATTR, TIMELINE_XATTR, VOLUME_XATTR,
 };
 use bytes::Bytes;
 use holdfast_client::{FileSystem, XattrMode};
@@ -39,14 +38,10 @@ async fn get(file_system: &FileSystem, call: &Call, top: InodeId, inode: InodeId
         };
         return Ok(call.others().iter().take(REQUESTS_MAX).map(line).collect::<String>().into());
     }
-    if name == SYNC_XATTR.to_bytes() || name == SYNC_REPORT_XATTR.to_bytes() {
+    if name == SYNC_REPORT_XATTR.to_bytes() {
         let uid = caller::ids(call).map_or(u32::MAX, |(uid, _)| uid);
         let report = Box::pin(LossReport::after_sync(file_system, top, uid, call.is_resent())).await.map_err(errno)?;
-        if name == SYNC_REPORT_XATTR.to_bytes() {
-            return serde_json::to_vec(&report).map(Bytes::from).map_err(|_| Errno::EIO);
-        }
-        let lines = Vec::from_iter(report.data.iter().map(u64::to_string)).join("\n");
-        return if report.operations.is_some() { Err(Errno::EIO) } else { Ok(lines.into()) };
+        return serde_json::to_vec(&report).map(Bytes::from).map_err(|_| Errno::EIO);
     }
     acl_or_plain(name)?;
     file_system.get_xattr(inode, name).await.map_err(errno)
@@ -58,9 +53,7 @@ impl Adapter {
         if name == CAPABILITY_XATTR {
             self.copy_ups.lock().cancel(call.node());
         }
-        if [SYNC_XATTR, SYNC_REPORT_XATTR].iter().any(|it| it.to_bytes() == name)
-            && !Box::pin(self.caches.pages.finish_sync()).await
-        {
+        if name == SYNC_REPORT_XATTR.to_bytes() && !Box::pin(self.caches.pages.finish_sync()).await {
             return Err(Errno::EIO);
         }
         let value = get(&self.file_system, call, self.root, inode, name).await;

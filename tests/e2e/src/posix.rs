@@ -83,7 +83,7 @@ pub fn write_sharded(path: &Path, bytes: &[u8]) {
     // As `holdfast sync` does. A child process would close its copy of the descriptor first.
     // SAFETY: the name is a C string, and a size of 0 needs no buffer.
     let length =
-        unsafe { libc::fgetxattr(file.as_raw_fd(), c"system.holdfast.sync".as_ptr(), std::ptr::null_mut(), 0) };
+        unsafe { libc::fgetxattr(file.as_raw_fd(), c"system.holdfast.sync_report".as_ptr(), std::ptr::null_mut(), 0) };
     assert!(length >= 0, "the mount cannot be flushed: {}", io::Error::last_os_error());
 }
 

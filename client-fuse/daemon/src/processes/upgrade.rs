@@ -18,7 +18,6 @@ pub async fn upgrade(target: &Path, binary: Option<&Path>, upgrade: Upgrade) -> 
     let (path, point) = (binary.unwrap_or(OWN_BINARY.as_ref()), mount.point.display());
     let binary = checked_binary(path, &mount).with_context(|| format!("cannot use {}", path.display()))?;
     let done = control::request(&mount, &upgrade, &binary).await.with_context(|| format!("cannot upgrade {point}"))?;
-    crate::systemd::scope::adopt(&mount.point, done.keeper_pid, done.pid);
     Ok((mount.point, done))
 }
 

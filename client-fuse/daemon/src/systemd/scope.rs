@@ -3,11 +3,13 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use backon::BlockingRetryable;
+use holdfast_common::Backoff;
 use holdfast_process::systemd::{MOUNT_PREFIX, SERVICE, is_booted};
-use nix::unistd::{Pid, geteuid, getsid};
+use nix::unistd::geteuid;
 
 use super::{guard, unit_name};
 
@@ -16,45 +18,27 @@ const LOGIN_SERVICES: [&str; 6] = ["ssh", "sshd", "dropbear", "getty", "serial-g
 /// Eleven minutes: the longest flush, and time to close the session.
 const STOP_TIMEOUT_US: &str = "660000000";
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
-const MOVE_POLL: Duration = Duration::from_millis(5);
 
 /// Must be called before the keeper starts other processes. After a failure the mount works where it is.
 pub(crate) fn leave_session(target: &Path) {
-    let keeper = std::process::id();
-    if is_managed(keeper) && is_session(&proc_file(keeper, "cgroup")) {
-        enter(target, &[keeper]).unwrap_or_else(|error| warn(&error));
+    if is_managed()
+        && is_session(&cgroups())
+        && let Err(error) = enter(target)
+    {
+        eprintln!(
+            "holdfast: warning: cannot register the mount with systemd, so it may end with its session: {error:#}"
+        );
     }
 }
 
-/// Gives an upgraded mount the scope and the guard that an earlier release did not.
-pub(crate) fn adopt(target: &Path, keeper: u32, worker: u32) {
-    // A background keeper leads its worker's session. Process ids from a container would fail this test.
-    let is_background = getsid(Some(Pid::from_raw(worker.cast_signed()))) == Ok(Pid::from_raw(keeper.cast_signed()));
-    if !is_background || !proc_file(worker, "cmdline").contains("\0--worker\0") || !is_managed(keeper) {
-        return;
-    }
-    let (cgroups, unit) = (proc_file(keeper, "cgroup"), unit_name(target));
-    if cgroups.contains(&unit) {
-        // Only the units of fstab lines have one.
-        let _ =
-            run(Command::new("systemctl").args(["start", "--no-block", &guard::name(unit.trim_end_matches(".mount"))]));
-    } else if is_session(&cgroups) && !cgroups.contains(MOUNT_PREFIX) {
-        enter(target, &[keeper, worker]).unwrap_or_else(|error| warn(&error));
-    }
-}
-
-/// Whether systemd sees the process and its mounts, and takes orders from the caller.
-fn is_managed(pid: u32) -> bool {
+/// Whether systemd sees this process and its mounts, and takes orders from it.
+fn is_managed() -> bool {
     let namespaces = |pid: u32| ["mnt", "pid"].map(|kind| fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok());
-    is_booted() && geteuid().is_root() && namespaces(pid) == namespaces(1)
+    is_booted() && geteuid().is_root() && namespaces(std::process::id()) == namespaces(1)
 }
 
-fn warn(error: &anyhow::Error) {
-    eprintln!("holdfast: warning: cannot register the mount with systemd, so it may end with its session: {error:#}");
-}
-
-fn proc_file(pid: u32, name: &str) -> String {
-    String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default()).into_owned()
+fn cgroups() -> String {
+    String::from_utf8_lossy(&fs::read("/proc/self/cgroup").unwrap_or_default()).into_owned()
 }
 
 /// False if a service, a mount unit, or a manager of containers or batch jobs owns the process.
@@ -68,18 +52,13 @@ fn is_session(cgroups: &str) -> bool {
     }
 }
 
-/// The first process is the keeper.
-fn enter(target: &Path, pids: &[u32]) -> Result<()> {
-    let pid = pids[0];
+fn enter(target: &Path) -> Result<()> {
+    let pid = std::process::id();
     let scope = format!("{MOUNT_PREFIX}{pid}.scope");
     // The keeper replaces a worker that ran out of memory. Before systemd 253, scopes have no such policy and need none.
-    start(&scope, target, pids, Some(&["OOMPolicy", "s", "continue"]))
-        .or_else(|_| start(&scope, target, pids, None))?;
-    let begun = Instant::now();
-    while !proc_file(pid, "cgroup").contains(&scope) {
-        ensure!(begun.elapsed() < MOVE_TIMEOUT, "{scope} did not start");
-        std::thread::sleep(MOVE_POLL);
-    }
+    start(&scope, target, Some(&["OOMPolicy", "s", "continue"])).or_else(|_| start(&scope, target, None))?;
+    let has_moved = || cgroups().contains(&scope).then_some(()).with_context(|| format!("{scope} did not start"));
+    has_moved.retry(Backoff::LOCAL.within(MOVE_TIMEOUT)).call()?;
     let settings = [guard::unit_settings(&scope), guard::service_settings(&std::env::current_exe()?)].concat();
     // With `_netdev`, systemd would unmount early. Backslashes are escapes here.
     let mount = unit_name(&target.canonicalize().unwrap_or_else(|_| target.to_owned())).replace('\\', r"\\");
@@ -87,14 +66,11 @@ fn enter(target: &Path, pids: &[u32]) -> Result<()> {
     run(Command::new("systemd-run").args(["--no-block", "--unit", &guard::name(pid)]).args(properties).arg("/bin/true"))
 }
 
-fn start(scope: &str, target: &Path, pids: &[u32], extra: Option<&[&str]>) -> Result<()> {
-    let description = format!("Holdfast mount at {}", target.display());
-    let (count, pids) = (pids.len().to_string(), Vec::from_iter(pids.iter().map(u32::to_string)));
-    let members: Vec<&str> =
-        ["PIDs", "au", count.as_str()].into_iter().chain(pids.iter().map(String::as_str)).collect();
+fn start(scope: &str, target: &Path, extra: Option<&[&str]>) -> Result<()> {
+    let (description, pid) = (format!("Holdfast mount at {}", target.display()), std::process::id().to_string());
     let common: [&[&str]; 5] = [
         &["Description", "s", &description],
-        members.as_slice(),
+        &["PIDs", "au", "1", &pid],
         &["CollectMode", "s", "inactive-or-failed"],
         &["After", "as", "3", "network.target", "network-online.target", SERVICE],
         &["TimeoutStopUSec", "t", STOP_TIMEOUT_US],

@@ -16,6 +16,7 @@ mod mount;
 mod mountinfo;
 pub mod options;
 mod patience;
+mod proc;
 pub mod questions;
 mod run;
 pub mod snapshot;

@@ -1,6 +1,5 @@
 //! Waiting for the kernel with a limit: what touches a mounted file system may never come back.
 
-use std::any::Any;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -20,10 +19,9 @@ pub(crate) fn is_disconnected(path: &Path) -> Option<bool> {
 ///
 /// A new thread is in the mount namespace of the one that starts it.
 pub(crate) fn within<T: Send + 'static>(limit: Duration, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    // Boxed, so that the channel is compiled once.
-    let (sender, receiver) = mpsc::sync_channel::<Box<dyn Any + Send>>(1);
-    spawn("holdfast-probe", move || sender.send(Box::new(work())))?;
-    receiver.recv_timeout(limit).ok()?.downcast().ok().map(|result| *result)
+    let (sender, receiver) = mpsc::sync_channel(1);
+    spawn("holdfast-probe", move || sender.send(work()))?;
+    receiver.recv_timeout(limit).ok()
 }
 
 /// As [`within`], for an async task: blocks no thread of its runtime.
@@ -38,7 +36,6 @@ pub(crate) async fn within_async<T: Send + 'static>(
 
 /// The result is dropped: nobody listens any more if the limit has passed.
 pub(crate) fn spawn<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> Option<()> {
-    let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(work()));
     std::thread::Builder::new().name(name.into()).spawn(work).ok().map(drop)
 }
 

@@ -69,9 +69,8 @@ fn set_xattr(file: &File, name: &CStr, value: &[u8]) -> io::Result<()> {
 }
 
 /// Tells bind mounts of one file system apart.
-fn mount_id(file: &File) -> io::Result<Option<String>> {
-    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd()))?;
-    Ok(info.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::to_owned))
+fn mount_id(file: &File) -> io::Result<Option<u64>> {
+    Ok(crate::proc::number_in(&std::fs::read(format!("/proc/self/fdinfo/{}", file.as_raw_fd()))?, "mnt_id:"))
 }
 
 impl Channel {

@@ -10,6 +10,7 @@ mod record;
 
 use super::Adapter;
 use crate::mountinfo::Device;
+use crate::proc;
 use former::FormerMounts;
 use holdfast_client::{FileHandle, FileSystem};
 use holdfast_common::limits::{SESSION_KEEPALIVE_MS, SESSION_LEASE_MS};
@@ -237,7 +238,7 @@ impl LostLocks {
             doubted = self.file_system.session_lease().map_or(Duration::ZERO, |_| doubted + DOUBT_PAUSE);
         }
         tracing::error!(
-            caller = processes::describe(thread),
+            caller = proc::describe(thread),
             "a former mount at this place is silent, and may have lost a lock; a change by its holder failed"
         );
         Err(Errno::EIO)
@@ -321,11 +322,11 @@ impl LostLocks {
 }
 
 fn holders_of(file: &LockedFile) -> impl Iterator<Item = u32> {
-    processes::all().filter(move |pid| jobs::holds(&Proc, *pid, file) == Some(true))
+    proc::processes().filter(move |pid| jobs::holds(&Proc, *pid, file) == Some(true))
 }
 
 fn log_holders(file: &LockedFile) {
-    let holders = Vec::from_iter(holders_of(file).map(processes::describe)).join(", ");
+    let holders = Vec::from_iter(holders_of(file).map(proc::describe)).join(", ");
     tracing::error!(
         inode = file.inode,
         holders = if holders.is_empty() { "not visible to this mount" } else { &holders },

@@ -2,6 +2,7 @@
 
 use super::Adapter;
 use super::convert::errno;
+use crate::proc::number_in;
 use bytes::Bytes;
 use holdfast_client::Remover;
 use holdfast_common::InodeId;
@@ -28,9 +29,7 @@ struct Process {
 
 impl Process {
     fn of(thread: u32) -> Option<Self> {
-        let status = fs::read(format!("/proc/{thread}/status")).ok()?;
-        let status = String::from_utf8_lossy(&status);
-        let pid = status.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim().parse().ok()?;
+        let pid = number_in(&fs::read(format!("/proc/{thread}/status")).ok()?, "Tgid:")?;
         Some(Self { thread, pid, comm: File::open(format!("/proc/{pid}/comm")).ok()? })
     }
 

@@ -2,7 +2,7 @@
 //!
 //! An abort ends every waiting request with an error at once, and with it every process that hangs in one.
 
-use crate::mountinfo::Device;
+use crate::mountinfo::{self, Device, MountEntry};
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -35,28 +35,22 @@ pub(super) fn abort(device: Device) -> io::Result<()> {
 }
 
 pub(super) fn open_abort_file(device: Device) -> io::Result<File> {
-    if !is_mounted() {
-        mount_control()?;
-    }
+    ensure_mounted()?;
     File::options().write(true).open(abort_file(device))
 }
 
 /// The files that limit the connection's background requests. They never refer to a later connection with the same number.
 pub(super) fn open_background_files(device: Device) -> io::Result<[File; 2]> {
-    if !is_mounted() {
-        mount_control()?;
-    }
+    ensure_mounted()?;
     let open = |name| File::options().write(true).open(abort_file(device).with_file_name(name));
     Ok([open("max_background")?, open("congestion_threshold")?])
 }
 
-fn is_mounted() -> bool {
-    crate::mountinfo::read().is_ok_and(|mounts| {
-        mounts.iter().any(|mount| mount.kind == "fusectl" && mount.point == Path::new(CONTROL_DIRECTORY))
-    })
-}
-
-fn mount_control() -> io::Result<()> {
+fn ensure_mounted() -> io::Result<()> {
+    let is_control = |mount: &MountEntry| mount.kind == "fusectl" && mount.point == Path::new(CONTROL_DIRECTORY);
+    if mountinfo::read().is_ok_and(|mounts| mounts.iter().any(is_control)) {
+        return Ok(());
+    }
     match mount(Some("fusectl"), CONTROL_DIRECTORY, Some("fusectl"), MsFlags::empty(), None::<&str>) {
         Ok(()) | Err(Errno::EBUSY) => Ok(()),
         Err(errno) => Err(errno.into()),

@@ -2,6 +2,7 @@
 //! while whatever happens: a process that hangs can make reading its `/proc/PID/maps` hang.
 
 use crate::mountinfo::{self, MountEntry};
+use crate::proc::{describe, number_in, processes};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Sender};
@@ -30,26 +31,14 @@ fn look(mount: &MountEntry, found: &Sender<String>) {
     let mut unclear = Vec::new();
     for pid in processes() {
         match links(pid, mount) {
-            Some(holding) => {
-                let _ = found.send(process(pid, &holding));
-            }
+            Some(holding) => _ = found.send(format!("{} {holding}", describe(pid))),
             None => unclear.push(pid),
         }
     }
     // Last, because this is what can hang.
     for pid in unclear.into_iter().filter(|pid| maps(*pid, mount)) {
-        let _ = found.send(process(pid, "has a memory-mapped file there"));
+        let _ = found.send(format!("{} has a memory-mapped file there", describe(pid)));
     }
-}
-
-fn process(pid: u32, holding: &str) -> String {
-    let command = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-    format!("{} ({pid}) {holding}", command.trim_end())
-}
-
-fn processes() -> Vec<u32> {
-    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
-    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
 }
 
 /// The use that a process's links show. readlink(2) there answers from the kernel's own memory.
@@ -67,17 +56,13 @@ fn links(pid: u32, mount: &MountEntry) -> Option<String> {
     }
     let files = fs::read_dir(proc.join("fdinfo")).ok()?;
     files.filter_map(|entry| Some(entry.ok()?.file_name())).find_map(|number| {
-        let info = fs::read_to_string(proc.join("fdinfo").join(&number)).ok()?;
-        (mount_id(&info)? == mount.id).then(|| {
+        // A path does not tell for sure through which mount the file was opened.
+        let info = fs::read(proc.join("fdinfo").join(&number)).ok()?;
+        (number_in(&info, "mnt_id:") == Some(mount.id)).then(|| {
             let path = fs::read_link(proc.join("fd").join(&number)).unwrap_or_default();
             format!("has {} open", path.display())
         })
     })
-}
-
-/// Of `/proc/PID/fdinfo/N`: the mount through which the file was opened, which a path does not tell for sure.
-fn mount_id(info: &str) -> Option<u64> {
-    info.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok())
 }
 
 fn maps(pid: u32, mount: &MountEntry) -> bool {
@@ -103,11 +88,5 @@ mod tests {
         assert!(maps_device(list, "00:34"));
         assert!(!maps_device(list, "00:35"));
         assert!(!maps_device(b"", "00:34"));
-    }
-
-    #[test]
-    fn the_mount_of_an_open_file_is_read_from_its_fdinfo() {
-        assert_eq!(mount_id("pos:\t0\nflags:\t02\nmnt_id:\t27\nino:\t5\n"), Some(27));
-        assert_eq!(mount_id("pos:\t0\n"), None);
     }
 }

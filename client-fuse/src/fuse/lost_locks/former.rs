@@ -4,6 +4,7 @@ use super::processes::{self, Descriptor};
 use super::record::{Follower, Records, Standing};
 use crate::mountinfo::Device;
 use crate::patience::is_disconnected;
+use crate::proc;
 use holdfast_common::clock;
 use std::collections::BTreeSet;
 use std::io;
@@ -86,7 +87,7 @@ fn examine(device: Device, locked: &BTreeSet<u64>) -> io::Result<Option<DeadMoun
     }
     for _ in 0..PASSES_COUNT {
         let of = |process| processes::descriptors(process, device, |inode| locked.contains(&inode));
-        let open = Vec::from_iter(processes::all().filter_map(of).flatten());
+        let open = Vec::from_iter(proc::processes().filter_map(of).flatten());
         let inodes = open.iter().map(|it| it.inode).collect();
         for witness in open {
             if is_disconnected(&witness.path).ok_or(io::ErrorKind::TimedOut)? {

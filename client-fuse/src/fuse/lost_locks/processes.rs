@@ -2,6 +2,7 @@
 
 use super::jobs::{LockedFile, Origin, Processes};
 use crate::mountinfo::Device;
+use crate::proc::number_in;
 use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
 use std::fs;
@@ -22,10 +23,6 @@ impl Descriptor {
     pub(super) fn is_open(&self) -> bool {
         cached_identity(&self.path) == Some((self.device, self.inode))
     }
-}
-
-fn number_in<T: std::str::FromStr>(text: &[u8], key: &str) -> Option<T> {
-    String::from_utf8_lossy(text).lines().find_map(|line| line.strip_prefix(key))?.trim().parse().ok()
 }
 
 impl Processes for Proc {
@@ -82,16 +79,6 @@ fn cached_identity(path: &Path) -> Option<(Device, u64)> {
     let word = |at: usize| found[at..].first_chunk().copied().map(u32::from_ne_bytes);
     let inode = u64::from_ne_bytes(*found[32..].first_chunk()?);
     (outcome == Ok(0)).then_some((Device { major: word(136)?, minor: word(140)? }, inode))
-}
-
-pub(super) fn all() -> impl Iterator<Item = u32> {
-    fs::read_dir("/proc").into_iter().flatten().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-}
-
-/// Its command and ID.
-pub(super) fn describe(process: u32) -> String {
-    let command = fs::read(format!("/proc/{process}/comm")).unwrap_or_default();
-    format!("{} ({process})", command.trim_ascii_end().escape_ascii())
 }
 
 #[cfg(test)]

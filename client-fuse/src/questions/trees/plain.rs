@@ -30,7 +30,7 @@ pub(super) struct Plain {
     purpose: Purpose,
     file: File,
     top: Entry,
-    mount: Option<String>,
+    mount: Option<u64>,
     /// Those below the top, each with the number of its parent. They are numbered from 1, and the top is 0.
     directories: RefCell<Vec<(u64, Entry)>>,
 }

@@ -25,7 +25,6 @@ use crate::service::{Context, Service};
 const AUDIT_TRAIL: Duty = Duty::new("audit_trail", "sending the audit trail").tolerating_ms(15_000);
 const REMEDY: &str =
     "start the receiver, or correct 'holdfast audit-trail --to'; the volume keeps only its last 65,536 events";
-const RETRY_PAUSES: Backoff = Backoff::from_ms(500, 5_000);
 /// Gateways store their position here after each delivery of events.
 const DELIVERY: &str = ".s3/delivery";
 /// A batch takes no further page beyond this.
@@ -187,7 +186,7 @@ impl AuditTrail {
                 context.ready("audit-trail", json!({ "volume": self.volume }), format!("sending the {}", self.title()));
             }
         };
-        let mut periodic = Periodic::new(duties, Duration::ZERO).retrying(RETRY_PAUSES).until(&context.stop);
+        let mut periodic = Periodic::new(duties, Duration::ZERO).retrying(Backoff::BACKGROUND).until(&context.stop);
         while periodic.next_round().await {
             let sessions = Sessions::default();
             periodic.run(key.clone(), REMEDY, Box::pin(self.send(&sessions, &mut is_sent))).await;

@@ -31,20 +31,8 @@ pub enum Access {
     Open,
 }
 
-/// Formats what is not formatted yet. `done` gets each role, and whether it is new.
+/// Formats what is not formatted yet. `path` names the configuration in messages. `done` gets each role, and whether it is new.
 pub async fn host(
-    path: &Path,
-    only: Option<RoleKind>,
-    join: bool,
-    access: Access,
-    token: Option<Token>,
-    done: impl FnMut(&RoleConfig, bool),
-) -> Result<Enrolled> {
-    Box::pin(configured(Config::read(path)?, path, only, join, access, token, done)).await
-}
-
-/// As [`host`]; `path` names the configuration in messages.
-pub(crate) async fn configured(
     config: Config,
     path: &Path,
     only: Option<RoleKind>,

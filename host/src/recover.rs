@@ -2,45 +2,40 @@
 
 use std::time::Duration;
 
+use backon::Retryable;
 use holdfast_common::Backoff;
 use holdfast_metanode::{RecoverConfig, RecoverFailed, Recovered, recover};
 
 use crate::roles::RoleConfig;
 
-/// Pauses between two tries, each of which reads what is left of the log.
-const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// Paces the starts of a metanode whose log looks healthy, and yet does not open.
+const HEALTHY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Waits until a metanode that lost its log has one again: a new one, or its own that somebody put back.
 pub(crate) async fn until_back(role: &RoleConfig) {
     let RoleConfig { dir, volmgrs: Some(volmgr), .. } = role else { return };
     let config = RecoverConfig { directory: dir.clone(), volmgr: volmgr.clone(), force: false };
     let tell = |why: &str| tracing::warn!(directory = %dir.display(), "metanode has lost its log and is waiting to recover: {why}");
-    loop {
-        match until_decided(config.clone(), tell).await {
-            Ok(recovered) => return tracing::warn!("{}", sentence(&recovered)),
-            Err(RecoverFailed::Healthy(_)) => return tokio::time::sleep(PAUSE).await,
-            // No start meanwhile: each raises the generation, and an older copy would overtake its original.
-            Err(error) => tell(&error.to_string()),
-        }
-        tokio::time::sleep(PAUSE_MAX).await;
+    let attempt = || until_decided(config.clone(), tell);
+    // No start meanwhile: each raises the generation, and an older copy would overtake its original.
+    let lacks_log = |error: &RecoverFailed| !matches!(error, RecoverFailed::Healthy(_));
+    match attempt.retry(Backoff::BACKGROUND).when(lacks_log).notify(|error, _| tell(&error.to_string())).await {
+        Ok(recovered) => tracing::warn!("{}", sentence(&recovered)),
+        Err(_) => tokio::time::sleep(HEALTHY_PAUSE).await,
     }
 }
 
 /// Tries again while there is something to wait for. `tell` hears each reason once.
 pub async fn until_decided(config: RecoverConfig, tell: impl Fn(&str)) -> Result<Recovered, RecoverFailed> {
-    let (mut pauses, mut told) = (Backoff::new(PAUSE, PAUSE_MAX), String::new());
-    loop {
-        match recover(config.clone()).await {
-            Err(RecoverFailed::NotYet(why)) if why == told => {}
-            Err(RecoverFailed::NotYet(why)) => {
-                tell(&why);
-                told = why;
-            }
-            decided => return decided,
+    let (attempt, mut told) = (|| recover(config.clone()), String::new());
+    let tell_news = move |error: &RecoverFailed, _| {
+        if let RecoverFailed::NotYet(why) = error
+            && std::mem::replace(&mut told, why.clone()) != *why
+        {
+            tell(why);
         }
-        tokio::time::sleep(pauses.next_pause()).await;
-    }
+    };
+    attempt.retry(Backoff::BACKGROUND).when(|error| matches!(error, RecoverFailed::NotYet(_))).notify(tell_news).await
 }
 
 /// The result as a message.

@@ -12,9 +12,10 @@ use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::SocketAddr;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use backon::BlockingRetryable;
+use holdfast_common::Backoff;
 use nix::mount::MntFlags;
 use nix::unistd::geteuid;
 
@@ -25,7 +26,6 @@ use holdfast_client_fuse::{Device, MountEntry, mounted_volumes};
 
 /// Flush requests to one mount. A worker that is replaced leaves its request unanswered.
 const FLUSHES_MAX: usize = 8;
-const PAUSE: Duration = Duration::from_millis(20);
 const HANGS: &str = "the mount process does not respond; recent writes may not be durable yet";
 
 /// Tells whether a file system is still mounted anywhere.
@@ -82,13 +82,8 @@ pub fn unmount_and_flush(target: &Path, flags: MntFlags) -> Result<()> {
 }
 
 fn wait_for_exit(lock: File) -> Result<()> {
-    let deadline = Instant::now() + SILENCE_MAX;
-    while lock.try_lock_shared().is_err() {
-        if Instant::now() >= deadline {
-            bail!(HANGS);
-        }
-        std::thread::sleep(PAUSE);
-    }
+    let attempt = || lock.try_lock_shared();
+    attempt.retry(Backoff::LOCAL.within(SILENCE_MAX)).call().ok().context(HANGS)?;
     read_report(lock)
 }
 

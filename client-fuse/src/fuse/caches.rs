@@ -3,7 +3,7 @@
 use super::nodes::Nodes;
 use super::page_cache::PageCache;
 use holdfast_client::kernel::{Invalidation, Kernel};
-use holdfast_common::InodeId;
+use holdfast_common::{Backoff, InodeId};
 use holdfast_fuse::{Call, Capabilities, NodeId, Notification, Notifier};
 use holdfast_metrics::serial::Mutex;
 use holdfast_metrics::{Layer, Stopwatch};
@@ -13,9 +13,6 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-
-/// First pause before attributes are dropped again. It doubles.
-const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// Longest wait for the kernel to drop the names of orphans. A call in their directory can block that.
 const PRUNE_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -190,14 +187,16 @@ impl Kernel for Caches {
 
 /// The kernel may not know the inode yet, because the answer that makes it is under way.
 async fn drop_attributes(notifier: &Notifier, node: NodeId, mut digested_in: Duration) -> io::Result<()> {
-    let mut pause = RETRY_PAUSE;
+    // The pauses are summed, so that the last attempt begins after the limit even if this task is delayed.
+    let mut pauses = Backoff::LOCAL;
     loop {
         let dropped = notifier.drop_attributes(node);
         if dropped.is_ok() || digested_in.is_zero() {
             return dropped;
         }
-        sleep(pause.min(digested_in)).await;
-        (digested_in, pause) = (digested_in.saturating_sub(pause), 2 * pause);
+        let pause = pauses.next_pause().min(digested_in);
+        sleep(pause).await;
+        digested_in -= pause;
     }
 }
 

@@ -5,13 +5,13 @@ use super::Adapter;
 use super::convert::errno;
 use bytes::Bytes;
 use holdfast_client::{Error, FileHandle, FileSystem};
-use holdfast_common::InodeId;
+use holdfast_common::{Backoff, InodeId};
 use holdfast_fuse::{Errno, Result};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// The pauses of an open that waits for another mount to report a close.
-const CLOSE_PAUSES_MS: [u64; 5] = [1, 2, 4, 16, 40];
+/// The pauses of an open that waits for another mount to report a close: 63 ms in all.
+const CLOSE_PAUSES_COUNT: usize = 6;
 /// No open waits for this long after one has waited in vain, so that files with several writers still open quickly.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -55,8 +55,8 @@ impl Adapter {
         {
             return;
         }
-        for pause_ms in CLOSE_PAUSES_MS {
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        for pause in Backoff::LOCAL.take(CLOSE_PAUSES_COUNT) {
+            tokio::time::sleep(pause).await;
             if self.ask_for_mapping_right(file, inode).await != Ok(false) {
                 return;
             }

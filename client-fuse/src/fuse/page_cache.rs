@@ -4,6 +4,8 @@
 //! So the mount drops the pages itself, on every version, before it answers the write. [`Pages`] decides; this file notifies and waits.
 
 use super::pages::{Access, Append, Dropping, Pages, SavedPages, Tick};
+use backon::Retryable;
+use holdfast_common::Backoff;
 use holdfast_common::limits::REQUEST_DEADLINE_MS;
 use holdfast_fuse::{Handle, NodeId, Notification, Notifier, page_bytes};
 use holdfast_metrics::serial::Mutex;
@@ -16,10 +18,8 @@ use std::time::Duration;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-/// Pause while too many notifications wait.
-const FULL_PAUSE: Duration = Duration::from_millis(10);
 /// Longest wait for a drop that may not come, or that may itself wait for the waiter.
 const DROP_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Longest wait of a refused or misplaced write(2) for its drop. The call locks its last page if that is not valid, and the drop stops there.
@@ -227,14 +227,12 @@ impl PageCache {
     /// Sends a notification and waits for its effect.
     pub(super) async fn notify(&self, notification: Notification) -> io::Result<()> {
         let Some(notifier) = self.notifier.get() else { return Ok(()) };
-        loop {
+        let post = || async {
             let (done, outcome) = oneshot::channel();
             notifier.post(notification.clone(), |sent| _ = done.send(sent));
-            match outcome.await.map_err(io::Error::other)? {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(FULL_PAUSE).await,
-                sent => return sent,
-            }
-        }
+            outcome.await.map_err(io::Error::other)?
+        };
+        post.retry(Backoff::LOCAL).when(|error| error.kind() == ErrorKind::WouldBlock).await
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
+use holdfast_common::Backoff;
 use nix::fcntl::OFlag;
 use nix::unistd::{Whence, lseek};
 use walkdir::WalkDir;
@@ -17,7 +18,6 @@ use super::{STEP_BYTES, Unavailable, Warmed, warm};
 const SLOW_WAIT: Duration = Duration::from_secs(120);
 /// The same after other failures. The mount tries its directory again every second.
 const FAILURE_WAIT: Duration = Duration::from_secs(3);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A path that cannot be read.
 pub type Failure = (PathBuf, io::Error);
@@ -72,14 +72,14 @@ pub fn load_all(
 fn load(step: Step) -> Result<(u64, Warmed), Failure> {
     let attempt =
         || -> io::Result<Warmed> { Ok(warm(&open(&step.path)?, Some(step.offset))?.ok_or(ErrorKind::Unsupported)?) };
-    let begun = Instant::now();
+    let (begun, mut pauses) = (Instant::now(), Backoff::STEADY);
     loop {
         let warmed = attempt().map_err(|error| (step.path.clone(), error))?;
         let wait = if warmed.fetched_bytes == Err(Unavailable::SLOW) { SLOW_WAIT } else { FAILURE_WAIT };
         if warmed.fetched_bytes.is_ok() || begun.elapsed() > wait {
             return Ok((step.length_bytes, warmed));
         }
-        std::thread::sleep(RETRY_PAUSE);
+        std::thread::sleep(pauses.next_pause());
     }
 }
 

@@ -13,9 +13,10 @@ use holdfast_proto::control::{ShutdownProgress, ShutdownRequest};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
+use crate::enrollment;
 use crate::roles::{RoleConfig, RoleKind};
 
-/// The pause between two queries of the clients' progress.
+/// The pause between two queries of the clients' progress. It is fixed, because a host stays until the others have asked once more.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time in which the volume manager hears of a client that has just mounted: two heartbeats.
 pub const REPORT_DELAY: Duration = Duration::from_secs(1);
@@ -39,16 +40,12 @@ impl Node {
     /// `own` is this host's volume manager, the only one that is known to run.
     fn read(role: &RoleConfig, own: Option<SocketAddr>) -> Result<Self> {
         let dir = &role.dir;
-        let node = match role.kind {
-            RoleKind::Volmgr => holdfast_volmgr::node_in(dir)?,
-            RoleKind::Metanode => holdfast_metanode::node_in(dir)?,
-            RoleKind::Datanode => holdfast_datanode::node_in(dir)?,
-        };
-        let cluster = role.cluster()?.filter(|_| node.0 != 0).context("the node is not registered")?.to_string();
+        let node = enrollment::node_in(dir)?.node;
+        let cluster = role.cluster()?.filter(|_| node != 0).context("the node is not registered")?.to_string();
         let addresses = [own.map(|it| it.to_string()), role.volmgrs.clone()];
         let addresses = Vec::from_iter(addresses.into_iter().flatten()).join(",");
         let volmgr = VolumeManager::remembered_in(dir, &addresses, NodeSecurity::load(dir)?.keyring())?;
-        Ok(Self { volmgr, request: ShutdownRequest { cluster, node: node.0, cancel: false } })
+        Ok(Self { volmgr, request: ShutdownRequest { cluster, node, cancel: false } })
     }
 }
 

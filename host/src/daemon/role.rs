@@ -12,7 +12,7 @@ use holdfast_admin::Admin;
 use holdfast_admin::survey::{foreign_volmgr, survey, two_clusters};
 use holdfast_common::Backoff;
 use holdfast_datanode::Process;
-use holdfast_node::until_settled;
+use holdfast_node::{blocking, until_settled};
 use holdfast_security::Keyring;
 use holdfast_serving::Address;
 use serde_json::json;
@@ -25,10 +25,6 @@ use crate::format::SURVEY_LIMIT;
 use crate::roles::{Lost, Refused, Role, RoleConfig, RoleKind, keyring_in};
 use crate::service::{Context, Group, Service, say};
 use crate::{recover, securing};
-
-/// Pauses between starts, each of which may replay a log.
-const PAUSE: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// State shared by the roles of a process.
 struct Roster {
@@ -71,7 +67,7 @@ impl RoleService {
 
     /// Repeats [`Self::live`] for as long as the role's directory is what ends it.
     async fn keep_running(&self, context: &Context) -> Result<()> {
-        let (mut pauses, mut logged) = (Backoff::new(PAUSE, PAUSE_MAX), None);
+        let (mut pauses, mut logged) = (Backoff::BACKGROUND, None);
         loop {
             let ended = Box::pin(self.live(context)).await;
             let has_company = self.roster.active_count.fetch_sub(1, Ordering::Relaxed) > 1;
@@ -170,14 +166,14 @@ async fn report_second_cluster(own: String, others: String, keyring: Keyring) {
 }
 
 async fn is_readable(config: &RoleConfig) -> bool {
-    let directory = config.dir.clone();
-    spawn_blocking(move || State::of(&directory) == State::Readable).await.unwrap_or(false)
+    blocking(&config.dir, State::of).await.is_ok_and(|state| state == State::Readable)
 }
 
 async fn until_back(config: &RoleConfig, pause: Duration) {
     tokio::time::sleep(pause).await;
+    let mut pauses = Backoff::STEADY;
     while !is_readable(config).await {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pauses.next_pause()).await;
     }
     until_settled(&config.dir).await;
 }

@@ -7,10 +7,9 @@ use std::time::Duration;
 use anyhow::Result;
 use holdfast_admin::former_admins;
 use holdfast_control::{Outcome, Periodic};
-use holdfast_node::security;
+use holdfast_node::{blocking, security};
 use holdfast_proto::duties::Duty;
 use holdfast_security::{ADMIN_FILE, Credential, admin_name_of};
-use tokio::task::spawn_blocking;
 
 use crate::enrollment::{self, LocalAuthority};
 use crate::roles::Role;
@@ -43,8 +42,7 @@ struct Successor {
 
 impl Successor {
     async fn round(&mut self) -> Result<Outcome> {
-        let dir = self.dir.clone();
-        let Some(policy) = spawn_blocking(move || security::policy_in(&dir)).await? else {
+        let Some(policy) = blocking(&self.dir, security::policy_in).await? else {
             return Ok(Outcome::Unchanged);
         };
         let handled = self.handled.get_or_insert_with(|| policy.revoked.clone());
@@ -52,13 +50,12 @@ impl Successor {
             return Ok(Outcome::Unchanged);
         }
         let fresh = Vec::from_iter(policy.revoked.iter().copied().filter(|id| !handled.contains(id)));
-        let dir = self.dir.clone();
-        let read = move || {
+        let read = |dir: &Path| {
             let own = Credential::read(&dir.join(ADMIN_FILE)).ok().map(|it| it.claims().id);
-            (own, enrollment::node_in(&dir), LocalAuthority::among(&[dir]))
+            (own, enrollment::node_in(dir), LocalAuthority::among(&[dir.to_owned()]))
         };
         // A spare one has no CA key until it becomes a member.
-        let (own, node, Some(authority)) = spawn_blocking(read).await? else { return Ok(Outcome::Unchanged) };
+        let (own, node, Some(authority)) = blocking(&self.dir, read).await? else { return Ok(Outcome::Unchanged) };
         if own.is_none_or(|id| fresh.contains(&id)) {
             self.succeed(&authority, &admin_name_of(node?.node), &fresh).await?;
         }

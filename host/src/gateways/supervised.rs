@@ -23,7 +23,6 @@ const STOPPED: Duty = Duty::new("gateway_stopped", "the gateway").tolerating_ms(
 const STOPPED_REMEDY: &str = "if it is still needed, run 'systemctl start holdfast' on that host";
 const DIED_REMEDY: &str = "if it is still needed, run 'systemctl start holdfast' on that host; \
     otherwise this counts as a problem for an hour, or until its credential is revoked";
-const RETRY_PAUSES: Backoff = Backoff::from_ms(500, 10_000);
 /// A gateway that has failed while serving must last this long before its restart counts as a success.
 const PROBATION: Duration = Duration::from_secs(60);
 
@@ -63,7 +62,7 @@ impl Supervised {
     async fn keep_running(&self, Context { stop, json, .. }: &Context, duties: &Duties) -> Result<()> {
         duties.fail_if_silent(STOPPED, "its process has died or cannot reach the volume managers", DIED_REMEDY);
         // The stop must not cancel a round, which has to flush.
-        let mut periodic = Periodic::new(duties, Duration::ZERO).retrying(RETRY_PAUSES);
+        let mut periodic = Periodic::new(duties, Duration::ZERO).retrying(Backoff::BACKGROUND);
         let (mut has_served, mut stopped) = (false, Ok(()));
         while stop.cancels(periodic.next_round()).await.is_some() {
             let context = Context::new(stop.clone(), *json);

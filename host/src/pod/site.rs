@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use backon::Retryable;
 use holdfast_admin::Admin;
+use holdfast_common::Backoff;
 use holdfast_control::{EVENT_TARGET, Volmgrs};
 use holdfast_kube::{Client, Secret};
 use holdfast_node::security::store_credential;
@@ -92,21 +94,22 @@ impl Site {
 
     /// Changes the record atomically, and returns it with its credential.
     pub(super) async fn update_record(&self, change: impl Fn(&mut Record)) -> Result<(Record, Option<Credential>)> {
-        let (name, mut conflicts_count) = (&self.args.record, 0);
-        loop {
+        let name = &self.args.record;
+        let attempt = || async {
             let mut secret = self.api.secret(name).await?;
             let stored = secret.get(RECORD_KEY).map(|json| serde_json::from_slice::<Record>(&json)).transpose();
             let stored = stored.with_context(|| format!("the Secret {name} is damaged"))?.unwrap_or_default();
             let mut record = stored.clone();
             change(&mut record);
-            secret.set(RECORD_KEY, &serde_json::to_vec(&record)?);
-            let written = if record == stored { Ok(()) } else { self.api.update_secret(name, &secret).await };
-            match written {
-                Ok(()) => return Ok((record, credential_in(&secret))),
-                Err(error) if error.status() == Some(409) && conflicts_count < CONFLICTS_MAX => conflicts_count += 1,
-                Err(error) => return Err(error.into()),
+            if record != stored {
+                secret.set(RECORD_KEY, &serde_json::to_vec(&record)?);
+                self.api.update_secret(name, &secret).await?;
             }
-        }
+            Ok((record, credential_in(&secret)))
+        };
+        let is_conflict =
+            |error: &anyhow::Error| error.downcast_ref().and_then(holdfast_kube::Error::status) == Some(409);
+        attempt.retry(Backoff::LOCAL.take(CONFLICTS_MAX)).when(is_conflict).await
     }
 
     pub(super) async fn copy_credential(&self, credential: Credential) -> Result<()> {
@@ -123,16 +126,24 @@ pub(super) fn credential_in(secret: &Secret) -> Option<Credential> {
     Credential::parse(&secret.get(CREDENTIAL_KEY)?).ok()
 }
 
-/// Logs why a loop goes on, whenever the reason changes.
-#[derive(Default)]
-pub(super) struct Waiting(String);
+/// Paces a loop, and logs why it goes on whenever the reason changes.
+pub(super) struct Waiting {
+    state: &'static str,
+    reason: String,
+    pauses: Backoff,
+}
 
 impl Waiting {
-    pub(super) fn because(&mut self, state: &str, reason: &anyhow::Error) {
-        let text = format!("{state}: {reason:#}");
-        if text != self.0 {
-            tracing::info!(target: EVENT_TARGET, "{text}");
-            self.0 = text;
+    pub(super) fn new(state: &'static str) -> Self {
+        Self { state, reason: String::new(), pauses: Backoff::STEADY }
+    }
+
+    pub(super) async fn pause(&mut self, reason: anyhow::Error) {
+        let reason = format!("{reason:#}");
+        if reason != self.reason {
+            tracing::info!(target: EVENT_TARGET, "{}: {reason}", self.state);
+            self.reason = reason;
         }
+        tokio::time::sleep(self.pauses.next_pause()).await;
     }
 }

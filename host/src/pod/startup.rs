@@ -1,7 +1,5 @@
 //! Formats and enrolls a pod's empty directories. Each step follows from the disks and the record alone, so it may be interrupted anywhere.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, anyhow, bail};
 use holdfast_control::EVENT_TARGET;
 use holdfast_datanode::Process;
@@ -13,11 +11,9 @@ use super::site::{Site, Waiting};
 use crate::roles::{Role, RoleConfig, RoleKind};
 use crate::{enrollment, format};
 
-const PAUSE: Duration = Duration::from_secs(1);
-
 /// Returns when the roles can start. A failure to format ends the process, so that the kubelet paces the attempts.
 pub(super) async fn prepare(site: &Site) -> Result<()> {
-    let (mut waiting, mut voter, mut has_read_record) = (Waiting::default(), None, false);
+    let (mut waiting, mut voter, mut has_read_record) = (Waiting::new("waiting to start"), None, false);
     loop {
         let next = Box::pin(next_step(site)).await;
         has_read_record |= next.is_ok();
@@ -51,8 +47,7 @@ pub(super) async fn prepare(site: &Site) -> Result<()> {
             }
             Err(error) => error,
         };
-        waiting.because("waiting to start", &reason);
-        tokio::time::sleep(PAUSE).await;
+        waiting.pause(reason).await;
     }
     if let Some(voter) = voter {
         Box::pin(voter.shutdown()).await;
@@ -91,8 +86,7 @@ async fn invitation(site: &Site, credential: Option<Credential>) -> Result<Token
 /// Without a token, this founds the cluster.
 async fn format_roles(site: &Site, token: Option<Token>) -> Result<()> {
     let (verb, done) = (if token.is_some() { "join" } else { "found" }, |_: &RoleConfig, _: bool| {});
-    let formatting =
-        format::configured(site.config()?, site.origin(), None, false, format::Access::Secure, token, done);
+    let formatting = format::host(site.config()?, site.origin(), None, false, format::Access::Secure, token, done);
     Box::pin(formatting).await.with_context(|| format!("cannot {verb} the cluster"))?;
     hide_routine_events(false);
     tracing::info!(target: EVENT_TARGET, "this pod has {verb}ed the cluster");

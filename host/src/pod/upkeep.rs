@@ -15,14 +15,12 @@ use super::site::{Phase, Site, Waiting};
 use super::{members, probes};
 use crate::enrollment;
 
-const UNREADY_PAUSE: Duration = Duration::from_secs(1);
 const READY_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(site: &Site) -> Infallible {
-    let mut waiting = Waiting::default();
+    let mut waiting = Waiting::new("not ready");
     while let Err(reason) = Box::pin(become_ready(site)).await {
-        waiting.because("not ready", &reason);
-        tokio::time::sleep(UNREADY_PAUSE).await;
+        waiting.pause(reason).await;
     }
     *site.phase.lock() = Phase::Ready;
     tracing::info!(target: EVENT_TARGET, "this pod is ready");

@@ -24,7 +24,6 @@ use crate::job;
 use crate::service::{Context, Service};
 
 const REPLICATION: Duty = Duty::new("replication", "replication").tolerating_ms(60_000);
-const RETRY_PAUSES: Backoff = Backoff::from_ms(1_000, 30_000);
 /// Recording a failure is a courtesy, and the source may be its cause.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -83,7 +82,7 @@ impl Sender {
         let volume = &self.source.volume;
         let key = REPLICATION.on_volume(volume);
         let remedy = format!("check the destination, and see 'holdfast replication list {volume}'");
-        let mut periodic = Periodic::new(duties, Duration::ZERO).retrying(RETRY_PAUSES).until(&context.stop);
+        let mut periodic = Periodic::new(duties, Duration::ZERO).retrying(Backoff::BACKGROUND).until(&context.stop);
         while periodic.next_round().await {
             let (sessions, begun, mut done) = (Sessions::default(), Instant::now(), None);
             let work = async {

@@ -1,6 +1,5 @@
 //! Starts the roles of an `up` cluster, and waits until they work.
 
-use holdfast_common::ClusterId;
 use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -10,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use holdfast_admin::cluster::{member_volmgrs, nodes_of, spare_volmgrs};
 use holdfast_admin::{Admin, Error};
+use holdfast_common::{Backoff, ClusterId};
 use holdfast_node::security;
 use holdfast_proto::control::{
     ChangeVolmgrsRequest, CreateVolumeRequest, Role, SetVolumeRequest, Volume, VolumeOptions, VolumeState,
@@ -28,8 +28,6 @@ use crate::enrollment::{self, LocalAuthority};
 use crate::roles::{RoleConfig, RoleKind};
 use crate::service::Group;
 
-/// Pause between two looks at whether everybody is there.
-const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// How long a new volume waits for disks that are being loaded.
 const DISKS_WAIT: Duration = Duration::from_secs(30);
 /// Events that wait to be told.
@@ -371,6 +369,7 @@ async fn see_to_volume(admin: &Admin, plan: &Plan, name: &str, progress: &Progre
         }
         Err(error) => return Err(error.into()),
     }
+    let mut pauses = Backoff::PROMPT;
     loop {
         let volume = admin.volume(name).await?;
         match VolumeState::try_from(volume.state) {
@@ -380,6 +379,6 @@ async fn see_to_volume(admin: &Admin, plan: &Plan, name: &str, progress: &Progre
             Err(_) => bail!("volume '{name}' is in an unknown state; upgrade holdfast"),
         }
         progress.say(format!("waiting for volume '{name}' to elect a leader"));
-        tokio::time::sleep(POLL_PAUSE).await;
+        tokio::time::sleep(pauses.next_pause()).await;
     }
 }

@@ -16,7 +16,7 @@ use crate::recover;
 use crate::roles::{Lost, Role, RoleConfig, RoleKind, keyring_in};
 use crate::service::{Context, Service};
 
-/// Pauses before a role that died is started again.
+/// Pauses before a role that died is started again. The first is documented, and tests of failures rely on it.
 const RESTART_PAUSES: Backoff = Backoff::from_ms(1000, 30_000);
 
 /// One running role, as the ready line shows it.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use holdfast_common::Backoff;
 use holdfast_common::limits::SCRUB_PERIOD_MS;
 use holdfast_control::Duties;
 use holdfast_proto::control::{FileScrub as Report, HeartbeatResponse};
@@ -20,10 +21,10 @@ use crate::superblock::{self, Kind};
 /// Has the end of the last completed pass, in milliseconds since the Unix epoch.
 const LAST_PASS: Kind = Kind::file("scrubbed", *b"HFSCRUBD", 64, "a node directory");
 
-/// Pause before files are read again in which damage was found: they are being replaced.
+/// Least time between two passes.
 const PAUSE: Duration = Duration::from_secs(1);
-/// And the longest one, of damage that stays: each pause is twice as long as the one before.
-const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// Each retry reads all files, so damage that stays needs longer pauses than any named schedule has.
+const RETRY_PAUSES: Backoff = Backoff::new(PAUSE, Duration::from_secs(600));
 /// Longest time without a look whether the period is over.
 const LOOK_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -89,7 +90,7 @@ impl FileScrub {
     {
         let mut asked = self.asked.subscribe();
         // The age of the last pass at the time `since`.
-        let (mut age, mut since, mut pause) = (stored_age(directory).await, Instant::now(), PAUSE);
+        let (mut age, mut since, mut pauses) = (stored_age(directory).await, Instant::now(), RETRY_PAUSES);
         age.inspect(|age| duties.succeeded_before(SCRUB, *age));
         loop {
             let Asked { period, round } = *asked.borrow_and_update();
@@ -108,7 +109,7 @@ impl FileScrub {
                     store_date(directory).await;
                     duties.succeeded(SCRUB);
                     self.round.store(round, Ordering::Relaxed);
-                    (age, since, pause) = (Some(Duration::ZERO), Instant::now(), PAUSE);
+                    (age, since, pauses) = (Some(Duration::ZERO), Instant::now(), RETRY_PAUSES);
                     // However short the period is.
                     sleep(PAUSE).await;
                     continue;
@@ -123,8 +124,7 @@ impl FileScrub {
                     duties.failed(SCRUB, error, REMEDY);
                 }
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(pauses.next_pause()).await;
         }
     }
 }

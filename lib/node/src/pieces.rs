@@ -1,6 +1,5 @@
 //! Raft snapshots on their way from node to node, in pieces: read from a file at one end, put together again at the other.
 
-use holdfast_common::{NodeId, RaftGroupId};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -11,8 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use backon::Retryable;
 use bytes::Bytes;
 use holdfast_common::checksum::crc32c;
+use holdfast_common::{Backoff, NodeId, RaftGroupId};
 use holdfast_consensus::{GroupMessage, Node, Outgoing, Shortfall, SpaceClaim, StateMachine};
 use holdfast_proto::raft::{SnapshotPiece, SnapshotPieceAnswer};
 use holdfast_storage::is_no_space;
@@ -26,7 +27,6 @@ pub const PIECE_BYTES: usize = 1 << 20;
 pub const PIECE_TIMEOUT: Duration = Duration::from_secs(600);
 /// An interrupted transfer waits for its peer as long as it has run, but at least this long, and at most [`PIECE_TIMEOUT`].
 const PATIENCE_MIN: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Snapshots coming in at once; the one with the oldest last piece gives way to a further one.
 const TRANSFERS_MAX: usize = 16;
 /// A snapshot is synced in steps of this size, because a sync of the log waits for whatever its disk is flushing.
@@ -83,20 +83,13 @@ pub async fn ship<E, F: Future<Output = Result<SnapshotPieceAnswer, E>>>(
             ..head.clone()
         };
         offset += bytes.len() as u64;
-        let mut deadline = None;
-        let answer = loop {
-            match send(piece.clone(), bytes.clone()).await {
-                Ok(answer) => break answer,
-                Err(error) => {
-                    let (now, patience) = (Instant::now(), started.elapsed().clamp(PATIENCE_MIN, PIECE_TIMEOUT));
-                    // At the first piece there is nothing to resume, and other transfers may be waiting.
-                    if piece.offset == 0 || now >= *deadline.get_or_insert(now + patience) {
-                        return Err(ShipFailed::Call(error));
-                    }
-                }
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        };
+        let attempt = || send(piece.clone(), bytes.clone());
+        let mut answer = attempt().await;
+        // At the first piece there is nothing to resume, and other transfers may be waiting.
+        if answer.is_err() && piece.offset > 0 {
+            answer = attempt.retry(Backoff::PROMPT.within(started.elapsed().clamp(PATIENCE_MIN, PIECE_TIMEOUT))).await;
+        }
+        let answer = answer.map_err(ShipFailed::Call)?;
         if !answer.accepted {
             return Err(ShipFailed::Refused(answer.detail));
         }

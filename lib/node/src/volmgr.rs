@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_common::build;
+use backon::Retryable;
+use holdfast_common::{Backoff, build};
 use holdfast_control::{BadAddress, Duties, Volmgrs};
 use holdfast_proto::clock::Sample;
 use holdfast_proto::control::admin_client::AdminClient;
@@ -34,9 +35,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const TRY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Largest answer to a heartbeat: it names every disk.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Pause between attempts to register.
-const REGISTER_RETRY: Duration = Duration::from_millis(300);
-
 /// File with the addresses that were heard last, so that a node finds its cluster when those that it was configured with are gone.
 const REMEMBERED: Kind = Kind::file("volmgrs", *b"HFVOLMGS", 64 << 10, "a node directory");
 
@@ -186,13 +184,8 @@ impl VolumeManager {
         request: impl Fn() -> F,
         complaint: &mut Complaint,
     ) -> Result<RegisterResponse, Status> {
-        loop {
-            match self.register(request().await).await {
-                Err(status) if !is_final(&status) => complaint.about(&status),
-                decided => return decided,
-            }
-            tokio::time::sleep(REGISTER_RETRY).await;
-        }
+        let attempt = || async { self.register(request().await).await };
+        attempt.retry(Backoff::PROMPT).when(|it| !is_final(it)).notify(|status, _| complaint.about(status)).await
     }
 
     /// Says how a node is, and hears what it is to do.

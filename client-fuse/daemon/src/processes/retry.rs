@@ -4,15 +4,16 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
+use backon::Retryable;
 use holdfast_admin::text::show_duration;
+use holdfast_common::Backoff;
 use holdfast_control::Volmgrs;
 use holdfast_proto::control::{ShowVolumeRequest, VolumeState};
 use tokio::time::Instant;
 
 /// Default of the option. The systemd generator sets it for fstab mounts.
 pub const VARIABLE: &str = "HOLDFAST_MOUNT_RETRY";
-const PAUSE: Duration = Duration::from_secs(1);
 /// A cluster that is up answers within this.
 const PROMPT_MAX: Duration = Duration::from_millis(200);
 /// The same on a busy host.
@@ -22,17 +23,14 @@ const OPEN_MAX: Duration = Duration::from_secs(5);
 
 /// Returns when the volume has a leader, or when the cluster denies access or says that it does not exist, which the mount then reports.
 pub(super) async fn wait_for_volume(volmgrs: &Volmgrs, volume: &str, limit: Duration) -> Result<()> {
-    let (started, mut has_warned) = (Instant::now(), false);
-    while let Err(reason) = probe(volmgrs, volume).await {
-        if started.elapsed() >= limit {
-            bail!("volume '{volume}' is still unavailable after {}: {reason}", show_duration(limit));
-        }
+    let (attempt, mut has_warned) = (|| probe(volmgrs, volume), false);
+    let warn_once = |reason: &anyhow::Error, _| {
         if !std::mem::replace(&mut has_warned, true) {
             eprintln!("holdfast: {reason}; retrying for up to {}", show_duration(limit));
         }
-        tokio::time::sleep(PAUSE).await;
-    }
-    Ok(())
+    };
+    let outcome = attempt.retry(Backoff::STEADY.within(limit)).notify(warn_once).await;
+    outcome.map_err(|reason| anyhow!("volume '{volume}' is still unavailable after {}: {reason}", show_duration(limit)))
 }
 
 /// Whether the mount need not wait.

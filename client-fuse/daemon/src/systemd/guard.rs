@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use holdfast_process::systemd::{Jobs, MOUNT_PREFIX};
 
+/// It is fixed, because it and [`IDLE_POLLS`] give the time for which the queue must be idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The queue can look idle between two jobs.
 const IDLE_POLLS: u32 = 3;

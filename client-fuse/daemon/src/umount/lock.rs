@@ -7,8 +7,10 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use backon::BlockingRetryable;
+use holdfast_common::Backoff;
 use nix::unistd::{Uid, geteuid};
 
 use holdfast_client_fuse::{Device, run_directory};
@@ -16,7 +18,6 @@ use holdfast_client_fuse::{Device, run_directory};
 const KEEPER_EXTENSION: &str = "keeper";
 /// A process that is frozen while it holds the guard must not block other mounts.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(5);
-const GUARD_PAUSE: Duration = Duration::from_micros(200);
 
 /// The lock file of a mount that this user made.
 pub(super) fn lock_of(user: Uid, device: Device) -> PathBuf {
@@ -86,10 +87,9 @@ impl Drop for Lock {
 /// Keeps other mounts from replacing files until the result is dropped. Any user could lock the directory itself.
 fn guard(lock: &Path) -> Option<File> {
     let file = File::options().append(true).create(true).mode(0o600).open(lock.with_file_name(".guard")).ok()?;
-    let deadline = Instant::now() + GUARD_TIMEOUT;
-    while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && Instant::now() < deadline {
-        std::thread::sleep(GUARD_PAUSE);
-    }
+    let attempt = || file.try_lock();
+    let _ =
+        attempt.retry(Backoff::LOCAL.within(GUARD_TIMEOUT)).when(|it| matches!(it, TryLockError::WouldBlock)).call();
     Some(file)
 }
 

@@ -17,7 +17,8 @@ use crate::processes::protocol::{Order, Report};
 use crate::umount::{Lock, flush::is_trusted};
 use holdfast_client_fuse::Watchdog;
 
-pub(super) const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
+/// The period at which a keeper without a holder looks for one.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) struct Kept {
     pub(super) mount: Deposit,

@@ -8,6 +8,7 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use holdfast_common::Backoff;
 use procfs_core::FromRead as _;
 use procfs_core::process::{Stat, StatFlags, Status};
 use tokio::process::Child;
@@ -24,7 +25,6 @@ const CLOCK_TICK: Duration = Duration::from_millis(10);
 /// Time for a dying worker to dump core. Its successor must attach within the session's lease of 10 s.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(3);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(super) enum Event {
     Report(Report, Descriptors),
@@ -192,8 +192,9 @@ impl Worker {
     }
 
     async fn stopped(&mut self) {
+        let mut pauses = Backoff::LOCAL;
         while matches!(self.child.try_wait(), Ok(None)) && !self.has_only_blocked_threads() {
-            sleep(EXIT_POLL_INTERVAL).await;
+            sleep(pauses.next_pause()).await;
         }
     }
 

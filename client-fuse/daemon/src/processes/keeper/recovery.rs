@@ -18,8 +18,6 @@ use holdfast_client_fuse::Connection;
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// For one attempt. Attempts continue for as long as an outage lasts, and callers get ENOTCONN meanwhile.
 const REMOUNT_TIMEOUT: Duration = Duration::from_secs(300);
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 const LOST: &str = "recent writes may be lost";
 
 impl Keeper {
@@ -77,7 +75,7 @@ impl Keeper {
     }
 
     async fn take_over(&mut self, connection: &Connection, mut is_started: bool) -> Result<()> {
-        let mut pauses = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        let mut pauses = Backoff::STEADY;
         while let Err(error) = self.try_takeover(connection, std::mem::take(&mut is_started)).await {
             ensure!(self.can_continue(), error);
             self.prepare_retry(&error, &mut pauses).await?;
@@ -101,7 +99,7 @@ impl Keeper {
     }
 
     async fn remount(&mut self, former: &Connection) -> Result<()> {
-        let mut pauses = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        let mut pauses = Backoff::BACKGROUND;
         while let Err(error) = self.try_remount(former).await {
             ensure!(former.is_mounted(), "it was unmounted");
             self.prepare_retry(&error, &mut pauses).await?;

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use holdfast_common::Backoff;
 use tokio::time::{sleep, timeout};
 
 use super::Keeper;
-use super::kept::{Kept, RECONNECT_PAUSE, connect_to_holder};
+use super::kept::{Kept, connect_to_holder};
 use super::launcher::Launcher;
 use super::upgrade::suspend;
 use crate::mounting::Descriptors;
@@ -53,8 +54,9 @@ impl Keeper {
     pub(super) async fn prepare_to_leave(&mut self) -> Result<()> {
         let kept = self.kept.as_mut().context("nothing is mounted")?;
         let announcing = async {
+            let mut pauses = Backoff::PROMPT;
             while !announce_leave(kept, &self.launcher).await {
-                sleep(RECONNECT_PAUSE).await;
+                sleep(pauses.next_pause()).await;
             }
         };
         tokio::select! {

@@ -17,16 +17,15 @@ use crate::hosted::{Context, Hosted, Seat};
 use crate::machine::volume_of;
 use crate::platform::{Platform, Replica};
 use crate::sabotage::Sabotage;
+use futures::FutureExt as _;
 use holdfast_common::{ChunkId, RaftGroupId, Term};
 use holdfast_consensus::Role;
 use holdfast_table::Table;
 use rounds::Shift;
 use std::convert::Infallible;
-use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Poll;
 use std::time::Duration;
 
 /// Upkeep that has not ended a round in this time has hung or panicked.
@@ -162,11 +161,9 @@ impl<P: Platform> Crew<'_, P> {
 }
 
 /// `None` if the round panics. The other workers of the task must go on: they expire sessions and rebuild shards.
-async fn unless_panicking<P: Platform, T>(mut round: impl Future<Output = T> + Unpin) -> Option<T> {
-    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| std::pin::Pin::new(&mut round).poll(context))) {
-        Ok(polled) => polled.map(Some),
-        Err(_) if P::SURVIVES_PANICS => Poll::Ready(None),
-        Err(panic) => std::panic::resume_unwind(panic),
-    })
-    .await
+async fn unless_panicking<P: Platform, T>(round: impl Future<Output = T>) -> Option<T> {
+    match AssertUnwindSafe(round).catch_unwind().await {
+        Err(panic) if !P::SURVIVES_PANICS => std::panic::resume_unwind(panic),
+        outcome => outcome.ok(),
+    }
 }

@@ -44,11 +44,7 @@ pub(crate) fn own_answer(volume: VolumeId, answer: Result<Bytes, ProposeError>) 
             return None;
         }
     };
-    match MutateResponse::decode_shared(&answer) {
-        Ok(response) => Some(response),
-        Err(error) => {
-            tracing::error!(%volume, %error, "applying an entry returned an invalid response");
-            None
-        }
-    }
+    MutateResponse::decode_shared(&answer)
+        .inspect_err(|error| tracing::error!(%volume, %error, "applying an entry returned an invalid response"))
+        .ok()
 }

@@ -74,7 +74,7 @@ pub(super) fn nodes<'a>(of: impl Iterator<Item = &'a ShardSource>, view: &impl V
 }
 
 fn zones_differ(one: NodeId, other: NodeId, view: &impl View) -> bool {
-    view.known(|known| known.zone(one) != known.zone(other))
+    view.known(|known| known.zone_of(one) != known.zone_of(other))
 }
 
 fn name(header: &ShardHeader) -> Option<ShardName> {
@@ -84,18 +84,8 @@ fn name(header: &ShardHeader) -> Option<ShardName> {
 
 /// Disks that may have shards of a chunk, the best first: those that serve, and of these one that has the lost shard itself, as it need only
 /// be copied, then those in the zone of `but`. A disk that has left its slot may have the last copy of a shard whose slot has no member. `but`: the disk that lacks it.
-pub(super) fn sources(
-    table: &Table,
-    view: &impl View,
-    chunk: &ChunkRecord,
-    lost: usize,
-    but: Option<Member>,
-) -> Vec<ShardSource> {
-    ranked_sources(table, view, chunk, lost, but).0
-}
-
 /// Also returns how many of the first sources are equally good.
-fn ranked_sources(
+pub(super) fn ranked_sources(
     table: &Table,
     view: &impl View,
     chunk: &ChunkRecord,

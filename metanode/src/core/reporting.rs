@@ -235,16 +235,6 @@ pub(crate) fn table_report(
         vacancies,
         chunks: census.chunks.into_iter().map(counted).collect(),
         damaged: census.damaged.into_iter().map(counted).collect(),
-        // Filled in by the heartbeat, which has the attendance and the count.
-        unreached: Vec::new(),
-        broken_paths: Vec::new(),
-        suspended_count: 0,
-        clients: None,
-        duties: Vec::new(),
-        flush: None,
-        conversion: None,
-        losses: Vec::new(),
-        rebuilt_bytes: 0,
         asleep: status.is_asleep,
         // One that has not started since a restart may yet break on its log, so it must not count for a majority.
         replica: if status.is_asleep && status.leader.is_none() && status.stopped.is_none() {
@@ -262,6 +252,8 @@ pub(crate) fn table_report(
             .and_then(plan_of)
             .filter(|plan| status.members.fulfil(plan))
             .map_or(0, |p| p.number),
+        // The heartbeat adds what the attendance and the workers know.
+        ..TableReport::default()
     }
 }
 

@@ -314,23 +314,8 @@ impl Sweep {
 /// Whether this answer says that the shards are gone. The number of a status that this version does not know, which the
 /// generated accessor takes for OK, confirms nothing.
 fn confirms(status: i32) -> bool {
-    let Ok(status) = Status::try_from(status) else { return false };
-    match status {
-        // A deleted volume has no shards left to delete.
-        Status::Ok | Status::Dropped => true,
-        Status::NotFound
-        | Status::Corrupt
-        | Status::Conflict
-        | Status::NoSpace
-        | Status::BelowFloor
-        | Status::WrongDisk
-        | Status::DiskFailed
-        | Status::Invalid
-        | Status::Forbidden
-        | Status::Busy
-        | Status::Outdated
-        | Status::Archived => false,
-    }
+    // A deleted volume has no shards left to delete.
+    matches!(Status::try_from(status), Ok(Status::Ok | Status::Dropped))
 }
 
 #[cfg(test)]

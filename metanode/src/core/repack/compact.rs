@@ -219,13 +219,10 @@ impl Compactor {
 
     /// Ends the passes that have nothing more to order, and no batch under way. True if another is to follow at once.
     pub(super) fn end_passes(&mut self, view: &impl View, busy: &BTreeSet<Lane>) -> bool {
+        let is_over = |lane: &Lane, pass: &mut Pass| pass.gatherer.is_done() && !busy.contains(lane);
         let mut goes_on = false;
-        for (lane, pass) in std::mem::take(&mut self.passes) {
-            if pass.gatherer.is_done() && !busy.contains(&lane) {
-                goes_on |= self.end_pass(view, pass);
-            } else {
-                self.passes.insert(lane, pass);
-            }
+        for (_, pass) in Vec::from_iter(self.passes.extract_if(.., is_over)) {
+            goes_on |= self.end_pass(view, pass);
         }
         goes_on
     }

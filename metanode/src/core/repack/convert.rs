@@ -348,12 +348,9 @@ impl Converter {
         if was_outdated && self.outdated.is_empty() {
             (self.survey, self.surveyed_ns, self.next_survey_ms) = Default::default();
         }
-        for (lane, pass) in std::mem::take(&mut self.passes) {
-            if pass.gatherer.is_done() && !busy.contains(&lane) {
-                self.end_pass(view, patience, pass);
-            } else {
-                self.passes.insert(lane, pass);
-            }
+        let is_over = |lane: &Lane, pass: &mut Pass| pass.gatherer.is_done() && !busy.contains(lane);
+        for (_, pass) in Vec::from_iter(self.passes.extract_if(.., is_over)) {
+            self.end_pass(view, patience, pass);
         }
     }
 

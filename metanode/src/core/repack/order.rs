@@ -3,7 +3,7 @@
 use super::batch::{Batch, Part, Purpose};
 use super::targets::now_s;
 use crate::core::heal::Question;
-use crate::core::rebuild::{nodes, sources};
+use crate::core::rebuild::{nodes, ranked_sources};
 use crate::core::sweep::issued;
 use crate::core::view::View;
 use bytes::Bytes;
@@ -203,7 +203,7 @@ fn stored_part(table: &Table, view: &impl View, batch: &Batch, part: &Part) -> R
     let ((record, _), shard) = (&batch.chunks[&part.chunk], usize::from(part.shard));
     let lost = LostShard {
         header: Some(header(view.volume(), record, shard)),
-        sources: sources(table, view, record, shard, None),
+        sources: ranked_sources(table, view, record, shard, None).0,
         equal_sources_count: 0,
         suspect_offset: 0,
         offset: part.offset,
@@ -234,7 +234,7 @@ fn chunk_key(view: &impl View, salt: &[u8]) -> Option<Secret> {
 
 /// All that a datanode needs to read and decode ranges of a chunk.
 fn source_chunk(table: &Table, view: &impl View, record: &ChunkRecord, cuts: Vec<Cut>) -> SourceChunk {
-    let (sources, encoding) = (sources(table, view, record, 0, None), record.encoding.as_deref());
+    let (sources, encoding) = (ranked_sources(table, view, record, 0, None).0, record.encoding.as_deref());
     SourceChunk {
         header: Some(header(view.volume(), record, 0)),
         encoding: encoding.cloned(),

@@ -118,7 +118,9 @@ impl<P: Platform> Context<P> {
 
     /// Sessions that the leader of a table has suspended.
     pub fn suspended(&self, volume: VolumeId) -> Vec<SessionId> {
-        self.loaded(volume).map(|hosted| hosted.attendance.read().leases.suspended().collect()).unwrap_or_default()
+        self.loaded(volume)
+            .map(|hosted| hosted.attendance.read().leases.suspensions().sessions().collect())
+            .unwrap_or_default()
     }
 
     /// Sessions for whose unflushed data the leader of a table no longer makes a stat wait.
@@ -251,10 +253,10 @@ impl<P: Platform> View for Seat<'_, P> {
     fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
         let mut attendance = Held::new(self.hosted.attendance.write());
         let outcome = self.table(|table| act(&mut attendance.lessor(table, self.now_ms())));
-        let stirred = attendance.leases.take_stirred();
+        let woken = attendance.leases.take_wakeups();
         self.obstacle = self.obstacle.or(attendance.leases.take_obstacle());
         drop(attendance);
-        self.hosted.lanes.wake(stirred);
+        self.hosted.lanes.wake(woken);
         outcome
     }
 

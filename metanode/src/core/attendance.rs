@@ -6,7 +6,7 @@
 
 mod waiting_uses;
 
-use super::leases::{Leases, Lessor, SharedLessor};
+use super::leases::{LeaseLimit, Leases, Lessor, SharedLessor};
 use super::zones::SurvivingZone;
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::{BROKEN_PATHS_MAX, SESSION_TIMEOUT_S};
@@ -101,7 +101,7 @@ pub(crate) struct Attendance {
 
 impl Attendance {
     pub(crate) fn sabotaged(sabotage: Sabotage) -> Self {
-        Self { sabotage, leases: Leases::sabotaged(sabotage), ..Self::default() }
+        Self { sabotage, leases: Leases::new(LeaseLimit::default(), 0, sabotage), ..Self::default() }
     }
 
     /// The leases beside their table, at a moment.
@@ -176,7 +176,7 @@ impl Attendance {
         self.meet(session, now_ms);
         let kept = self.sabotage == Sabotage::EndingSessionsRenewed;
         let is_ending = self.sessions.get(&session).is_some_and(|attendee| attendee.ending) && !kept;
-        let must_wait = self.leases.has_revoked_right(session) || self.leases.is_recorded(session);
+        let must_wait = self.leases.has_revoked_right(session) || self.leases.suspensions().is_recorded(session);
         if is_ending || self.shunned.contains(&session) || must_wait {
             self.sessions.get_mut(&session)?.is_refused = true;
             return None;
@@ -216,7 +216,7 @@ impl Attendance {
             from_client: describe(session),
         };
         let affected = self.sessions.iter().filter(|(_, it)| !it.broken_paths.is_empty());
-        let heard = affected.filter(|(session, _)| self.leases.suspended().all(|other| other != **session));
+        let heard = affected.filter(|(session, _)| !self.leases.is_suspended(**session));
         let paths = heard.flat_map(|(session, it)| it.broken_paths.iter().map(|entry| path(*session, entry)));
         paths.take(BROKEN_PATHS_MAX).collect()
     }
@@ -265,7 +265,7 @@ impl Attendance {
         if gap > LOOK_GAP_MS_MAX {
             self.sessions.values_mut().for_each(|attendee| attendee.renewed_ms += gap);
         }
-        self.sessions.iter_mut().for_each(|(session, it)| it.ending |= self.leases.is_refuted(*session));
+        self.sessions.iter_mut().for_each(|(session, it)| it.ending |= self.leases.suspensions().is_refuted(*session));
         let is_silent = |it: &Attendee| it.ending || self.silence_ms(it, now_ms) > SILENCE_MS_MAX;
         self.sessions
             .iter()
@@ -291,7 +291,9 @@ impl Attendance {
         }
         // A client that runs, and ignores recalls, may still show the pages that they were for.
         let is_defiant = attendee.is_refused && self.shunned.contains(&session);
-        if attendee.ending || is_defiant || silence_ms > tolerance.limit_ms || self.leases.is_needed(session, now_ms) {
+        let is_needed =
+            self.leases.suspensions().is_needed(session, now_ms) && self.sabotage != Sabotage::SuspendedWritersIgnored;
+        if attendee.ending || is_defiant || silence_ms > tolerance.limit_ms || is_needed {
             self.sessions.get_mut(&session)?.ending = true;
             return Some(Fate::Ends);
         }

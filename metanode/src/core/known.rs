@@ -173,6 +173,11 @@ impl Known {
         self.nodes.get(&node).map_or("", |place| &place.address)
     }
 
+    /// The address to which a client is sent; empty if no leader is known.
+    pub(crate) fn leader_hint(&self, leader: Option<NodeId>) -> String {
+        leader.map(|node| self.address_text(node).to_owned()).unwrap_or_default()
+    }
+
     /// Empty if the node has none, or is not known.
     pub(crate) fn zone_of(&self, node: NodeId) -> &str {
         self.nodes.get(&node).map_or("", |place| &place.zone)
@@ -276,7 +281,7 @@ impl Known {
         self.healing_paused
     }
 
-    pub(crate) fn addresses(&self) -> Vec<NodeAddress> {
+    fn addresses(&self) -> Vec<NodeAddress> {
         let address = |(node, place): (&NodeId, &Endpoint)| NodeAddress {
             node: node.0,
             address: place.address.clone(),
@@ -323,11 +328,6 @@ impl Known {
     /// Free space for data in one layout; `None` for a volume without storage settings.
     pub(crate) fn available_in(&self, volume: VolumeId, layout: u32) -> Option<u64> {
         self.assignment(volume)?.layouts_available_bytes.get(layout as usize).copied()
-    }
-
-    /// Empty if the node has none.
-    pub(crate) fn zone(&self, node: NodeId) -> &str {
-        self.nodes.get(&node).map_or("", |place| &place.zone)
     }
 
     /// Changes with each answer to a heartbeat.

@@ -9,7 +9,7 @@ use super::leases::{Claim, Waited};
 use super::reclaiming::reclaim;
 use super::view::View;
 use bytes::Bytes;
-use holdfast_common::{Incarnation, InodeId, NodeId, SessionId};
+use holdfast_common::{Incarnation, InodeId, SessionId};
 use holdfast_consensus::{ProposeError, ReadError};
 use holdfast_proto::Wire;
 use holdfast_proto::meta::mutation::Op;
@@ -40,14 +40,9 @@ pub(crate) enum Note {
 /// The answer of a replica that does not lead.
 pub(crate) fn not_led(why: &NotLed, known: &Known) -> MutateResponse {
     match why {
-        NotLed::By(leader) => not_leader(*leader, known),
+        NotLed::By(leader) => MutateResponse { leader: known.leader_hint(*leader), ..refusal(Code::NotLeader) },
         NotLed::Stopped => refusal(Code::TableStopped),
     }
-}
-
-fn not_leader(leader: Option<NodeId>, known: &Known) -> MutateResponse {
-    let leader = leader.map(|node| known.address_text(node).to_owned()).unwrap_or_default();
-    MutateResponse { leader, ..refusal(Code::NotLeader) }
 }
 
 /// A client's operation between its proposal and its answer.
@@ -67,7 +62,7 @@ pub(crate) fn admit(
 ) -> Result<Option<(Entry, Proposed)>, Box<MutateResponse>> {
     let refuse = |code| Box::new(refusal(code));
     barrier.map_err(|error| match error {
-        ReadError::NotLeader { leader } => Box::new(view.known(|known| not_leader(leader, known))),
+        ReadError::NotLeader { leader } => Box::new(view.known(|known| not_led(&NotLed::By(leader), known))),
         ReadError::Overloaded => refuse(Code::Unavailable),
         ReadError::Stopped => refuse(Code::TableStopped),
     })?;
@@ -163,7 +158,7 @@ fn end(view: &mut impl View, note: &Note, answer: Result<Bytes, ProposeError>) -
             note_after(view, note, &response);
             response
         }
-        Err(ProposeError::NotLeader { leader }) => view.known(|known| not_leader(leader, known)),
+        Err(ProposeError::NotLeader { leader }) => view.known(|known| not_led(&NotLed::By(leader), known)),
         Err(ProposeError::Unknown | ProposeError::Overloaded) => refusal(Code::Unavailable),
         Err(ProposeError::NoSpace) => refusal(Code::NoSpace),
         Err(ProposeError::TooLarge) => refusal(Code::Invalid),

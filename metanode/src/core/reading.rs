@@ -37,14 +37,9 @@ pub(crate) fn refusal(code: Code) -> ReadResponse {
 /// The answer of a replica that does not lead.
 pub(crate) fn not_led(why: &NotLed, known: &Known) -> ReadResponse {
     match why {
-        NotLed::By(leader) => not_leader(*leader, known),
+        NotLed::By(leader) => ReadResponse { leader: known.leader_hint(*leader), ..refusal(Code::NotLeader) },
         NotLed::Stopped => refusal(Code::TableStopped),
     }
-}
-
-fn not_leader(leader: Option<NodeId>, known: &Known) -> ReadResponse {
-    let leader = leader.map(|node| known.address_text(node).to_owned()).unwrap_or_default();
-    ReadResponse { leader, ..refusal(Code::NotLeader) }
 }
 
 /// Tries a request once the barrier was passed or refused. Nothing if it is to be kept in its [`lane`], and tried again.
@@ -57,7 +52,7 @@ pub(crate) fn attempt(
 ) -> Option<ReadResponse> {
     match barrier {
         Ok(()) => {}
-        Err(ReadError::NotLeader { leader }) => return Some(view.known(|known| not_leader(leader, known))),
+        Err(ReadError::NotLeader { leader }) => return Some(view.known(|known| not_led(&NotLed::By(leader), known))),
         Err(ReadError::Overloaded) => return Some(refusal(Code::Unavailable)),
         Err(ReadError::Stopped) => return Some(refusal(Code::TableStopped)),
     }
@@ -161,18 +156,9 @@ impl<V: View> Reader<'_, V> {
             }
             Op::GetGroups(op) => {
                 response.storage = table.own_storage().cloned().map(Box::new);
-                match op.since {
-                    Some(since) => {
-                        let page = table.groups_since((since, GroupId(op.after_group)));
-                        response.groups = page.groups;
-                        (response.next_since, response.next_after_group) = (page.cursor.0, page.cursor.1.0);
-                        response.more_groups = page.more;
-                    }
-                    None => {
-                        response.groups = table.groups();
-                        response.nodes = self.view.known(Known::addresses);
-                    }
-                }
+                let page = table.groups_since((op.since.unwrap_or(0), GroupId(op.after_group)));
+                (response.next_since, response.next_after_group) = (page.cursor.0, page.cursor.1.0);
+                (response.groups, response.more_groups) = (page.groups, page.more);
                 self.say_versions(table, response);
             }
             Op::GetNodes(op) => {
@@ -241,10 +227,7 @@ impl<V: View> Reader<'_, V> {
                 Op::Watch(op) => response.watched = Some(leases.watch(session, op, waited).ok_or(NOT_YET)?),
                 Op::Settle(op) => wait_for(leases.is_settled(session, InodeId(op.inode), waited.came_ms))?,
                 Op::Lock(op) => response.lock = Some(leases.lock(session, op).ok_or(NOT_YET)?),
-                Op::ListLocks(op) => {
-                    wait_for(leases.gather_locks())?;
-                    response.locks = leases.locks_after(op.after_inode);
-                }
+                Op::ListLocks(op) => response.locks = leases.list_locks(op.after_inode).ok_or(NOT_YET)?,
                 Op::Acquire(op) => response.grants = leases.acquire(session, op, request.prefetch.as_deref()),
                 op => look(leases, self.asked, (op, limits), response)?,
             }
@@ -303,14 +286,9 @@ impl<V: View> Reader<'_, V> {
         if is_there { Ok(()) } else { Err(Code::SessionExpired) }
     }
 
-    /// `groups_version` is for clients that know no cursor: it changes when block groups, addresses or liveness do, and
-    /// is the same on every metanode that knows the same.
     fn say_versions(&self, table: &Table, response: &mut ReadResponse) {
-        let addresses = self.view.known(Known::fingerprint);
-        let mixed = addresses.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(table.groups_version());
-        response.groups_version = mixed.max(1);
         response.groups_changes = table.groups_version();
-        response.nodes_version = addresses;
+        response.nodes_version = self.view.known(Known::fingerprint);
         response.gives_leases = table.gives_leases();
         response.takes_inline = table.takes_inline() && !table.storage().is_encrypted;
         response.takes_batches = table.takes_batches();

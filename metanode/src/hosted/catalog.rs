@@ -5,6 +5,7 @@ use super::work::Progress;
 use super::{Context, Hosted};
 use crate::core::attendance::Attendance;
 use crate::core::idle::{Idleness, must_wake};
+use crate::core::leases::Leases;
 use crate::machine::{incarnation_of, volume_of};
 use crate::platform::{Platform, Replica};
 use holdfast_common::{Incarnation, RaftGroupId, VolumeId};
@@ -52,8 +53,7 @@ impl<P: Platform> Context<P> {
         let group = self.platform.replica(*catalog.all.get(&volume)?)?;
         let progress = catalog.progress.remove(&volume).unwrap_or_default();
         let mut attendance = Attendance::sabotaged(self.sabotage);
-        attendance.leases.stamp = catalog.next_stamp.into();
-        attendance.leases.limit = self.lease_limit;
+        attendance.leases = Leases::new(self.lease_limit, catalog.next_stamp, self.sabotage);
         let hosted = Arc::new(Hosted {
             volume,
             group,

@@ -68,10 +68,8 @@ async fn what_the_leader_answers_is_there_and_followers_name_the_leader() {
         let answer = tokio::time::timeout(PATIENCE, named).await.expect("a follower hears of the leader");
         assert_eq!((answer.code(), answer.leader), (Code::NotLeader, leader.to_string()));
     }
-    let groups = client.read(&cluster, read_request::Op::GetGroups(GetGroups::default())).await;
-    assert_eq!((groups.groups.len(), groups.nodes.len()), (16, 3));
     let alive = client.read(&cluster, keep_alive(vec![], None)).await;
-    assert_eq!((alive.groups_version, alive.attach_needed), (groups.groups_version, false));
+    assert!(!alive.attach_needed);
     let first = GetGroups { since: Some(0), after_group: 0 };
     let page = client.read(&cluster, read_request::Op::GetGroups(first)).await;
     assert_eq!((page.groups.len(), page.more_groups, page.groups_changes), (16, false, alive.groups_changes));

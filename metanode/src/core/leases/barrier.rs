@@ -1,10 +1,9 @@
 //! Waits until all sessions have committed what they accepted before a barrier (decision 26).
 
-use super::{BLOCKED_LANE, Leases, Lessor};
+use super::{Leases, Lessor};
 use crate::sabotage::Sabotage;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::control::FlushReport;
-use holdfast_proto::lease::Barriers;
 use holdfast_table::Table;
 
 /// The flush for the last outage notice (decision 11).
@@ -20,7 +19,7 @@ impl Leases {
     pub(crate) fn flush_report(&self, table: &Table, leads: bool) -> Option<FlushReport> {
         let (mut sessions, count) = (table.sessions(), |count: usize| u32::try_from(count).unwrap_or(u32::MAX));
         sessions.retain(|session| !self.is_suspended(*session));
-        let leaving = sessions.iter().filter(|id| leads && self.holders.get(id).is_some_and(|it| it.is_leaving));
+        let leaving = sessions.iter().filter(|id| leads && self.sessions.is_leaving(**id));
         (table.has_rules() && !sessions.is_empty()).then(|| FlushReport {
             sessions_count: count(sessions.len()),
             leaving_count: count(leaving.count()),
@@ -40,28 +39,11 @@ impl Lessor<'_> {
         !is_raised && self.table.has_rules()
     }
 
-    /// Called for every watch, also before the session attaches: the answer tells it rules that may become outdated.
-    pub(super) fn note_barriers(&mut self, session: SessionId, Barriers { flushed, .. }: Barriers) {
-        let known = &mut self.all.holders.entry(session).or_default().flushed_barrier;
-        if *known < Some(flushed) {
-            *known = Some(flushed);
-            self.all.stirred |= 1 << BLOCKED_LANE;
-        }
-    }
-
     pub(crate) fn has_passed(&mut self, barrier: u64) -> bool {
         let barrier = barrier.min(self.table.barrier());
-        if std::mem::replace(&mut self.all.announced_barrier, self.table.barrier()) != self.table.barrier() {
-            self.all.stirred = u128::MAX;
-        }
-        let sessions: Vec<_> = self
-            .all
-            .holders
-            .keys()
-            .chain(&self.all.absent)
-            .copied()
-            .filter(|it| self.table.precedes_barrier(*it))
-            .collect();
+        self.all.wakeups.announce_barrier(self.table.barrier());
+        let sessions = self.all.sessions.ids().chain(self.all.recovery.absent().iter().copied());
+        let sessions = Vec::from_iter(sessions.filter(|it| self.table.precedes_barrier(*it)));
         let is_passed = |session: &SessionId| self.has_flushed(*session, barrier) || self.is_passed_over(*session);
         sessions.iter().map(is_passed).filter(|is_passed| !is_passed).count() == 0
             || self.all.breaks(Sabotage::BarrierNotAwaited)
@@ -69,8 +51,9 @@ impl Lessor<'_> {
 
     /// A snapshot does without what a suspended session has buffered. New rules cannot, because they may refuse it later.
     fn is_passed_over(&mut self, session: SessionId) -> bool {
-        let buffering = || self.all.leases.between(InodeId(0), InodeId(u64::MAX), Rights::BUFFERING);
-        let may_buffer = || self.all.absent.contains(&session) || buffering().iter().any(|key| key.1 == session);
+        let buffering = || self.all.leases.records().between(InodeId(0), InodeId(u64::MAX), Rights::BUFFERING);
+        let may_buffer =
+            || self.all.recovery.absent().contains(&session) || buffering().iter().any(|key| key.1 == session);
         if !self.all.is_suspended(session) {
             return false;
         }
@@ -79,7 +62,6 @@ impl Lessor<'_> {
     }
 
     fn has_flushed(&self, session: SessionId, barrier: u64) -> bool {
-        let holder = self.all.holders.get(&session).filter(|_| !self.all.absent.contains(&session));
-        holder.is_some_and(|it| it.flushed_barrier.is_none_or(|flushed| flushed >= barrier))
+        !self.all.recovery.absent().contains(&session) && self.all.sessions.has_flushed(session, barrier)
     }
 }

@@ -3,16 +3,17 @@
 //! Attributes and names are recalled *before* a change. Pages are recalled *after* it: a READ holds a page's lock, and a recall
 //! waits for that lock, so a READ must never wait for a recall of pages.
 
-use super::appends::commits_of;
-use super::directories::STALL_MS;
 use super::mappings;
+use super::state::claims::ClaimKey;
+use super::state::directories::STALL_MS;
 use super::{BLOCKED_LANE, Lessor, recall_of};
 use crate::sabotage::Sabotage;
 use bytes::Bytes;
 use holdfast_common::{InodeId, Rights, SessionId};
+use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::lease::{ByteRange, Recall, RecallKind};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Grants, Kind, MutateResponse};
+use holdfast_proto::meta::{FileCommit, Grants, Kind, MutateResponse};
 use holdfast_proto::volume::Manage;
 use holdfast_proto::volume::manage::Change;
 use holdfast_table::{Need, needs_of};
@@ -24,8 +25,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Claim {
     session: SessionId,
     needs: Vec<(InodeId, Need)>,
-    /// Its keys among all claims.
-    entered: Vec<(InodeId, u64)>,
+    entered: Vec<ClaimKey>,
     changes: Vec<(InodeId, mappings::Change)>,
     /// The files to which it appends, and whether a second part may follow.
     appends: Vec<(InodeId, bool)>,
@@ -41,6 +41,13 @@ impl Claim {
         let has_mapped_pages = commits_of(op).any(|file| file.is_mapped);
         Self { session, needs, has_mapped_pages, opens, ends_session, ..Self::default() }
     }
+}
+
+fn commits_of(op: &Op) -> impl Iterator<Item = &FileCommit> {
+    op.effects().into_iter().filter_map(|effect| match effect {
+        Effect::Inode(_, Use::Commit(file)) => Some(file),
+        _ => None,
+    })
 }
 
 impl Lessor<'_> {
@@ -88,13 +95,31 @@ impl Lessor<'_> {
         let appends = appends.map(|file| (InodeId(file.inode), file.is_unfinished)).collect();
         let mut claim = Claim { changes: self.changes_of(session, op), appends, ..Claim::new(session, op, needs) };
         for (inode, need) in claim.needs.iter().filter(|(_, need)| !matches!(need, Need::Touch | Need::Look)) {
-            let key = (*inode, self.all.next_stamp());
-            self.all.claims.insert(key, (session, need.clone()));
-            self.all.write_backs.extend(claim.has_mapped_pages.then_some(key));
+            let key = (*inode, self.all.leases.next_stamp());
+            self.all.claims.insert(key, session, need.clone(), claim.has_mapped_pages);
             self.note_claim(session, *inode, need);
             claim.entered.push(key);
         }
         Some(claim)
+    }
+
+    /// Whether the commit of a file that no lease hinders may be proposed now. The two parts of a split append stay together.
+    fn is_in_order(&mut self, session: SessionId, file: &FileCommit) -> bool {
+        let (all, inode) = (&mut *self.all, InodeId(file.inode));
+        let awaited = match file {
+            _ if file.appends && all.leases.has_other_appender(session, inode, self.now_ms) => {
+                return all.wakeups.note_way(inode, false);
+            }
+            FileCommit { is_mapped: true, .. } => file.written(),
+            FileCommit { is_unfinished: true, .. } => {
+                // Before the wait, so that a stream of other appends cannot prolong it.
+                all.leases.reserve_end(session, inode, Some(self.now_ms));
+                ByteRange::ALL
+            }
+            _ => return true,
+        };
+        let is_clear = !all.claims.bytes_of_others(session, inode).any(|bytes| bytes.overlaps(awaited));
+        all.wakeups.note_way(inode, is_clear)
     }
 
     fn note_claim(&mut self, session: SessionId, inode: InodeId, need: &Need) {
@@ -105,7 +130,7 @@ impl Lessor<'_> {
                 self.all.directories.changed(session, inode, names_directory, self.now_ms);
             }
             // Before the entry is applied: the next writer's may be concluded first.
-            Need::Write(range) => self.all.expose(session, inode, *range),
+            Need::Write(range) => self.all.leases.expose(session, inode, *range),
             Need::Content => self.revoke_own_range(session, inode),
             Need::Look | Need::Touch | Need::Attributes => {}
         }
@@ -121,11 +146,10 @@ impl Lessor<'_> {
     pub(crate) fn conclude(&mut self, claim: Claim, reply: Option<&MutateResponse>) -> Option<Grants> {
         let session = claim.session;
         for key in &claim.entered {
-            self.all.claims.remove(key);
-            self.all.write_backs.remove(key);
-            self.all.stir_inode(key.0);
+            self.all.claims.remove(*key);
+            self.all.wakeups.wake_inode(key.0);
         }
-        self.all.stirred |= 1 << BLOCKED_LANE;
+        self.all.wakeups.wake(BLOCKED_LANE);
         if claim.ends_session {
             self.forget_ended();
         }
@@ -149,7 +173,9 @@ impl Lessor<'_> {
         for (inode, change) in claim.changes {
             changed.entry(inode).or_default().1 |= self.note_change(session, inode, change, reply);
         }
-        claim.appends.into_iter().for_each(|(inode, is_unfinished)| self.note_append(session, inode, is_unfinished));
+        for (inode, is_unfinished) in claim.appends {
+            self.all.leases.note_append(session, inode, is_unfinished, self.now_ms);
+        }
         let mut grants = self.begin_grants(session)?;
         for (inode, (names, is_unsettled)) in changed {
             let opens = claim.opens && reply.attr.is_some_and(|attr| attr.inode == inode.0);
@@ -180,8 +206,9 @@ impl Lessor<'_> {
 
     pub(super) fn is_committed(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
         if self.recall_buffers(session, inode, bytes) {
-            self.buffering(session, inode, bytes).into_iter().for_each(|holder| self.need(holder));
-            self.all.await_recalls(session, inode);
+            let holders = self.buffering(session, inode, bytes);
+            self.all.suspensions.need(&holders, self.now_ms);
+            self.all.recalls.note_awaited(session, inode);
             return false;
         }
         !self.awaits_absent(session, inode)
@@ -195,7 +222,7 @@ impl Lessor<'_> {
         if must_wait {
             self.recall(session, inode, Rights::HOLD_BACK);
             self.all.contests.want(session, inode, self.now_ms);
-            self.all.note_way(inode, false);
+            self.all.wakeups.note_way(inode, false);
         }
         must_wait
     }
@@ -209,7 +236,7 @@ impl Lessor<'_> {
         self.recall(session, inode, Rights::RECALLABLE);
         let is_believed = self.awaits(session, inode, RecallKind::Cache, &[], u64::MAX);
         self.is_committed(session, inode, bytes)
-            && self.all.note_way(inode, !is_believed)
+            && self.all.wakeups.note_way(inode, !is_believed)
             && !self.is_former_believed(session)
     }
 
@@ -218,7 +245,7 @@ impl Lessor<'_> {
         // Those of an attach stand for changes of former terms, whenever it came.
         let is_shown = self.all.dropping(session, inode).any(|it| it.issued_ms <= since_ms || it.lapses_ms == 0);
         if is_shown {
-            self.all.await_recalls(session, inode);
+            self.all.recalls.note_awaited(session, inode);
         }
         !is_shown && !self.awaits_absent(session, inode)
     }
@@ -236,32 +263,25 @@ impl Lessor<'_> {
     /// One change of a name at a time is in the log: else it is not known which inode the second one meets.
     fn may_change_name(&mut self, session: SessionId, directory: InodeId, name: &Bytes) -> bool {
         let is_deferred = self.all.others(session, directory, Rights::DEFER).next().is_some();
-        if is_deferred
-            || self.all.claims_on(directory).any(|(_, need)| matches!(need, Need::Name(claimed) if claimed == name))
-        {
-            return self.all.note_way(directory, false);
+        if is_deferred || self.all.claims.has_name(directory, name) {
+            return self.all.wakeups.note_way(directory, false);
         }
-        let (mut told, mut faded_ms) = (Vec::new(), 0);
-        for ((_, holder), fading) in
-            self.all.fading.range_mut((directory, SessionId(0))..=(directory, SessionId(u64::MAX)))
-        {
-            if *holder != session && self.now_ms < fading.until_ms && self.all.sabotage != Sabotage::NamesNotRecalled {
-                faded_ms = faded_ms.max(fading.until_ms);
-                told.extend(fading.recalled.insert(name.clone()).then_some(*holder));
-            }
-        }
+        let (told, expiry_ms) = match self.all.breaks(Sabotage::NamesNotRecalled) {
+            true => (Vec::new(), 0),
+            false => self.all.leases.recall_name(session, directory, name, self.now_ms),
+        };
         for holder in told {
             let names_directory = self.table.entry(directory, name).kind() == Kind::Directory;
             self.send(holder, Recall { name: name.clone(), names_directory, ..recall_of(RecallKind::Name, directory) });
         }
-        let is_shown = self.awaits(session, directory, RecallKind::Name, name, faded_ms);
-        self.all.note_way(directory, !is_shown)
+        let is_shown = self.awaits(session, directory, RecallKind::Name, name, expiry_ms);
+        self.all.wakeups.note_way(directory, !is_shown)
     }
 
     /// Whether a recall from another session is neither acknowledged nor has lapsed, as it does at `until_ms` at the latest.
     fn awaits(&mut self, session: SessionId, inode: InodeId, kind: RecallKind, name: &[u8], until_ms: u64) -> bool {
         let now_ms = self.now_ms;
-        let awaited: Vec<_> = (self.all.pending(inode, kind))
+        let awaited: Vec<_> = (self.all.recalls.of(inode, kind))
             .filter(|it| it.session != session && it.recall.name == name && now_ms < it.lapses_ms.min(until_ms))
             .map(|it| (it.session, it.issued_ms, it.recall.names_directory))
             .collect();
@@ -277,14 +297,9 @@ impl Lessor<'_> {
 
     /// The kernel moves a name together with its validity, also into a directory of which the session has no lease.
     fn pass_on(&mut self, session: SessionId, from: InodeId, to: InodeId, name: &Bytes) {
-        let until_ms = match self.all.rights(session, from).contains(Rights::CACHE) {
-            true => self.all.believes_until_ms(session),
-            false => self.all.fading.get(&(from, session)).map_or(0, |fading| fading.until_ms),
-        };
-        if self.now_ms < until_ms && !self.all.breaks(Sabotage::MovedNamesForgotten) {
-            let fading = self.all.fading.entry((to, session)).or_default();
-            fading.until_ms = fading.until_ms.max(until_ms);
-            fading.recalled.remove(name);
+        let expiry_ms = self.all.leases.names_expiry_ms(session, from, self.all.sessions.cache_expiry_ms(session));
+        if self.now_ms < expiry_ms && !self.all.breaks(Sabotage::MovedNamesForgotten) {
+            self.all.leases.add_name(session, to, name, expiry_ms);
         }
     }
 

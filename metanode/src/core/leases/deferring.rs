@@ -78,11 +78,10 @@ impl Lessor<'_> {
     /// Whether no other mount or kernel can show anything of the inode, or is about to.
     fn is_alone(&self, session: SessionId, inode: InodeId) -> bool {
         let all = &*self.all;
-        let mut fading = all.fading.range((inode, SessionId(0))..=(inode, SessionId(u64::MAX)));
         all.others(session, inode, Rights::all()).next().is_none()
-            && fading.all(|((_, holder), fading)| *holder == session || self.now_ms >= fading.until_ms)
-            && all.claims_on(inode).all(|(by, _)| *by == session)
-            && !all.is_recalled(session, inode, RecallKind::Deferred)
+            && all.leases.showing_names(inode, inode, self.now_ms).all(|holder| holder == session)
+            && all.claims.claimants(inode).all(|by| by == session)
+            && !all.recalls.contains(session, inode, RecallKind::Deferred)
             && !all.contests.is_wanted_by_other(session, inode, self.now_ms)
             && !self.is_in_doubt(session, inode)
             && !self.is_former_believed(session)

@@ -2,7 +2,7 @@
 
 use super::{LeaseAccess, Lessor};
 use crate::sabotage::Sabotage;
-use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX, SESSION_LEASES_MAX};
+use holdfast_common::limits::{FIRST_COOKIE, LISTED_MAX};
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
 use holdfast_proto::meta::read_request::Op;
@@ -72,15 +72,15 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         if !self.is_attached(session) || !self.table.has_session(session) {
             return None;
         }
-        self.stamp = self.all.next_stamp();
+        self.stamp = self.all.leases.next_stamp();
         Some(Grants { session: session.0, term: self.all.term.0, stamp: self.stamp, grants: Vec::new() })
     }
 
     /// Gives the rights that an open file has `needed`, and as many more as are in nobody's way.
     pub(super) fn grant(&mut self, session: SessionId, inode: InodeId, needed: Rights) -> Grant {
-        let held = self.all.rights(session, inode);
+        let held = self.all.leases.rights(session, inode);
         let mut rights = held | needed;
-        let is_recalled = self.all.is_recalled(session, inode, RecallKind::Cache);
+        let is_recalled = self.all.recalls.contains(session, inode, RecallKind::Cache);
         let rivals = if rights.contains(Rights::WRITE) { Rights::all() } else { Rights::WRITE };
         // An orphan that is being reaped gets no lease: its holder could open it without asking.
         let (access, shown) = (self.table.access_of(session), self.table.shown(session, inode));
@@ -107,10 +107,10 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         if is_recalled {
             rights -= Rights::RECALLABLE;
         }
-        if self.all.is_recalled(session, inode, RecallKind::Range) {
+        if self.all.recalls.contains(session, inode, RecallKind::Range) {
             rights -= Rights::HOLD_RANGE;
         }
-        if self.all.is_recalled(session, inode, RecallKind::Deferred) {
+        if self.all.recalls.contains(session, inode, RecallKind::Deferred) {
             rights -= Rights::DEFER;
         }
         Grant { is_shared, is_only_writer, ..self.describe(session, inode, rights) }
@@ -128,20 +128,19 @@ impl<L: LeaseAccess> Lessor<'_, L> {
             self.all.directories.withheld(session, inode, self.now_ms);
         if rights.contains(Rights::HOLD_RANGE) {
             (grant.range, grant.attr) =
-                (Some(self.all.ranges_of(session, inode).held), self.table.get_attr(inode).ok());
+                (Some(self.all.leases.ranges(session, inode).held), self.table.get_attr(inode).ok());
         }
         grant
     }
 
     fn spare_rights(&self, session: SessionId, inode: InodeId, kind: Kind, held: Rights) -> Rights {
         let (all, now_ms) = (&*self.all, self.now_ms);
-        let is_claimed = all.claims_on(inode).any(|(by, _)| *by != session) && !all.breaks(Sabotage::ClaimedGranted);
-        let has_room = || all.leases.count() < all.limit.0 && all.leases.count_of(session) < SESSION_LEASES_MAX;
+        let is_claimed = all.claims.claimants(inode).any(|by| by != session) && !all.breaks(Sabotage::ClaimedGranted);
         let is_wanted = all.contests.is_wanted_by_other(session, inode, now_ms);
         let is_buffered = all.others(session, inode, Rights::BUFFERING).next().is_some();
         // Its outdated pages must be written through, and must not be read back from its buffers.
-        let is_unsure = all.outdated(session, inode).next().is_some() || self.is_in_doubt(session, inode);
-        if is_claimed || is_buffered || is_unsure || (held.is_empty() && !has_room()) {
+        let is_unsure = all.recalls.outdated(session, inode).next().is_some() || self.is_in_doubt(session, inode);
+        if is_claimed || is_buffered || is_unsure || (held.is_empty() && !all.leases.has_room(session)) {
             Rights::empty()
         } else if held.contains(Rights::WRITE) && !is_wanted && !self.is_former_believed(session) {
             Rights::EXCLUSIVE

@@ -2,42 +2,26 @@
 //!
 //! No lease on such an inode comes with the answer, so the next request sees the rest as soon as the session has flushed it.
 
-use super::{LeaseAccess, Leases, Lessor, PATIENCE_MS, Pending};
+use super::{LeaseAccess, Leases, Lessor, Pending};
 use holdfast_common::{InodeId, Rights, SessionId};
-use holdfast_proto::lease::{ByteRange, RecallKind};
+use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::Kind;
-use std::collections::BTreeSet;
-
-/// The wait for each further file of a stalled session. It may still be able to flush those of another storage class.
-const STALLED_WAIT_MS: u64 = 1_000;
 
 impl Leases {
     /// The sessions that are heard, but have not flushed in time, as of the last round of the upkeep.
     pub(crate) fn stalled(&self) -> impl Iterator<Item = SessionId> {
-        self.stalled.iter().copied()
-    }
-
-    pub(super) fn find_stalled(&self, now_ms: u64) -> BTreeSet<SessionId> {
-        let overdue = self.recalls.values().filter(|it| self.is_flush_overdue(it, PATIENCE_MS, now_ms));
-        overdue.map(|it| it.session).collect()
-    }
-
-    fn is_flush_overdue(&self, pending: &Pending, limit_ms: u64, now_ms: u64) -> bool {
-        matches!(pending.recall.kind(), RecallKind::Cache | RecallKind::Range | RecallKind::Deferred)
-            && self.time_to_answer_ms(pending.session, pending.issued_ms, now_ms) > limit_ms
+        self.recalls.stalled().iter().copied()
     }
 
     fn cannot_flush(&self, holder: SessionId, inode: InodeId, now_ms: u64) -> bool {
-        let mut recalls = self.recalls.range((inode, 0)..=(inode, u64::MAX)).map(|(_, pending)| pending);
-        self.is_suspended(holder)
-            || (self.stalled.contains(&holder)
-                && recalls.any(|it| it.session == holder && self.is_flush_overdue(it, STALLED_WAIT_MS, now_ms)))
+        let age_ms = |it: &Pending| self.suspensions.time_to_answer_ms(holder, it.issued_ms, now_ms);
+        self.is_suspended(holder) || self.recalls.is_stalled_on(holder, inode, age_ms)
     }
 }
 
 impl<L: LeaseAccess> Lessor<'_, L> {
     pub(crate) fn may_have_open(&self, session: SessionId, inode: InodeId) -> bool {
-        self.all.rights(session, inode).contains(Rights::READ)
+        self.all.leases.rights(session, inode).contains(Rights::READ)
     }
 
     /// As [`Self::may_look`], but it waits only for sessions that can flush, and ends none.
@@ -47,7 +31,7 @@ impl<L: LeaseAccess> Lessor<'_, L> {
             return self.exclusively(|it| !it.recall_buffers(session, inode, ByteRange::ALL)).unwrap_or(false);
         }
         !self.may_be_held(session, inode)
-            || self.all.absent.iter().all(|it| *it == session || self.all.is_suspended(*it))
+            || self.all.recovery.absent().iter().all(|it| *it == session || self.all.is_suspended(*it))
     }
 
     /// For an inode that a walk has met. It has also read the names of a directory.
@@ -66,8 +50,8 @@ impl<L: LeaseAccess> Lessor<'_, L> {
     /// The other sessions that may have changes of these bytes only in their memory.
     pub(super) fn buffering(&self, session: SessionId, inode: InodeId, bytes: ByteRange) -> Vec<SessionId> {
         let is_in_the_way = |holder: &SessionId| {
-            self.all.rights(*holder, inode).intersects(Rights::HOLD_BACK | Rights::DEFER)
-                || self.all.ranges_of(*holder, inode).held.overlaps(bytes)
+            self.all.leases.rights(*holder, inode).intersects(Rights::HOLD_BACK | Rights::DEFER)
+                || self.all.leases.ranges(*holder, inode).held.overlaps(bytes)
         };
         self.all.others(session, inode, Rights::BUFFERING).filter(is_in_the_way).collect()
     }

@@ -3,9 +3,10 @@
 //! A kernel writes whole pages back. Those that it filled before a change are written at the latest when they are recalled, and a
 //! mount acknowledges that recall only once they are committed. Until then the changed bytes are cut out of its mapped commits.
 
-use super::{LeaseAccess, Leases, Lessor};
+use super::state::recalls::outside;
+use super::{LeaseAccess, Lessor};
 use holdfast_common::{InodeId, Rights, SessionId};
-use holdfast_proto::lease::{Attach, ByteRange, RecallKind, Unsettled};
+use holdfast_proto::lease::{Attach, ByteRange, Unsettled};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Code, Extent, FileCommit, MutateResponse, ReadMap};
 use holdfast_table::Need;
@@ -40,18 +41,6 @@ fn span_of(extent: &Extent) -> ByteRange {
     ByteRange::span(extent.file_offset, extent.length_bytes)
 }
 
-/// The parts of a range outside the holes, which ascend by their starts.
-fn outside(range: ByteRange, holes: &[ByteRange]) -> Vec<ByteRange> {
-    let (mut parts, mut start) = (Vec::new(), range.start);
-    for hole in holes.iter().filter(|hole| hole.overlaps(range)) {
-        parts.push(ByteRange { start, end: hole.start });
-        start = start.max(hole.end);
-    }
-    parts.push(ByteRange { start, end: range.end });
-    parts.retain(|part| !part.is_empty());
-    parts
-}
-
 fn cut(file: &mut FileCommit, mut holes: Vec<ByteRange>) {
     holes.sort_by_key(|hole| hole.start);
     let parts = |extent: &Extent| {
@@ -67,33 +56,18 @@ fn cut(file: &mut FileCommit, mut holes: Vec<ByteRange>) {
     file.size_at_least = file.extents.last().map_or(0, |last| span_of(last).end);
 }
 
-impl Leases {
-    /// The bytes that are outdated in pages which the session may still write back.
-    pub(super) fn outdated(&self, session: SessionId, inode: InodeId) -> impl Iterator<Item = ByteRange> {
-        let own = self.pending(inode, RecallKind::Pages).filter(move |it| it.session == session);
-        own.flat_map(|it| it.changed.iter().copied())
-    }
-
-    /// Whether an entry of another session that is about to be applied changes any of these bytes.
-    pub(super) fn is_being_changed(&self, asker: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
-        self.claims_on(inode).any(|(by, need)| *by != asker && need.bytes().overlaps(bytes))
-    }
-}
-
 impl Lessor<'_> {
     /// Whether no write-back of another session is on its way to these bytes. It was cut without this change, and entries do not
     /// always reach the log in the order of their claims.
     pub(super) fn follows_write_backs(&mut self, session: SessionId, inode: InodeId, need: &Need) -> bool {
         let is_clear = !matches!(need, Need::Write(_) | Need::Content)
-            || (self.all.write_backs.range((inode, 0)..=(inode, u64::MAX)))
-                .filter_map(|key| self.all.claims.get(key))
-                .all(|(by, written)| *by == session || !written.bytes().overlaps(need.bytes()));
-        self.all.note_way(inode, is_clear)
+            || !self.all.claims.has_write_back(session, inode, need.bytes());
+        self.all.wakeups.note_way(inode, is_clear)
     }
 
     /// A mapped commit changes no known bytes: the kernel does not say which were stored.
     pub(super) fn changes_of(&self, session: SessionId, op: &Op) -> Vec<(InodeId, Change)> {
-        let is_shared = |inode| self.all.holders_of(session, InodeId(inode), Rights::WRITE).next().is_some();
+        let is_shared = |inode| self.all.leases.holders(session, InodeId(inode), Rights::WRITE).next().is_some();
         match op {
             Op::Commit(commit) => (commit.files.iter().enumerate())
                 .filter(|(_, file)| !file.is_mapped && is_shared(file.inode))
@@ -122,35 +96,20 @@ impl Lessor<'_> {
     }
 
     fn outdate(&mut self, writer: SessionId, inode: InodeId, bytes: ByteRange) {
-        for holder in Vec::from_iter(self.all.holders_of(writer, inode, Rights::WRITE)) {
+        for holder in Vec::from_iter(self.all.leases.holders(writer, inode, Rights::WRITE)) {
             self.outdate_for(holder, inode, bytes);
         }
     }
 
     fn outdate_for(&mut self, holder: SessionId, inode: InodeId, bytes: ByteRange) {
-        let cached = self.all.ranges_of(holder, inode).cached;
-        for (_, it) in self.all.recalls.range_mut((inode, 0)..=(inode, u64::MAX)) {
-            let is_meant = it.session == holder && it.recall.kind() == RecallKind::Pages;
-            if !is_meant || !it.cached.hull(cached).overlaps(bytes) {
-                continue;
-            }
-            match it.changed.last_mut().filter(|last| last.end == bytes.start || last.overlaps(bytes)) {
-                Some(last) => *last = last.hull(bytes),
-                None => it.changed.push(bytes),
-            }
-        }
-    }
-
-    /// Ends the suspended sessions whose pages others have outdated. A later leader could not cut their write-backs.
-    pub(super) fn tidy_mappings(&mut self) {
-        let outdated = self.all.recalls.values().filter(|it| !it.changed.is_empty());
-        self.need_suspended(outdated.map(|it| it.session).collect());
+        let cached = self.all.leases.ranges(holder, inode).cached;
+        self.all.recalls.outdate(holder, inode, cached, bytes);
     }
 
     /// Follows a page of an attach. The changes that attaches report may have been applied by a leader that died before their recalls.
     pub(super) fn inherit_changes(&mut self, session: SessionId, page: &Attach) {
-        for (writer, it) in self.all.unsettled.clone() {
-            if writer != session && self.all.rights(session, InodeId(it.inode)).contains(Rights::WRITE) {
+        for (writer, it) in self.all.recovery.unsettled().to_vec() {
+            if writer != session && self.all.leases.rights(session, InodeId(it.inode)).contains(Rights::WRITE) {
                 self.outdate_for(session, InodeId(it.inode), ByteRange::span(it.offset, it.length_bytes));
             }
         }
@@ -158,9 +117,8 @@ impl Lessor<'_> {
         for it in page.unsettled.iter().filter(|it| page.is_last && access.check_write(it.inode).is_ok()) {
             let Some(bytes) = self.bytes_of(session, it) else { continue };
             self.outdate(session, InodeId(it.inode), bytes);
-            self.all
-                .unsettled
-                .push((session, Unsettled { offset: bytes.start, length_bytes: bytes.end - bytes.start, ..*it }));
+            let write = Unsettled { offset: bytes.start, length_bytes: bytes.end - bytes.start, ..*it };
+            self.all.recovery.note_unsettled(session, write);
         }
         if !page.predecessors.is_empty() {
             self.succeed(session, &page.predecessors);
@@ -185,9 +143,8 @@ impl Lessor<'_> {
 
     /// Passes the outdated bytes of crashed processes to the session that serves their kernel. Their own sessions end next.
     fn succeed(&mut self, session: SessionId, predecessors: &[u64]) {
-        let inherited =
-            self.all.recalls.iter().filter(|(_, it)| !it.changed.is_empty() && predecessors.contains(&it.session.0));
-        let changes = inherited.flat_map(|((inode, _), it)| it.changed.iter().map(|bytes| (*inode, *bytes)));
+        let inherited = self.all.recalls.with_outdated().filter(|it| predecessors.contains(&it.session.0));
+        let changes = inherited.flat_map(|it| it.changed.iter().map(|bytes| (InodeId(it.recall.inode), *bytes)));
         Vec::from_iter(changes).into_iter().for_each(|(inode, bytes)| self.outdate_for(session, inode, bytes));
     }
 
@@ -201,7 +158,7 @@ impl Lessor<'_> {
     pub(crate) fn cut_outdated(&self, session: SessionId, op: &mut Op) {
         let Op::Commit(commit) = op else { return };
         for file in commit.files.iter_mut().filter(|file| file.is_mapped && file.inline.is_none()) {
-            let holes = Vec::from_iter(self.all.outdated(session, InodeId(file.inode)));
+            let holes = Vec::from_iter(self.all.recalls.outdated(session, InodeId(file.inode)));
             if !holes.is_empty() {
                 cut(file, holes);
             }
@@ -213,13 +170,8 @@ impl<L: LeaseAccess> Lessor<'_, L> {
     /// The kernel fills only pages that it lacks, and the mount has committed their former contents before it asks.
     pub(super) fn note_fill(&mut self, session: SessionId, read: &ReadMap) {
         let (inode, filled) = (InodeId(read.inode), ByteRange::span(read.offset, read.length_bytes));
-        if read.fills_pages && self.all.outdated(session, inode).any(|it| it.overlaps(filled)) {
-            self.exclusively(|lessor| {
-                let recalls = lessor.all.recalls.range_mut((inode, 0)..=(inode, u64::MAX));
-                for (_, it) in recalls.filter(|(_, it)| it.session == session) {
-                    it.changed = it.changed.iter().flat_map(|range| outside(*range, &[filled])).collect();
-                }
-            });
+        if read.fills_pages && self.all.recalls.outdated(session, inode).any(|it| it.overlaps(filled)) {
+            self.exclusively(|it| it.all.recalls.note_fill(session, inode, filled));
         }
     }
 }

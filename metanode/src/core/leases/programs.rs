@@ -16,8 +16,7 @@ impl Lessor<'_> {
         let inode = InodeId(open.inode);
         let is_busy = if open.writes {
             self.may_change(session, inode).then_some(())?;
-            let runs = |other| self.all.holders.get(&other).is_some_and(|it| it.programs.contains(&inode.0));
-            self.all.others(session, inode, Rights::READ).any(runs)
+            self.all.others(session, inode, Rights::READ).any(|other| self.all.sessions.runs(other, inode))
         } else {
             let writers = Vec::from_iter(self.all.others(session, inode, Rights::WRITE));
             (self.may_look(session, inode) && !self.need_suspended(writers.clone())).then_some(())?;

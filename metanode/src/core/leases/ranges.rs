@@ -3,63 +3,26 @@
 //! A session without the right CACHE asks the leader before every read, and commits every write. So once its pages are dropped, the
 //! leader knows every byte that its kernel can cache. A writer may buffer the bytes that no other session can show.
 
+use super::state::lease_table::Ranges;
 use super::{Leases, Lessor, Pending, recall_of};
 use crate::sabotage::Sabotage;
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::{ByteRange, Recall, RecallKind};
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Ranges {
-    /// Covers the pages that were filled since the last recall of pages was issued.
-    pub(super) cached: ByteRange,
-    /// Counts only with the right HOLD_RANGE, and never shrinks while that lasts.
-    pub(super) held: ByteRange,
-}
-
-impl Default for Ranges {
-    fn default() -> Self {
-        Self { cached: ByteRange::ALL, held: ByteRange::EMPTY }
-    }
-}
-
 impl Leases {
-    pub(super) fn ranges_of(&self, session: SessionId, inode: InodeId) -> Ranges {
-        let Some(&ranges) = self.ranges.get(&(inode, session)) else { return Ranges::default() };
-        let is_held = self.rights(session, inode).contains(Rights::HOLD_RANGE);
-        Ranges { held: if is_held { ranges.held } else { ByteRange::EMPTY }, ..ranges }
-    }
-
-    /// The session's kernel may cache these bytes from now on.
-    pub(super) fn expose(&mut self, session: SessionId, inode: InodeId, bytes: ByteRange) {
-        if let Some(ranges) = self.ranges.get_mut(&(inode, session)) {
-            ranges.cached = ranges.cached.hull(bytes);
-        }
-    }
-
-    /// Whether the session may fill pages without asking the leader.
-    fn reads_unasked(&self, session: SessionId, inode: InodeId) -> bool {
-        self.rights(session, inode).intersects(Rights::RECALLABLE)
-            || self.ranges_of(session, inode).held == ByteRange::ALL
-    }
-
     /// The recalls of pages that a writer waits for. A suspended session dropped its pages when its lease ran out, but may have
     /// outdated ones to write back. The writer then waits for its end, because a later leader would not know of them.
     pub(super) fn dropping(&self, asker: SessionId, inode: InodeId) -> impl Iterator<Item = &Pending> {
         let is_ending = |it: &Pending| !it.changed.is_empty() && !self.breaks(Sabotage::SuspendedWritersIgnored);
-        let others = self.pending(inode, RecallKind::Pages).filter(move |it| it.session != asker && !it.is_blocked);
+        let others = self.recalls.of(inode, RecallKind::Pages).filter(move |it| it.session != asker && !it.is_blocked);
         others.filter(move |it| !self.is_suspended(it.session) || is_ending(it))
-    }
-
-    /// Pages that other sessions were told to drop, and may still have.
-    fn being_dropped(&self, asker: SessionId, inode: InodeId) -> impl Iterator<Item = ByteRange> {
-        self.dropping(asker, inode).map(|it| it.cached)
     }
 
     /// Bytes that other sessions may have cached, may buffer, or are changing.
     fn used_by_others(&self, asker: SessionId, inode: InodeId) -> Vec<ByteRange> {
-        let claimed = self.claims_on(inode).filter(|(by, _)| *by != asker).map(|(_, need)| need.bytes());
-        let others = || self.others(asker, inode, Rights::all()).map(|other| self.ranges_of(other, inode));
-        let cached = others().map(|ranges| ranges.cached).chain(self.being_dropped(asker, inode));
+        let claimed = self.claims.bytes_of_others(asker, inode);
+        let others = || self.others(asker, inode, Rights::all()).map(|other| self.leases.ranges(other, inode));
+        let cached = others().map(|ranges| ranges.cached).chain(self.dropping(asker, inode).map(|it| it.cached));
         claimed.chain(others().map(|ranges| ranges.held)).chain(cached).filter(|range| !range.is_empty()).collect()
     }
 }
@@ -68,7 +31,7 @@ impl Lessor<'_> {
     /// Recalls the ranges of other sessions that overlap these bytes. False if there are none.
     pub(super) fn recall_ranges(&mut self, asker: SessionId, inode: InodeId, bytes: ByteRange) -> bool {
         let overlaps = |holder: &SessionId| {
-            self.all.ranges_of(*holder, inode).held.overlaps(bytes) && !self.all.breaks(Sabotage::RangesNotRecalled)
+            self.all.leases.ranges(*holder, inode).held.overlaps(bytes) && !self.all.breaks(Sabotage::RangesNotRecalled)
         };
         let holders: Vec<_> = self.all.others(asker, inode, Rights::HOLD_RANGE).filter(overlaps).collect();
         holders.iter().for_each(|holder| self.send_once(*holder, inode, RecallKind::Range));
@@ -83,30 +46,28 @@ impl Lessor<'_> {
         bytes: ByteRange,
         is_merged: bool,
     ) -> bool {
-        let overlaps = |reader: &SessionId| self.all.ranges_of(*reader, inode).cached.overlaps(bytes);
-        for reader in self.all.holders_of(session, inode, Rights::READ).filter(overlaps).collect::<Vec<_>>() {
+        let overlaps = |reader: &SessionId| self.all.leases.ranges(*reader, inode).cached.overlaps(bytes);
+        for reader in self.all.leases.holders(session, inode, Rights::READ).filter(overlaps).collect::<Vec<_>>() {
             if self.all.is_suspended(reader) {
                 self.send_once(reader, inode, RecallKind::Pages);
                 continue;
             }
             self.send(reader, Recall { is_merged, ..recall_of(RecallKind::Pages, inode) });
-            if !self.all.reads_unasked(reader, inode) {
-                self.all.ranges.entry((inode, reader)).or_default().cached = ByteRange::EMPTY;
-            }
+            self.all.leases.forget_pages(reader, inode);
         }
-        let is_shown = self.all.being_dropped(session, inode).any(|cached| cached.overlaps(bytes));
+        let is_shown = self.all.dropping(session, inode).any(|it| it.cached.overlaps(bytes));
         (is_shown || self.is_in_doubt(session, inode)) && !self.all.breaks(Sabotage::PagesNotAwaited)
     }
 
     /// Leases the unused range around the bytes that a session has just committed to a shared file.
     pub(super) fn offer_range(&mut self, session: SessionId, inode: InodeId, written: ByteRange) {
         let Some(size_bytes) = self.size_if_leasable(session, inode) else { return };
-        let own = self.all.ranges_of(session, inode);
+        let own = self.all.leases.ranges(session, inode);
         let used = self.all.used_by_others(session, inode);
         if let Some(held) = free_range(written.hull(own.held), own.cached.start, &used, size_bytes) {
             let cached = if held == ByteRange::ALL { held } else { own.cached };
             self.add_rights(session, inode, Rights::HOLD_RANGE);
-            self.all.ranges.insert((inode, session), Ranges { cached, held });
+            self.all.leases.set_ranges(session, inode, Ranges { cached, held });
         } else if !own.held.is_empty() && !own.held.covers(written) {
             // The writer has moved elsewhere, and a session has only one range.
             self.send_once(session, inode, RecallKind::Range);
@@ -115,8 +76,9 @@ impl Lessor<'_> {
 
     /// A truncation may leave the session's range beyond the end. Until that is released, nobody else may extend the file.
     pub(super) fn revoke_own_range(&mut self, session: SessionId, inode: InodeId) {
-        if self.all.rights(session, inode).contains(Rights::HOLD_RANGE) {
-            self.all.ranges.entry((inode, session)).or_default().held = ByteRange::ALL;
+        if self.all.leases.rights(session, inode).contains(Rights::HOLD_RANGE) {
+            let ranges = Ranges { held: ByteRange::ALL, ..self.all.leases.ranges(session, inode) };
+            self.all.leases.set_ranges(session, inode, ranges);
             self.send_once(session, inode, RecallKind::Range);
         }
     }
@@ -126,9 +88,9 @@ impl Lessor<'_> {
         let is_leasable = all.others(session, inode, Rights::all()).next().is_some()
             && self.is_attached(session)
             && self.table.leases_ranges()
-            && all.rights(session, inode).contains(Rights::WRITE)
-            && !all.is_recalled(session, inode, RecallKind::Range)
-            && all.outdated(session, inode).next().is_none()
+            && all.leases.rights(session, inode).contains(Rights::WRITE)
+            && !all.recalls.contains(session, inode, RecallKind::Range)
+            && all.recalls.outdated(session, inode).next().is_none()
             && !all.contests.is_wanted_by_other(session, inode, self.now_ms)
             && !self.is_in_doubt(session, inode)
             && !self.is_former_believed(session);

@@ -55,7 +55,7 @@ impl<L: LeaseAccess> Lessor<'_, L> {
         if !rights.contains(held) || !(held | READING).contains(rights) {
             self.exclusively(|it| it.set_lease(session, inode, lease));
         } else if !rights.is_empty() && !self.needs_exclusive {
-            self.all.leases.widen(session, inode, lease);
+            self.all.leases.records().widen(session, inode, lease);
         }
     }
 
@@ -66,8 +66,8 @@ impl<L: LeaseAccess> Lessor<'_, L> {
     }
 
     pub(super) fn expose_all(&mut self, session: SessionId, inode: InodeId) {
-        if self.all.ranges_of(session, inode).cached != ByteRange::ALL {
-            self.exclusively(|it| it.all.expose(session, inode, ByteRange::ALL));
+        if self.all.leases.ranges(session, inode).cached != ByteRange::ALL {
+            self.exclusively(|it| it.all.leases.expose(session, inode, ByteRange::ALL));
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Clears the caches of all directories before a replica shows another tree (decision 29).
 
+use super::state::claims::ClaimKey;
 use super::{LAPSE_MS, LeaseAccess, Lessor};
 use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::RecallKind;
@@ -12,7 +13,7 @@ const ALL: InodeId = InodeId(0);
 
 impl<L: LeaseAccess> Lessor<'_, L> {
     pub(super) fn is_switching(&self) -> bool {
-        self.now_ms < self.all.switching_until_ms || self.all.claims_on(ALL).next().is_some()
+        self.all.claims.claimants(ALL).next().is_some()
     }
 }
 
@@ -24,29 +25,29 @@ impl Lessor<'_> {
     }
 
     /// The key of the claim, once none of those sessions believes anything of a directory. Until then they are being recalled.
-    pub(super) fn claim_switch(&mut self, asker: SessionId, new: &Policy) -> Option<(InodeId, u64)> {
+    pub(super) fn claim_switch(&mut self, asker: SessionId, new: &Policy) -> Option<ClaimKey> {
         let (table, now_ms) = (self.table, self.now_ms);
         let is_affected = |it: SessionId| table.policy().shown_to(it.0) != new.shown_to(it.0) && table.has_session(it);
-        let mut cached = self.all.leases.between(ALL, InodeId(tagged(1, ALL).0 - 1), Rights::CACHE);
+        let mut cached = self.all.leases.records().between(ALL, InodeId(tagged(1, ALL).0 - 1), Rights::CACHE);
         cached.retain(|key| is_affected(key.1));
         let mut is_believed = self.is_former_believed(asker);
         for (inode, session) in cached {
-            if !self.all.is_recalled(session, inode, RecallKind::Cache) && self.is_directory_for(session, inode) {
+            if !self.all.recalls.contains(session, inode, RecallKind::Cache) && self.is_directory_for(session, inode) {
                 self.recall_cache(session, inode);
             }
             is_believed |=
-                self.all.pending(inode, RecallKind::Cache).any(|it| it.session == session && now_ms < it.lapses_ms);
+                self.all.recalls.of(inode, RecallKind::Cache).any(|it| it.session == session && now_ms < it.lapses_ms);
         }
-        // Names are not recalled one by one: their loans run out. The asker has no kernel.
+        // Names are not recalled one by one: their caches expire. The asker has no kernel.
         is_believed |=
-            self.all.fading.iter().any(|(key, it)| now_ms < it.until_ms && key.1 != asker && is_affected(key.1));
+            self.all.leases.showing_names(ALL, InodeId(u64::MAX), now_ms).any(|it| it != asker && is_affected(it));
         if is_believed {
-            self.all.switching_until_ms = now_ms + LAPSE_MS;
+            self.all.directories.pause(now_ms + LAPSE_MS);
             return None;
         }
-        self.all.switching_until_ms = 0;
-        let key = (ALL, self.all.next_stamp());
-        self.all.claims.insert(key, (asker, Need::Attributes));
+        self.all.directories.pause(0);
+        let key = (ALL, self.all.leases.next_stamp());
+        self.all.claims.insert(key, asker, Need::Attributes, false);
         Some(key)
     }
 }

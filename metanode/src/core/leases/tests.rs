@@ -139,7 +139,7 @@ fn held_data_never_lapses_and_its_holder_uses_up_the_patience() {
     let (mut rig, [writer, reader]) = with_sessions();
     let file = rig.mutate(writer, create(b"f", true)).attr.unwrap().inode;
     assert!(!opens(&mut rig, reader, file));
-    rig.now_ms += PATIENCE_MS + 1;
+    rig.now_ms += ANSWER_TIMEOUT_MS + 1;
     assert!(!opens(&mut rig, reader, file));
     assert_eq!(rig.view().leases(|leases| leases.tidy()), [SessionId(writer)].into());
     obey(&mut rig, writer);
@@ -192,7 +192,7 @@ fn a_new_leader_that_stood_still_has_not_waited_for_the_absent() {
     let (mut rig, [_, present]) = with_sessions();
     rig.term = Term(rig.term.0 + 1);
     attach(&mut rig, present, Vec::new());
-    rig.now_ms += 2 * PATIENCE_MS;
+    rig.now_ms += 2 * ANSWER_TIMEOUT_MS;
     assert!(rig.view().leases(|leases| leases.tidy()).is_empty());
 }
 
@@ -223,26 +223,15 @@ fn a_late_copy_of_a_request_takes_no_lock_again() {
     for (number, is_exclusive) in [(1, true), (2, false), (1, true)] {
         try_lock(&mut rig, session, number, Lock { inode, is_exclusive, ..Lock::default() });
     }
-    assert!(!rig.view().leases(|leases| leases.locks_after(0))[0].is_exclusive);
+    assert!(!rig.attendance.leases.locks.page_after(0)[0].is_exclusive);
 }
 
 #[test]
 fn an_operation_that_waits_for_one_inode_claims_no_other() {
     let (mut rig, [writer, other]) = with_sessions();
-    rig.mutate(writer, create(b"f", true));
+    let file = InodeId(rig.mutate(writer, create(b"f", true)).attr.unwrap().inode);
     assert!(rig.try_mutate(other, unlink(b"f")).is_none());
-    assert_eq!(rig.attendance.leases.claims.len(), 0);
-}
-
-#[test]
-fn a_contest_ends_30_s_after_the_last_change_at_the_latest() {
-    let (mut contests, inode) = (Contests::default(), InodeId(7));
-    let mut now_ms = 0;
-    for period_s in [1, 2, 4, 8, 16, 30, 30] {
-        contests.contest(SessionId(1), inode, now_ms);
-        now_ms += period_s * 1000;
-        assert_eq!([now_ms - 1, now_ms].map(|at_ms| contests.may_cache(SessionId(2), inode, at_ms)), [false, true]);
-    }
+    assert_eq!([InodeId::ROOT, file].map(|it| rig.attendance.leases.claims.claimants(it).count()), [0, 0]);
 }
 
 #[test]
@@ -250,12 +239,12 @@ fn a_session_at_its_bound_gets_a_lease_only_for_what_it_opens() {
     let (mut rig, [session, other]) = with_sessions();
     let file = rig.mutate(other, create(b"f", false)).attr.unwrap().inode;
     for inode in (1 << 40..).take(SESSION_LEASES_MAX) {
-        rig.attendance.leases.set(SessionId(session), InodeId(inode), Lease { rights: Rights::CACHE, stamp: 1 });
+        rig.attendance.leases.leases.set(SessionId(session), InodeId(inode), Lease { rights: Rights::CACHE, stamp: 1 });
     }
     assert_eq!(look(&mut rig, session, file), Some(false));
-    assert_eq!(rig.attendance.leases.rights(SessionId(session), InodeId(file)), Rights::empty());
+    assert_eq!(rig.attendance.leases.leases.rights(SessionId(session), InodeId(file)), Rights::empty());
     ask(&mut rig, session, read_request::Op::Open(Open { inode: file, writes: false, executes: false }));
-    assert!(rig.attendance.leases.rights(SessionId(session), InodeId(file)).contains(Rights::READ));
+    assert!(rig.attendance.leases.leases.rights(SessionId(session), InodeId(file)).contains(Rights::READ));
 }
 
 #[test]
@@ -292,9 +281,9 @@ fn a_later_watch_ends_the_wait_of_an_earlier_one_and_renews_nothing_by_it() {
     let numbered = |number| Watch { term, number, may_wait: true, ..Watch::default() };
     rig.view().leases(|leases| {
         assert_eq!(leases.watch(session, &numbered(1), Waited::default()), None);
-        leases.all.take_stirred();
+        leases.all.take_wakeups();
         assert_eq!(leases.watch(session, &numbered(2), Waited::default()), None);
-        assert_eq!(leases.all.take_stirred(), 1 << lane_of(session));
+        assert_eq!(leases.all.take_wakeups(), 1 << lane_of(session));
         assert_eq!(leases.watch(session, &numbered(1), Waited::default()).unwrap().valid_ms, 0);
     });
 }
@@ -329,7 +318,7 @@ fn a_release_does_not_take_what_was_granted_after_it() {
             session,
             Watch { kept: vec![Kept { inode, rights: 0, stamp, range: None }], ..Watch::default() },
         );
-        rig.attendance.leases.rights(SessionId(session), InodeId(inode))
+        rig.attendance.leases.leases.rights(SessionId(session), InodeId(inode))
     });
     assert_eq!(left, [Rights::EXCLUSIVE, Rights::empty()]);
 }
@@ -358,14 +347,14 @@ fn sessions_that_look_at_everything_keep_the_table_within_its_bound() {
 fn fill_the_table<const SESSIONS: usize>() {
     let (mut rig, sessions) = with_sessions::<SESSIONS>();
     let limit = short_or_long(LeaseLimit(10_000), LeaseLimit::default());
-    rig.attendance.leases.limit = limit;
+    rig.attendance.leases.leases = LeaseTable::new(limit, rig.attendance.leases.last_stamp());
     for number in 0..limit.0 / SESSIONS + 10 {
         let inode = rig.mutate(sessions[0], create(number.to_string().leak().as_bytes(), false)).attr.unwrap().inode;
         rig.view().leases(|leases| {
             sessions.iter().for_each(|it| _ = leases.grant(SessionId(*it), InodeId(inode), Rights::empty()))
         });
     }
-    assert_eq!(rig.attendance.leases.leases.count(), limit.0);
+    assert_eq!(rig.attendance.leases.leases.records().count(), limit.0);
     rig.view().leases(|leases| leases.tidy());
     assert!(obey(&mut rig, sessions[0]).contains(&RecallKind::Unused));
 }

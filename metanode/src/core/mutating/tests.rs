@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::core::testing::{Rig, VOLUME, assignment, create, unlink};
+use holdfast_common::NodeId;
 use holdfast_proto::control::TableAssignment;
 use holdfast_proto::meta::{ExpireSessions, Fallocate};
 use holdfast_proto::record::TableCommand;

@@ -98,7 +98,7 @@ fn free_space_is_what_the_disks_leave_and_versions_follow_addresses() {
     let session = rig.open_session(b"a");
     let versions = |rig: &mut Rig| {
         let alive = read(rig, session, Op::KeepAlive(KeepAlive::default()));
-        (alive.groups_version, alive.groups_changes, alive.nodes_version)
+        (alive.groups_changes, alive.nodes_version)
     };
     let former = versions(&mut rig);
     assert_eq!(versions(&mut rig), former);
@@ -106,7 +106,7 @@ fn free_space_is_what_the_disks_leave_and_versions_follow_addresses() {
         vec![holdfast_proto::control::Endpoint { node: 3, address: "new:1".into(), alive: true, ..Default::default() }];
     rig.known.learn(&holdfast_proto::control::HeartbeatResponse { nodes, ..Default::default() }, 0);
     let next = versions(&mut rig);
-    assert!(next.0 != former.0 && next.1 == former.1 && next.2 != former.2);
+    assert!(next.0 == former.0 && next.1 != former.1);
     let lookup = Op::Lookup(Lookup { parent: 1, name: b"x"[..].into() });
     assert_eq!(read(&mut rig, session, lookup).code(), Code::NotFound);
 }

@@ -25,14 +25,14 @@ fn a_look_at_buffered_data_needs_exclusive_access_except_for_its_writer() {
     let (mut rig, [writer, reader]) = with_sessions();
     let file = rig.mutate(writer, create(b"f", true)).attr.unwrap().inode;
     assert_eq!([writer, reader].map(|it| look_shared(&rig, it, file)), [Some(Rights::EXCLUSIVE), None]);
-    assert_eq!(rig.attendance.leases.rights(SessionId(reader), InodeId(file)), Rights::empty());
+    assert_eq!(rig.attendance.leases.leases.rights(SessionId(reader), InodeId(file)), Rights::empty());
 }
 
 #[test]
 fn a_blocked_request_is_woken_by_its_own_inode_and_not_by_another() {
     let (mut rig, [writer, reader]) = with_sessions();
     let file = InodeId(rig.mutate(writer, create(b"f", true)).attr.unwrap().inode);
-    let is_woken = |rig: &mut Rig| rig.attendance.leases.take_stirred() & (1 << lane_of_inode(file)) != 0;
+    let is_woken = |rig: &mut Rig| rig.attendance.leases.take_wakeups() & (1 << lane_of_inode(file)) != 0;
     is_woken(&mut rig);
     assert_eq!((look(&mut rig, reader, file.0), rig.attendance.leases.take_obstacle()), (None, Some(file)));
     rig.mutate(writer, create(b"g", false));

@@ -3,7 +3,7 @@
 use super::suspension::Pair;
 use super::*;
 use holdfast_proto::advisory_locks::LOCAL_FILES_MAX;
-use holdfast_proto::lease::ReturnedLocks;
+use holdfast_proto::lease::{LockAnswer, ReturnedLocks};
 
 fn byte(inode: u64, at: u64) -> Lock {
     Lock { inode, is_exclusive: true, first: at, last: at, ..Lock::default() }
@@ -18,7 +18,10 @@ fn send(rig: &mut Rig, session: u64, action: LockAction, lock: Lock) -> Option<L
 }
 
 fn last_number(rig: &Rig, session: u64) -> u64 {
-    rig.attendance.leases.holders[&SessionId(session)].last_lock.0
+    (1..)
+        .take_while(|number| rig.attendance.leases.locks.repeated(SessionId(session), *number).is_some())
+        .last()
+        .unwrap_or(0)
 }
 
 fn verdict(rig: &mut Rig, session: u64, lock: Lock) -> Option<LockVerdict> {
@@ -120,7 +123,7 @@ fn the_list_of_locks_waits_for_local_ones_unless_their_holder_is_silent() {
     for is_silent in [false, true] {
         let (mut rig, [holder, _], inode) = with_file();
         let returned = earn(&mut rig, holder, inode).unwrap();
-        assert!(!rig.view().leases(|leases| leases.gather_locks()));
+        assert!(rig.view().leases(|leases| leases.list_locks(0)).is_none());
         if is_silent {
             rig.now_ms += 2_000;
         } else {
@@ -128,7 +131,7 @@ fn the_list_of_locks_waits_for_local_ones_unless_their_holder_is_silent() {
             obey(&mut rig, holder);
             assert_eq!(earn(&mut rig, holder, inode), None);
         }
-        let listed = rig.view().leases(|leases| leases.gather_locks().then(|| leases.locks_after(0).len()));
+        let listed = rig.view().leases(|leases| leases.list_locks(0).map(|locks| locks.len()));
         assert_eq!(listed, Some(if is_silent { 1 } else { 2 }));
     }
 }
@@ -184,7 +187,7 @@ fn a_suspended_session_keeps_a_right_that_nobody_needs() {
     let inode = pair.file(false);
     let returned = earn(&mut pair.rig, pair.silent, inode).unwrap();
     pair.pass(100);
-    assert!(pair.rig.view().leases(|leases| leases.gather_locks()) && pair.resumes());
+    assert!(pair.rig.view().leases(|leases| leases.list_locks(0)).is_some() && pair.resumes());
     give_back(&mut pair.rig, pair.silent, ReturnedLocks { locks: vec![byte(inode, 7)], ..returned });
     assert_eq!(verdict(&mut pair.rig, pair.other, byte(inode, 7)), Some(LockVerdict::Taken));
 }

@@ -3,7 +3,8 @@
 use super::sharing::shared_file;
 use super::suspension::Pair;
 use super::*;
-use crate::core::leases::appends::SECOND_PART_MS;
+use crate::core::leases::state::lease_table::SECOND_PART_MS;
+use holdfast_proto::lease::Unsettled;
 use holdfast_proto::meta::{
     CloseSession, Commit, CommitResult, Extent, FileCommit, Inline, MarkSessions, MutateResponse, ReadMap,
 };

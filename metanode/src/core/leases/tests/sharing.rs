@@ -1,7 +1,7 @@
 //! Directories and files that several sessions use at once (decision 22).
 
 use super::*;
-use crate::core::leases::directories::STALL_MS;
+use crate::core::leases::state::directories::STALL_MS;
 use holdfast_common::limits::NAMES_WITHHELD_MS;
 use holdfast_proto::meta::{Commit, Extent, FileCommit, Grant, MutateResponse, ReadMap};
 

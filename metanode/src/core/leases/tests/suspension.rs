@@ -103,8 +103,8 @@ fn a_session_that_nobody_needs_keeps_its_lock_its_data_and_its_removed_file_unti
     assert_eq!(look(&mut pair.rig, silent, inode), None, "only a keep-alive resumes it");
     assert!(pair.rig.try_mutate(silent, create(b"g", false)).is_none());
     assert!(pair.resumes() && pair.rig.table.is_orphan(InodeId(inode)));
-    assert!(pair.rig.attendance.leases.rights(SessionId(silent), InodeId(inode)).contains(Rights::HOLD_BACK));
-    assert_eq!(pair.rig.attendance.leases.locks.on(inode).len(), 1);
+    assert!(pair.rig.attendance.leases.leases.rights(SessionId(silent), InodeId(inode)).contains(Rights::HOLD_BACK));
+    assert_eq!(pair.rig.attendance.leases.locks.page_after(0).iter().filter(|it| it.inode == inode).count(), 1);
     pair.pass(SESSION_LIMIT_S);
     assert!(pair.is_kept());
     pair.pass(2);

@@ -7,7 +7,8 @@ use holdfast_proto::meta::Reason;
 /// Answers the census, if there is one, with those of its orphans that are bound.
 fn answer(rig: &mut Rig, session: u64, bound: &[u64]) {
     obey(rig, session);
-    let census = rig.view().leases(|leases| leases.survey(SessionId(session), &References::default()));
+    let census =
+        rig.view().leases(|leases| leases.all.census.answer(SessionId(session), &References::default(), |_| true));
     let number = census.map_or(0, |it| it.number);
     let references = Some(References { heard: number, answered: number, orphans: bound.to_vec() });
     watch(rig, session, Watch { references, ..Watch::default() });

@@ -7,12 +7,14 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use backon::BlockingRetryable as _;
+use holdfast_common::Backoff;
 
 /// Time for which a lock that is held is tried again. A process that forks while it holds one passes it to the child,
 /// which keeps it until it has become another program: for a moment after the holder has let go.
 const LOCK_GRACE: Duration = Duration::from_millis(1500);
-const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Replaces `path` by a file of these bytes, readable by its owner only from its first byte on; durable when it returns.
 ///
@@ -86,14 +88,11 @@ impl DirectoryLock {
             .write(true)
             .open(directory.join("lock"))
             .map_err(io_error)?;
-        let deadline = Instant::now() + LOCK_GRACE;
-        loop {
-            match file.try_lock() {
-                Ok(()) => return Ok(Self { file }),
-                Err(TryLockError::WouldBlock) if Instant::now() < deadline => std::thread::sleep(LOCK_PAUSE),
-                Err(TryLockError::WouldBlock) => return Err(LockError::InUse { path: directory.to_owned() }),
-                Err(TryLockError::Error(source)) => return Err(io_error(source)),
-            }
+        let attempts = (|| file.try_lock()).retry(Backoff::LOCAL.within(LOCK_GRACE));
+        match attempts.when(|error| matches!(error, TryLockError::WouldBlock)).call() {
+            Ok(()) => Ok(Self { file }),
+            Err(TryLockError::WouldBlock) => Err(LockError::InUse { path: directory.to_owned() }),
+            Err(TryLockError::Error(source)) => Err(io_error(source)),
         }
     }
 }

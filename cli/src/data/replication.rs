@@ -213,9 +213,7 @@ async fn create(sessions: &Sessions, volmgr: &str, args: NewReplication, json: b
     Box::pin(to.replace_quota(adopted_bytes, 0)).await.with_context(failed)?;
     record_rename(&source, &to, &destination).await.with_context(failed)?;
     let settings = Replication { name: to.to_string(), ..settings(&args, setup.existing.clone()) };
-    waiting_for_mounts(Box::pin(setup.create(&job::unlimited(), &from.to_string(), settings)))
-        .await
-        .with_context(failed)?;
+    waiting_for_mounts(Box::pin(setup.create(&from.to_string(), settings))).await.with_context(failed)?;
     let text =
         format!("{to} is a replica of {from}; 'holdfast replication run' or a [[replication]] section sends the data");
     print(json, json!({ "source": from.to_string(), "destination": to.to_string() }), text)

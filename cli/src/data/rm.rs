@@ -18,7 +18,6 @@ use nix::errno::Errno;
 use serde_json::json;
 
 use crate::common::admin::AdminArgs;
-use crate::common::job;
 use crate::common::location::Location;
 use crate::common::place::Place;
 use crate::common::trees::{PATHS, Walks};
@@ -122,7 +121,7 @@ async fn remove_outliers(args: &RmArgs, place: &Place, path: &Path, walks: &Walk
             errno => walks.failed(&shown, &errno.into()),
         }
     };
-    bucket::remove(&job::unlimited(), fs, all.try_filter(|it| ready(is_named(it))).boxed(), remover, report).await?;
+    bucket::remove(fs, all.try_filter(|it| ready(is_named(it))).boxed(), remover, report).await?;
     if versions_count > 0 && !args.admin.json {
         walks.clear();
         eprintln!("holdfast: also removed {} of {place}", counted(versions_count, "older version"));

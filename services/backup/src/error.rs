@@ -23,8 +23,8 @@ pub enum Error {
     Read(io::Error),
     #[error("cannot write the archive: {0}")]
     Write(io::Error),
-    #[error("cannot use a temporary file: {0}; set TMPDIR to a directory with free space")]
-    Scratch(io::Error),
+    #[error(transparent)]
+    Scratch(#[from] holdfast_spill::Error),
     #[error(
         "the directory has both older S3 versions and the '.s3' of another volume; remove that, or use the whole volume"
     )]

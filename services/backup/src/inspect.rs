@@ -5,6 +5,7 @@ use crate::error::Result;
 use bytes::Bytes;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
+use holdfast_mirror::attributes::xattrs_of;
 use holdfast_mirror::names::Inode;
 use holdfast_proto::bucket::{Role, escaped_names};
 use holdfast_proto::classes::Preference;
@@ -50,15 +51,6 @@ pub(crate) async fn path_in(fs: &FileSystem, snapshot: &Snapshot, inode: InodeId
     Ok(page.paths.first().map(|path| Bytes::copy_from_slice(path)))
 }
 
-pub(crate) async fn xattrs_of(fs: &FileSystem, inode: InodeId) -> Result<Vec<Xattr>> {
-    let mut all = Vec::new();
-    for name in fs.list_xattr(inode).await? {
-        let value = fs.get_xattr(inode, &name).await?;
-        all.push(Xattr { name, value });
-    }
-    Ok(all)
-}
-
 pub(crate) async fn describe(fs: &FileSystem, inode: &Inode, place: Place) -> Result<Box<Node>> {
     let Attr { kind, mode, uid, gid, rdev, mtime_ns, size_bytes, flags, .. } = inode.attr;
     let target = match inode.attr.kind() {
@@ -78,7 +70,7 @@ pub(crate) async fn describe(fs: &FileSystem, inode: &Inode, place: Place) -> Re
         size_bytes: if inode.attr.kind() == Kind::File { size_bytes } else { 0 },
         rdev,
         target,
-        xattrs,
+        xattrs: xattrs.into_iter().map(|(name, value)| Xattr { name, value }).collect(),
         protection: inode.protection().bits(),
         class: storage.class,
         compression: storage.compression.into(),

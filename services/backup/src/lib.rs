@@ -14,7 +14,6 @@ mod inspect;
 mod progress;
 mod reading;
 mod restore;
-mod scratch;
 mod selection;
 
 pub use catalog::{Catalog, Listed};

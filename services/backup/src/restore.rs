@@ -146,7 +146,7 @@ impl Run<'_> {
 
     /// A bucket may still have the restored objects as older versions, under the same IDs.
     async fn join_bucket(&mut self) -> Result<()> {
-        let Restore { fs, top, job, is_final, .. } = self.target;
+        let Restore { fs, top, is_final, .. } = self.target;
         let Some(name) = paths_of(fs, top).await?.pop().filter(|it| !it.is_empty()) else { return Ok(()) };
         if !bucket::is_versioned(fs, InodeId::ROOT).await? {
             return Ok(());
@@ -158,7 +158,7 @@ impl Run<'_> {
         } else if is_final && bucket::is_versioned(fs, top).await? {
             bucket::adopt(fs, &name, b"", &name).await?;
         }
-        Ok(bucket::check(fs, &name, Some(job), drop).await.map(drop)?)
+        Ok(bucket::check(fs, &name, true, drop).await.map(drop)?)
     }
 
     /// Marks the target as unfinished, and lifts the settings that would obstruct the work. Returns the state before it.

@@ -8,7 +8,6 @@ mod contents;
 mod hashes;
 mod matching;
 mod run;
-mod sorter;
 #[cfg(test)]
 mod tests;
 mod volume;

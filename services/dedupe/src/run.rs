@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_proto::dedupe::{Phase, Progress, Redirect, Remap};
+use holdfast_spill::{Record, Sorted, Sorter};
 use zerocopy::IntoBytes as _;
 
 use crate::blocks::{Address, Block, Cutter};
 use crate::contents::{Contents, Missing};
 use crate::hashes::{Hash, Hashes, keyed};
 use crate::matching::{Candidate, Hashed, Matcher, joined};
-use crate::sorter::{Record, Sorted, Sorter};
 use crate::{Error, Settings, Volume};
 
 /// Distinct data of one batch. Comparing reads twice as much.
@@ -48,6 +48,10 @@ impl<V: Volume, F: Future<Output = Result<(), holdfast_client::Error>>, O: FnMut
         (self.progress.done_blocks, self.progress.total_blocks, self.counted) = (0, total_blocks, Address::default());
     }
 
+    fn sorter<T: Record>(&self) -> Sorter<T> {
+        Sorter::new(&self.settings.scratch, self.settings.sorted_records_max)
+    }
+
     fn advance(&mut self, blocks_count: usize, read_bytes: u32) -> F {
         self.progress.done_blocks += blocks_count as u64;
         (self.observe)(&self.progress, read_bytes)
@@ -68,7 +72,7 @@ impl<V: Volume, F: Future<Output = Result<(), holdfast_client::Error>>, O: FnMut
     }
 
     async fn list(&mut self) -> Result<Sorted<Block>, Error> {
-        let (mut cutter, mut sorter) = (Cutter::new(self.settings.block_bytes), Sorter::new(self.settings));
+        let (mut cutter, mut sorter) = (Cutter::new(self.settings.block_bytes), self.sorter());
         let mut next = Some(Bytes::new());
         while let Some(cursor) = next {
             let (page, mut blocks_count) = (self.volume.extents(cursor).await?, 0);
@@ -85,7 +89,7 @@ impl<V: Volume, F: Future<Output = Result<(), holdfast_client::Error>>, O: FnMut
 
     async fn hash(&mut self, mut blocks: Sorted<Block>) -> Result<Sorted<Hashed>, Error> {
         self.enter(Phase::Hashing, blocks.total_count);
-        let (mut sorter, mut hashes) = (Sorter::new(self.settings), Hashes::default());
+        let (mut sorter, mut hashes) = (self.sorter(), Hashes::default());
         self.note(hashes.open(self.settings, blocks.total_count));
         while let Some(batch) = next_batch(&mut blocks, |it| it.address)? {
             let (mut groups, mut unknown) = (Vec::new(), Vec::new());
@@ -129,7 +133,7 @@ impl<V: Volume, F: Future<Output = Result<(), holdfast_client::Error>>, O: FnMut
     }
 
     async fn pair(&mut self, mut hashed: Sorted<Hashed>) -> Result<Sorted<Candidate>, Error> {
-        let (mut matcher, mut sorter) = (Matcher::default(), Sorter::new(self.settings));
+        let (mut matcher, mut sorter) = (Matcher::default(), self.sorter());
         while let Some(batch) = next_batch(&mut hashed, |_| Address::default())? {
             batch.into_iter().filter_map(|it| matcher.candidate(it)).try_for_each(|it| sorter.push(it))?;
             self.advance(0, 0).await?;

@@ -15,12 +15,13 @@ use self::create::Creation;
 pub use self::frontier::resumed_cookie;
 use self::frontier::{Frontier, Position};
 pub(crate) use self::journal::{BOOKMARK_XATTR, Journal};
+use crate::attributes::{protect, set_size};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::names::{rename_protected, stat, trail, unprotect};
 use crate::plan::{Link, Pair, Plan};
-use crate::scratch::{Map, PAGE_RECORDS, Scratch};
+use crate::records::each_record;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::FileSystem;
@@ -28,11 +29,9 @@ use holdfast_common::InodeId;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::snapshots::live;
 use holdfast_proto::volume::{Bookmark, Snapshot};
+use holdfast_spill::{Map, PAGE_RECORDS, Store};
 use holdfast_volume::each;
 use parking_lot::Mutex;
-
-/// Only its owner can open an inode until it is complete.
-pub(crate) const UNFINISHED_MODE: u32 = 0o700;
 
 /// The first number of a position in a plan.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,7 +70,7 @@ pub(crate) struct Applier<'a> {
     protections: Map<InodeId, InodeId>,
     /// The copies whose records have an Object Lock that is not in force yet.
     locked: Map<u64>,
-    scratch: Scratch,
+    scratch: Store,
     frontier: Mutex<Frontier>,
     journal: Option<Journal>,
     /// Locked while it is stored. `None` once the journal is closed.
@@ -83,7 +82,7 @@ pub(crate) struct Applier<'a> {
 
 impl<'a> Applier<'a> {
     pub(crate) fn new(job: &'a Job, from: &'a FileSystem, top: InodeId, remote: Option<Remote<'a>>) -> Self {
-        let (to, scratch) = (remote.map_or(from, |remote| remote.fs), Scratch::default());
+        let (to, scratch) = (remote.map_or(from, |remote| remote.fs), Store::default());
         Self {
             job,
             from,
@@ -118,7 +117,7 @@ impl<'a> Applier<'a> {
     }
 
     async fn run_passes(&self, plan: &Plan<'_>) -> Result<()> {
-        plan.updates.each(|_, pair| self.prepare(plan, pair).boxed()).await?;
+        each_record(&plan.updates, |_, pair| self.prepare(plan, pair).boxed()).await?;
         self.note_lenders(plan.diff).boxed().await?;
         let left = self.clear_names(plan).boxed().await?;
         self.update_all(plan, Pass::EarlyUpdates).await?;
@@ -190,8 +189,10 @@ impl<'a> Applier<'a> {
     }
 
     pub(crate) async fn finish(&self) -> Result<()> {
-        let protect = |copy, source| async move { self.protect(&stat(self.from, source).await?, copy).await }.boxed();
-        self.protections.each(protect).await?;
+        let set_flags = |copy, source| {
+            async move { protect(self.to, copy, stat(self.from, source).await?.protection()).await }.boxed()
+        };
+        each_record(&self.protections, set_flags).await?;
         self.make_durable().await
     }
 
@@ -246,9 +247,9 @@ impl<'a> Applier<'a> {
             self.restrict(&present, &wanted, leaves_directory).await?;
         } else if present.attr.kind() == Kind::File && wanted.attr.size_bytes < present.attr.size_bytes {
             // Files that grow may need this space.
-            self.set_size(&wanted, copy).await?;
+            set_size(self.to, copy, wanted.attr.size_bytes).await?;
         }
-        self.places.insert(&inode, &copy)
+        Ok(self.places.insert(&inode, &copy)?)
     }
 
     async fn update_all(&self, plan: &Plan<'_>, pass: Pass) -> Result<()> {

@@ -22,13 +22,17 @@ use crate::names::{Inode, find};
 use holdfast_client::FileSystem;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::Attr;
-use holdfast_proto::object::{Record, Versioning};
+use holdfast_proto::object::{Record, Settings, Versioning};
 use holdfast_proto::volume::AccountKind;
+
+/// `None` if no gateway has stored any below this directory.
+pub(crate) async fn settings_of(fs: &FileSystem, top: InodeId) -> Result<Option<Settings>> {
+    Ok(find(fs, top, STORE).await?.and_then(|it| it.object().settings))
+}
 
 /// Whether a volume's root, or its snapshot, is a bucket that keeps older versions.
 pub async fn is_versioned(fs: &FileSystem, root: InodeId) -> Result<bool> {
-    let settings = find(fs, root, STORE).await?.and_then(|it| it.object().settings);
-    Ok(settings.is_some_and(|it| it.versioning() != Versioning::Unversioned))
+    Ok(settings_of(fs, root).await?.is_some_and(|it| it.versioning() != Versioning::Unversioned))
 }
 
 /// Whether keys can begin with this path, as far as its names tell.

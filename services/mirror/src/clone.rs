@@ -1,6 +1,7 @@
 //! Writable copies. Within a volume they share their data.
 
-use crate::apply::{Applier, BOOKMARK_XATTR, Journal, Remote, UNFINISHED_MODE};
+use crate::apply::{Applier, BOOKMARK_XATTR, Journal, Remote};
+use crate::attributes::UNFINISHED_MODE;
 use crate::bucket::{Stored, escaped_within, is_served, is_versioned, outliers};
 use crate::catalog::{
     hidden_name, require_writable, session, snapshot, snapshots, take_for_clone, take_temporary_snapshot,

@@ -1,11 +1,9 @@
-//! Reads the extents and the extended attributes of a file.
+//! Reads the extents of a file.
 
 use crate::error::Result;
-use bytes::Bytes;
 use holdfast_client::{FileHandle, FileSystem, OpenMode, Whence};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Extent;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The longest read.
@@ -30,14 +28,4 @@ pub(crate) async fn next_data(fs: &FileSystem, reader: FileHandle, range: Range<
         Err(holdfast_client::Error::NoSuchOffset) => Ok((extents, range.end)),
         next => Ok((extents, next?)),
     }
-}
-
-pub(crate) type Xattrs = BTreeMap<Bytes, Bytes>;
-
-pub(crate) async fn xattrs_of(fs: &FileSystem, inode: InodeId) -> Result<Xattrs> {
-    let mut all = Xattrs::new();
-    for name in fs.list_xattr(inode).await? {
-        all.insert(name.clone(), fs.get_xattr(inode, &name).await?);
-    }
-    Ok(all)
 }

@@ -5,7 +5,6 @@ mod stream;
 pub use self::stream::Cursor;
 use crate::error::{Error, Result};
 use crate::names::{Trail, join, trail};
-use crate::scratch::{Map, Reader, Scratch};
 use crate::side::{Node, Side};
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -14,6 +13,7 @@ use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{self, Difference, Snapshot};
+use holdfast_spill::{Map, Reader, Store};
 use holdfast_volume::{Pages, Rest, each, walk};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +77,7 @@ impl Diff<'_> {
     /// Every path that differs within the directory that has these paths in the two snapshots. Many go to a temporary file.
     pub async fn all_changes(self, base_path: &[u8], target_path: &[u8]) -> Result<Changes> {
         // They are sorted first, so that a directory which is listed twice is walked once.
-        let scratch = Scratch::default();
+        let scratch = Store::default();
         let (mut outer, all) =
             (self.outer_changes(base_path, target_path, scratch.map()).await?, scratch.map::<Bytes, Nodes>());
         while let Some(changes) = outer.next_page()? {

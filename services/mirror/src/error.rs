@@ -17,8 +17,8 @@ pub enum Error {
     SnapshotGone,
     #[error("snapshot '{0}' is held; see 'holdfast snapshot list'")]
     Held(String),
-    #[error("cannot use a temporary file: {0}; set TMPDIR to a directory with free space")]
-    Scratch(std::io::Error),
+    #[error(transparent)]
+    Scratch(#[from] holdfast_spill::Error),
     #[error("the destination exists")]
     Exists,
     #[error("only the clone of a directory in a snapshot can be resumed; name a path below '.snapshots'")]

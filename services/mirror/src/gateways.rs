@@ -1,8 +1,7 @@
 //! The state that gateways store among a volume's files. A rollback leaves it as it is.
 
-use crate::error::Result;
-use crate::side::{Side, below};
-use holdfast_proto::object::{Record, Settings};
+use crate::side::below;
+use holdfast_proto::object::Settings;
 
 pub(crate) const STORE: &[u8] = holdfast_proto::bucket::STORE.as_bytes();
 /// The entry of [`STORE`] that holds data.
@@ -30,13 +29,8 @@ impl Kept {
     pub(crate) fn has_path(&self, path: &[u8]) -> bool {
         self.bucket.is_some() && RUNNING.iter().any(|top| below(path, top).is_some())
     }
-
-    pub(crate) fn has_xattr(&self, name: &[u8]) -> bool {
-        self.has_xattrs && (name.starts_with(NBD_XATTRS) || name.starts_with(CSI_XATTRS))
-    }
 }
 
-/// `None` if no gateway has stored any below the top.
-pub(crate) async fn bucket_settings(side: Side<'_>) -> Result<Option<Settings>> {
-    Ok(side.find(side.top, STORE).await?.and_then(|it| Record::read(it.record?.0).settings))
+pub(crate) fn is_gateway_xattr(name: &[u8]) -> bool {
+    name.starts_with(NBD_XATTRS) || name.starts_with(CSI_XATTRS)
 }

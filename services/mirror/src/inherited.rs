@@ -1,7 +1,7 @@
 //! The source's settings, as a replica's table keeps them until promotion.
 
 use crate::error::Result;
-use crate::job::Job;
+use crate::job;
 use bytes::Bytes;
 use holdfast_client::FileSystem;
 use holdfast_proto::meta::Code;
@@ -23,8 +23,8 @@ pub(crate) async fn load(fs: &FileSystem) -> Result<Option<Settings>> {
 }
 
 /// Returns the id that puts them into effect as `Replica.settings`, or `None` if that need not change.
-pub(crate) async fn store(job: &Job, fs: &FileSystem, settings: &Settings) -> Result<Option<u64>> {
-    let (id, wanted) = (job.environment.random().max(1), settings.encode_to_vec());
+pub(crate) async fn store(fs: &FileSystem, settings: &Settings) -> Result<Option<u64>> {
+    let (id, wanted) = (job::random().max(1), settings.encode_to_vec());
     if encoded(fs).await?.is_none_or(|stored| stored == wanted) {
         return Ok(None);
     }

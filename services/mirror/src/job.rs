@@ -1,18 +1,7 @@
-//! The progress and the rate limit of one operation, and its access to time and randomness.
+//! The progress and the rate limit of one operation.
 
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use std::time::Duration;
-
-/// The clock and the random source, which tests replace.
-pub trait Environment: Send + Sync {
-    /// Monotonic time.
-    fn now(&self) -> Duration;
-    /// Ends after this time.
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
-    /// A number that no process has drawn before, with high probability.
-    fn random(&self) -> u64;
-}
+use std::time::{Duration, Instant};
 
 /// The work done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,17 +16,16 @@ pub struct Totals {
 
 /// One operation. Its totals can be read while it runs.
 pub struct Job {
-    pub(crate) environment: Box<dyn Environment>,
     pub(crate) totals: Mutex<Totals>,
     bytes_per_s: u64,
     /// When all data that was admitted is paid for.
-    paid_at: Mutex<Duration>,
+    paid_at: Mutex<Instant>,
 }
 
 impl Job {
     /// A rate of 0 is unlimited.
-    pub fn new(environment: impl Environment + 'static, bytes_per_s: u64) -> Self {
-        Self { environment: Box::new(environment), totals: Mutex::default(), bytes_per_s, paid_at: Mutex::default() }
+    pub fn new(bytes_per_s: u64) -> Self {
+        Self { totals: Mutex::default(), bytes_per_s, paid_at: Mutex::new(Instant::now()) }
     }
 
     /// The work done so far.
@@ -45,50 +33,45 @@ impl Job {
         *self.totals.lock()
     }
 
-    pub(crate) fn token(&self) -> String {
-        format!("{:016x}", self.environment.random())
-    }
-
     /// Waits until this much data may be sent. Idle time earns no credit.
     pub async fn admit(&self, bytes: u32) {
-        let Some(cost_ns) = (u64::from(bytes) * 1_000_000_000).checked_div(self.bytes_per_s) else { return };
-        let wait = {
-            let (mut paid_at, now) = (self.paid_at.lock(), self.environment.now());
-            let start = now.max(*paid_at);
-            *paid_at = start + Duration::from_nanos(cost_ns);
-            start - now
-        };
-        self.environment.sleep(wait).await;
+        if let Some(start) = self.reserve(bytes, Instant::now()) {
+            tokio::time::sleep_until(start.into()).await;
+        }
     }
+
+    /// The time at which the data may be sent. `None` without a limit.
+    fn reserve(&self, bytes: u32, now: Instant) -> Option<Instant> {
+        let cost_ns = (u64::from(bytes) * 1_000_000_000).checked_div(self.bytes_per_s)?;
+        let mut paid_at = self.paid_at.lock();
+        let start = now.max(*paid_at);
+        *paid_at = start + Duration::from_nanos(cost_ns);
+        Some(start)
+    }
+}
+
+/// A number that no process has drawn before, with high probability.
+pub(crate) fn random() -> u64 {
+    u64::from_le_bytes(holdfast_common::random_bytes().expect("opening a session has needed random numbers too"))
+}
+
+/// The same in hexadecimal.
+pub(crate) fn token() -> String {
+    format!("{:016x}", random())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt as _;
-
-    impl Environment for Mutex<Duration> {
-        fn now(&self) -> Duration {
-            *self.lock()
-        }
-
-        fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-            *self.lock() += duration;
-            async {}.boxed()
-        }
-
-        fn random(&self) -> u64 {
-            0
-        }
-    }
 
     #[test]
     fn data_is_admitted_at_the_rate_even_after_a_pause() {
         for (rate, expected) in [(100, [60, 62, 65]), (0, [60; 3])] {
-            let job = Job::new(Mutex::new(Duration::from_secs(60)), rate);
+            let (job, begun) = (Job::new(rate), Instant::now());
+            let mut now = begun + Duration::from_secs(60);
             let admitted = [200, 300, 1].map(|bytes| {
-                job.admit(bytes).now_or_never().unwrap();
-                job.environment.now().as_secs()
+                now = job.reserve(bytes, now).unwrap_or(now);
+                (now - begun).as_secs()
             });
             assert_eq!(admitted, expected);
         }

@@ -1,10 +1,11 @@
 //! Differences between snapshots, and their application to a directory: clones, rollback and replication
 //! ([decision 29](../../../docs/internals/decisions/0029-replication.md)).
 //!
-//! Everything is done with a client's ordinary operations. The crate spawns no task and reads no clock. Its sessions must
+//! Everything is done with a client's ordinary operations. The crate spawns no task. Its sessions must
 //! [stop on a loss](holdfast_client::FileSystem::stop_on_loss), and should be closed after a failure, which may leave files open.
 
 mod apply;
+pub mod attributes;
 pub mod bucket;
 mod catalog;
 mod clone;
@@ -19,9 +20,9 @@ pub mod locks;
 pub mod names;
 mod plan;
 mod prefix_copy;
+mod records;
 pub mod replication;
 mod rollback;
-mod scratch;
 pub mod settings;
 mod side;
 
@@ -34,7 +35,7 @@ pub use clone::{Cloning, copy_to_volume};
 pub use diff::{Change, Changes, Cursor, Diff};
 pub use error::{Error, Result};
 pub use holds::{begin_work, end_work, hold, hold_lasting, holds, release};
-pub use job::{Environment, Job, Totals};
+pub use job::{Job, Totals};
 pub use prefix_copy::recreate_parents;
 pub use rollback::{Excess, Rollback, Scope, Shortage};
 pub use side::Node;

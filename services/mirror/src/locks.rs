@@ -1,10 +1,10 @@
 //! Object Lock in copied trees. A record only describes a lock; the table enforces it on request, once the file is complete.
 
-use crate::bucket::{Stored, list, outliers};
+use crate::bucket::{Stored, list, outliers, settings_of};
 use crate::error::{Error, Result};
-use crate::gateways::STORE;
-use crate::names::{Inode, find, paths_of};
+use crate::names::{Inode, paths_of};
 use crate::plan::{Link, Plan};
+use crate::records::each_record;
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use holdfast_client::FileSystem;
@@ -54,7 +54,7 @@ pub(crate) async fn enforce_copies(from: &FileSystem, to: &FileSystem, inodes: V
 
 /// Whether a directory has the settings of a bucket with Object Lock.
 pub async fn is_locking_bucket(fs: &FileSystem, top: InodeId) -> Result<bool> {
-    Ok(find(fs, top, STORE).await?.and_then(|it| it.object().settings?.object_lock).is_some())
+    Ok(settings_of(fs, top).await?.is_some_and(|it| it.object_lock.is_some()))
 }
 
 /// Versions whose locks the table did not enforce.
@@ -95,9 +95,9 @@ pub(crate) async fn check_rollback(plan: &Plan<'_>) -> Result<()> {
     }
     // Otherwise removed objects become older versions, which keep their locks.
     if !plan.kept.has_versions {
-        plan.removals.each(|_, link| require_unretained(fs, link).boxed()).await?;
+        each_record(&plan.removals, |_, link| require_unretained(fs, link).boxed()).await?;
     }
-    plan.updates.each(|inode, pair| check_update(plan, inode, pair.old).boxed()).await
+    each_record(&plan.updates, |inode, pair| check_update(plan, inode, pair.old).boxed()).await
 }
 
 async fn check_update(plan: &Plan<'_>, inode: InodeId, old: Link) -> Result<()> {

@@ -1,7 +1,6 @@
 //! Looks up paths, and adds and removes names in spite of chattr(1) flags. Paths are relative; the empty one is the top.
 
 use crate::error::{Error, Result};
-use crate::scratch::{Map, Scratch};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::FileSystem;
@@ -12,6 +11,7 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::snapshots::{INDEX_TAG, tag_of};
 use holdfast_proto::volume::query::Subject;
+use holdfast_spill::{Map, Store};
 use holdfast_volume::{Pages, Rest, unless, walk};
 
 /// So many of the largest records fit one answer.
@@ -187,7 +187,7 @@ enum Removal {
 
 /// Removes the names, if they exist, with everything below them.
 pub async fn remove(fs: &FileSystem, names: Vec<(InodeId, Bytes)>) -> Result<()> {
-    remove_except(fs, names, &Scratch::default().map()).await
+    remove_except(fs, names, &Store::default().map()).await
 }
 
 /// Leaves the spared names, and the directories above them.

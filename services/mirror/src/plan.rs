@@ -10,12 +10,13 @@ use crate::diff::{Cursor, Diff};
 use crate::error::{Error, Result};
 use crate::gateways::{Kept, STORE, VERSIONS};
 use crate::names::{Name, join, split, trail};
-use crate::scratch::{Map, Packed, Scratch};
+use crate::records::each_record;
 use crate::side::{Node, Side};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::live;
+use holdfast_spill::{Map, Packed, Store};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A directory entry in one of the trees.
@@ -99,7 +100,7 @@ pub(crate) struct Plan<'a> {
     /// The changed inodes that both trees have.
     staying: Map<InodeId, Common>,
     is_empty: bool,
-    pub(crate) scratch: Scratch,
+    pub(crate) scratch: Store,
 }
 
 impl<'a> Plan<'a> {
@@ -109,7 +110,7 @@ impl<'a> Plan<'a> {
     }
 
     pub(crate) async fn between(diff: Diff<'a>, base: Side<'a>, target: Side<'a>, kept: Kept) -> Result<Self> {
-        let scratch = Scratch::default();
+        let scratch = Store::default();
         let mut plan = Self {
             diff,
             base,
@@ -160,17 +161,17 @@ impl<'a> Plan<'a> {
 
     async fn build(&self) -> Result<()> {
         let (inodes, names) = self.list_changes().await?;
-        inodes.each(|inode, ()| self.note_if_staying(inode).boxed()).await?;
+        each_record(&inodes, |inode, ()| self.note_if_staying(inode).boxed()).await?;
         let replaced = &self.scratch.map::<InodeId, Pair>();
         if self.base.top != self.target.top {
             self.classify((Some(Link::top(self.base)), Some(Link::top(self.target))), replaced).await?;
         }
-        names.each(|name, ()| self.compare_name(name, replaced).boxed()).await?;
+        each_record(&names, |name, ()| self.compare_name(name, replaced).boxed()).await?;
         while !replaced.is_empty()? {
             let entries = &self.scratch.map::<Name, Entry>();
-            replaced.each(|_, pair| self.list_entries(pair, entries).boxed()).await?;
+            each_record(replaced, |_, pair| self.list_entries(pair, entries).boxed()).await?;
             replaced.visit(|inode, _| replaced.remove(&inode)).await?;
-            entries.each(|_, entry| self.classify(entry, replaced).boxed()).await?;
+            each_record(entries, |_, entry| self.classify(entry, replaced).boxed()).await?;
         }
         self.staying.visit(|_, common| self.note_move(common)).await?;
         self.keep_store().await
@@ -202,7 +203,7 @@ impl<'a> Plan<'a> {
     async fn note_if_staying(&self, inode: InodeId) -> Result<()> {
         let Some((old, new)) = self.common(inode).await? else { return Ok(()) };
         self.updates.insert(&inode, &Pair { old: old[0].clone(), new: new[0].clone() })?;
-        self.staying.insert(&inode, &(old, new))
+        Ok(self.staying.insert(&inode, &(old, new))?)
     }
 
     async fn common(&self, inode: InodeId) -> Result<Option<Common>> {
@@ -252,7 +253,7 @@ impl<'a> Plan<'a> {
                 let pair = Pair { old: old.clone(), new: new.clone() };
                 self.successors.insert(&before, &after)?;
                 self.updates.insert(&after, &pair)?;
-                return replaced.insert(&after, &pair);
+                return Ok(replaced.insert(&after, &pair)?);
             }
             if are_lone
                 && self.kept.has_restored_files
@@ -268,7 +269,7 @@ impl<'a> Plan<'a> {
         }
         let Some(new) = new else { return Ok(()) };
         let depth = new.path.split(|byte| *byte == b'/').count() as u64;
-        self.additions.insert(&(vec![depth, new.parent.0, new.node.inode.0], new.name()), &new)
+        Ok(self.additions.insert(&(vec![depth, new.parent.0, new.node.inode.0], new.name()), &new)?)
     }
 
     fn note_move(&self, (old, new): Common) -> Result<()> {
@@ -280,7 +281,7 @@ impl<'a> Plan<'a> {
         }
         let Some((old, (_, new))) = leaving.zip(arriving.pop_first()) else { return Ok(()) };
         let inode = new.node.inode;
-        self.moves.insert(&inode, &Pair { old, new })
+        Ok(self.moves.insert(&inode, &Pair { old, new })?)
     }
 
     /// If the target is older than the bucket's `.s3`, that loses only its versions.
@@ -291,6 +292,6 @@ impl<'a> Plan<'a> {
         }
         self.removals.remove(&store.place())?;
         let versions = self.base.find(store.node.inode, VERSIONS).await?.map(|it| store.child(VERSIONS, Node::of(it)));
-        versions.map_or(Ok(()), |it| self.removals.insert(&it.place(), &it))
+        Ok(versions.map_or(Ok(()), |it| self.removals.insert(&it.place(), &it))?)
     }
 }

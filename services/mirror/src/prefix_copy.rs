@@ -7,13 +7,13 @@ use crate::error::{Error, Result};
 use crate::gateways::STORE;
 use crate::job::Job;
 use crate::names::{Inode, find, join, remove, require, split};
-use crate::scratch::{Map, Scratch};
 use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _};
 use holdfast_client::FileSystem;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::bucket::moved_key;
 use holdfast_proto::meta::Attr;
+use holdfast_spill::{Map, Store};
 
 /// Creates the missing directories above a path, as a put would, if the snapshot has nothing else than such directories there.
 /// `from` is the same place in the snapshot.
@@ -72,7 +72,7 @@ impl Histories {
         to: Bytes,
         mut count: impl FnMut(Attr) + Send,
     ) -> Result<Self> {
-        let (wanted, mut is_wanted) = (Scratch::default().map(), false);
+        let (wanted, mut is_wanted) = (Store::default().map(), false);
         let checks = versions(fs, root, &from).map_ok(|it| {
             let key = it.history().map(|key| moved_key(key, &from, &to));
             async move {
@@ -99,7 +99,7 @@ impl Histories {
     }
 
     pub(crate) fn is_empty(&self) -> Result<bool> {
-        self.wanted.is_empty()
+        Ok(self.wanted.is_empty()?)
     }
 
     /// The copies keep their IDs, and have no locks. They appear when all are complete; until then, they are in a directory

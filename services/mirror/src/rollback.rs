@@ -9,11 +9,11 @@ mod usage;
 pub use self::ledger::Excess;
 use self::prefix::Prefix;
 use crate::apply::Applier;
-use crate::bucket::{is_served, is_versioned};
+use crate::bucket::{is_served, is_versioned, settings_of};
 use crate::catalog::{policy, snapshots};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
-use crate::gateways::{Kept, bucket_settings};
+use crate::gateways::Kept;
 use crate::job::Job;
 use crate::names::paths_of;
 use crate::plan::Plan;
@@ -63,8 +63,9 @@ impl<'a> Rollback<'a> {
     pub async fn of_data(diff: Diff<'a>, scope: Scope<'a>) -> Result<Self> {
         let (base, target) = (Side::whole(diff.fs, diff.base), Side::part(diff.fs, diff.target, scope.path).await?);
         let target = target.ok_or_else(|| Error::NotInSnapshot(diff.target.name.clone()))?;
+        let settings = |side: Side<'_>| settings_of(diff.fs, side.id(side.top));
         let (bucket, notes) = match base.top == InodeId::ROOT {
-            true => choose_settings(bucket_settings(base).await?, bucket_settings(target).await?, scope),
+            true => choose_settings(settings(base).await?, settings(target).await?, scope),
             false => (None, Vec::new()),
         };
         let name = paths_of(diff.fs, base.top).await?.pop().filter(|it| !it.is_empty() && is_served(it));
@@ -101,9 +102,9 @@ impl<'a> Rollback<'a> {
     }
 
     /// A limit that the result would exceed.
-    pub async fn shortage(&self, job: &Job) -> Result<Option<Shortage>> {
+    pub async fn shortage(&self) -> Result<Option<Shortage>> {
         let ledger = self.prefix.as_ref().map(|it| it.ledger.lock().clone()).unwrap_or_default();
-        usage::shortage(job, &self.plan, ledger).boxed().await
+        usage::shortage(&self.plan, ledger).boxed().await
     }
 
     /// The effects on access, protection and gateways, one sentence each.

@@ -2,12 +2,12 @@
 
 use crate::error::Result;
 use crate::names::{Inode, find, paths_of, stat};
-use crate::scratch::Packed;
 use bytes::Bytes;
 use holdfast_client::{FileSystem, NodeKind};
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::Snapshot;
+use holdfast_spill::Packed;
 use holdfast_volume::Pages;
 
 /// The inode at a path.
@@ -90,7 +90,7 @@ impl<'a> Side<'a> {
     pub(crate) async fn visit_entries(
         self,
         directory: InodeId,
-        visit: impl Fn(Bytes, Node) -> Result<()>,
+        visit: impl Fn(Bytes, Node) -> holdfast_spill::Result<()>,
     ) -> Result<()> {
         let mut pages = Pages::of(self.id(directory));
         while let Some(page) = pages.next(self.fs).await? {

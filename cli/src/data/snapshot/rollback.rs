@@ -106,7 +106,7 @@ impl Command<'_> {
         let scope = Scope { path: self.target.path_bytes(), has_bucket_settings: self.has_bucket_settings };
         let diff = Diff { fs: &self.place.fs, base, target: &self.target.snapshot };
         let rollback = Box::pin(Rollback::of_data(diff, scope)).await?;
-        match rollback.shortage(&self.job).await? {
+        match rollback.shortage().await? {
             Some(Shortage::Quota(excess)) => {
                 bail!("{}; raise the quota, or delete other files", describe(self.place, excess).await?)
             }
@@ -169,7 +169,7 @@ impl Command<'_> {
         let (fs, name) = (&self.place.fs, self.place.name());
         // A plan repairs the version IDs of its own changes last, and a later plan does not have those changes.
         if self.follows_unfinished && !name.is_empty() && bucket::is_versioned(fs, InodeId::ROOT).await? {
-            Box::pin(bucket::check(fs, name, Some(&self.job), drop)).await?;
+            Box::pin(bucket::check(fs, name, true, drop)).await?;
         }
         Ok(end_work(fs, &self.target.snapshot, ROLLBACK_HOLD, self.place.directory()?).await?)
     }

@@ -14,11 +14,11 @@ use serde_json::json;
 use super::scope::{Scope, locate};
 use super::{RestoreArgs, list};
 use crate::common::admin::print;
+use crate::common::confirm;
 use crate::common::output::{shell_quoted, show_time_ns};
 use crate::common::own::OwnPlace;
 use crate::common::place::{Place, Sessions};
 use crate::common::progress::{Progress, bar, waiting_for_mounts};
-use crate::common::{confirm, job};
 
 pub(super) async fn as_administrator(sessions: &Sessions, args: &RestoreArgs, json: bool) -> Result<()> {
     let place = locate(sessions, &args.at.path).await?;
@@ -101,7 +101,7 @@ async fn run(
     let incomplete = "the restore is incomplete, and can be repeated";
     let mut report = request.restore(&plan, progress).await.context(incomplete)?;
     if let Some(fs) = bucket {
-        report.restored_count += Box::pin(undelete(&job::unlimited(), fs, &plan.objects)).await.context(incomplete)?;
+        report.restored_count += Box::pin(undelete(fs, &plan.objects)).await.context(incomplete)?;
     }
     for path in report.doubtful.iter().map(|path| scope.show(path)) {
         eprintln!(

@@ -7,7 +7,6 @@ use holdfast_mirror::require_writable;
 use serde_json::{Value, json};
 
 use crate::common::admin::AdminArgs;
-use crate::common::job;
 use crate::common::location::{Access, Location};
 use crate::common::output::{listing, row};
 use crate::common::place::Sessions;
@@ -29,8 +28,8 @@ impl Histories {
             if repairs {
                 require_writable(&fs).await?;
             }
-            let (job, mut duplicates) = (job::unlimited(), Vec::new());
-            let keys_count = Box::pin(check(&fs, b"", repairs.then_some(&job), |it| duplicates.push(it))).await?;
+            let mut duplicates = Vec::new();
+            let keys_count = Box::pin(check(&fs, b"", repairs, |it| duplicates.push(it))).await?;
             Ok(Self { keys_count, duplicates })
         })
         .await

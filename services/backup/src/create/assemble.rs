@@ -6,11 +6,11 @@ use crate::archive::{Link, Node, Place, Record, Writer};
 use crate::error::{Error, Result};
 use crate::files::{Output, Prefix};
 use crate::progress::Progress;
-use crate::scratch::{Index, Queue};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::volume::Span;
+use holdfast_spill::{Map, Queue, Store};
 use std::io::{BufWriter, Write};
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -45,8 +45,8 @@ pub(super) struct Assembler {
     source: Arc<Source>,
     pieces: Sender<Piece>,
     budget: Arc<Semaphore>,
-    /// By inode, for those with several names.
-    first_places: Index<Place>,
+    /// The two parts of a place, for each inode with several names.
+    first_places: Map<InodeId, (Bytes, Bytes)>,
     /// They come last. Tar sees the top directory for each, and would take the directories below it for complete.
     sockets: Queue<Socket>,
     /// The records that the output has, and those of them that have been passed.
@@ -65,8 +65,8 @@ impl Assembler {
         let (Output { sink, position, kept }, (pieces, receiver)) = (output, mpsc::channel(AHEAD_PIECES_MAX));
         let writer = Writer::resume(BufWriter::with_capacity(BUFFER_BYTES, sink), position, source.base.is_some());
         let thread = tokio::task::spawn_blocking(move || write(writer.with_top(top), receiver, &progress));
-        let budget = Arc::new(Semaphore::new(AHEAD_BYTES_MAX));
-        let (first_places, sockets) = (Index::new(), Queue::default());
+        let (budget, store) = (Arc::new(Semaphore::new(AHEAD_BYTES_MAX)), Store::default());
+        let (first_places, sockets) = (store.map(), store.queue());
         (Self { source, pieces, budget, first_places, sockets, kept, passed: Prefix::default() }, thread)
     }
 
@@ -97,11 +97,13 @@ impl Assembler {
 
     async fn add(&mut self, mut node: Box<Node>, content: Option<Arc<Content>>, linked: Option<InodeId>) -> Result<()> {
         if let Some(inode) = linked
-            && let Some(source) = self.first_places.first(&inode.0.to_le_bytes(), &node.place)?
+            && let Place { anchor, below } = node.place.clone()
+            && let Some((anchor, below)) = self.first_places.insert_if_absent(&inode, &(anchor, below))?
         {
             let Node { place, kind, mode, uid, gid, mtime_ns, .. } = *node;
             let attributes = Some(Box::new(Node { mode, uid, gid, mtime_ns, ..Node::default() }));
-            return self.put(Record::Link(Link { place, source, kind, attributes })).await.map(drop);
+            let link = Link { place, source: Place { anchor, below }, kind, attributes };
+            return self.put(Record::Link(link)).await.map(drop);
         }
         let Some(content) = content else { return self.put(Record::Node(node)).await.map(drop) };
         node.data = content.map().await?;

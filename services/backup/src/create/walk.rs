@@ -3,7 +3,6 @@
 use super::source::{Entry, Source, Visit};
 use crate::archive::{Detach, Place, Record};
 use crate::error::{Error, Result};
-use crate::scratch::{Index, Queue};
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_client::NodeKind;
@@ -13,8 +12,8 @@ use holdfast_mirror::names::{join, split};
 use holdfast_mirror::{Cursor, Diff};
 use holdfast_proto::bucket::key_below;
 use holdfast_proto::snapshots::tagged;
+use holdfast_spill::{Queue, Store};
 use holdfast_volume::Pages;
-use prost::Message as _;
 use std::sync::Arc;
 use tokio::sync::mpsc::Sender;
 use tokio::task::JoinHandle;
@@ -31,7 +30,7 @@ pub(super) async fn run(source: &Arc<Source>, entries: Sender<JoinHandle<Result<
     let walk = Walk { source, entries };
     let mut visits = match source.diff() {
         Some(diff) => walk.detach(diff).await?,
-        None => walk.detach_all().await.map(|()| Queue::default())?,
+        None => walk.detach_all().await.map(|()| Store::default().queue())?,
     };
     walk.compare_gathered(&mut visits).await?;
     if let Some(top) = source.target.top.filter(|_| source.diff().is_none()) {
@@ -49,11 +48,12 @@ pub(super) async fn run(source: &Arc<Source>, entries: Sender<JoinHandle<Result<
 impl Walk<'_> {
     /// Sends the removed names, which must come first, and returns the other changes.
     async fn detach(&self, diff: Diff<'_>) -> Result<Queue<Visit>> {
-        let (mut cursor, mut seen, mut visits) = (Cursor::default(), Index::<()>::new(), Queue::default());
+        let store = Store::default();
+        let (mut cursor, seen, mut visits) = (Cursor::default(), store.map(), store.queue());
         while let Some(page) = diff.next_differences(&mut cursor).await? {
             let mut unseen = Vec::new();
             for difference in page {
-                if seen.first(&difference.encode_to_vec(), &())?.is_none() {
+                if seen.insert_if_absent(&(difference.inode, difference.name.clone()), &())?.is_none() {
                     unseen.push(difference);
                 }
             }

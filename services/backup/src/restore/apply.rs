@@ -8,13 +8,14 @@ use crate::archive::{Link, Node, Record};
 use crate::error::Result;
 use crate::inspect::STORE;
 use crate::reading::Archives;
-use crate::scratch::Queue;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use holdfast_client::{FallocateMode, FileHandle, FileSystem, OpenMode};
 use holdfast_common::InodeId;
+use holdfast_mirror::attributes::set_record;
 use holdfast_proto::meta::Kind;
+use holdfast_spill::Store;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
@@ -45,7 +46,8 @@ impl Tasks {
 
 /// Stops at the archive's last record, and returns it.
 pub(super) async fn run(tree: &Arc<Tree>, archives: &mut Archives) -> Result<Box<Node>> {
-    let (mut tasks, mut links, mut last_pass) = (Tasks::default(), Queue::<Link>::default(), Queue::<Node>::default());
+    let (mut tasks, scratch) = (Tasks::default(), Store::default());
+    let (mut links, mut last_pass) = (scratch.queue::<Link>(), scratch.queue::<Node>());
     archives.advance().await?;
     while let Record::Detach(detach) = archives.record().await? {
         let tree = Arc::clone(tree);
@@ -118,7 +120,7 @@ async fn obtain_directory(tree: &Tree, node: &Node) -> Result<()> {
     let (inode, _) = tree.obtain(node).await?;
     // Below the root, only its record keeps gateways from serving the older versions in a `.s3`.
     if tree.top != InodeId::ROOT && node.object.is_some() && node.place.below.ends_with(STORE) {
-        attributes::set_record(&tree.fs, inode, node.object.clone()).await?;
+        set_record(&tree.fs, inode, node.object.clone()).await?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use crate::inspect::STORE;
 use bytes::Bytes;
 use holdfast_client::{NewNode, Owner, RenameMode, SetAttributes};
 use holdfast_common::InodeId;
+use holdfast_mirror::attributes::set_record;
 use holdfast_mirror::names::{Inode, find, paths_of, remove, stat};
 use holdfast_mirror::{delete_snapshot, snapshots};
 use holdfast_proto::meta::Code;
@@ -28,13 +29,13 @@ pub(super) async fn close(tree: &Tree) -> Result<Seal> {
     unless(Code::Exists, fs.create_node(top, STAGING, NewNode::Directory, 0_u32, root).await)?;
     fs.set_attributes(top, SetAttributes { mode: Some(0), ..SetAttributes::default() }).await?;
     if top != InodeId::ROOT {
-        attributes::set_record(fs, top, Some(Record { is_restoring: true, ..Record::default() }.to_bytes())).await?;
+        set_record(fs, top, Some(Record { is_restoring: true, ..Record::default() }.to_bytes())).await?;
         return Ok(Seal { store: None });
     }
     match find(fs, top, STORE).await? {
         None => _ = fs.create_node(top, STORE, NewNode::Directory, 0_u32, root).await?,
         Some(store) if store.record.is_some() && store.protection().is_empty() => {
-            attributes::set_record(fs, store.id, None).await?;
+            set_record(fs, store.id, None).await?;
         }
         Some(_) => {}
     }
@@ -53,7 +54,7 @@ impl Seal {
             if !start.has_store {
                 fs.rename(top, STORE, staging, STORE, RenameMode::Replace).await?;
             } else if let Some((record, _)) = former {
-                attributes::set_record(fs, store.id, Some(record)).await?;
+                set_record(fs, store.id, Some(record)).await?;
             }
         }
         if owns_schedules {

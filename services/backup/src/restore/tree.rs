@@ -6,8 +6,9 @@
 use crate::archive::{Detach, Link, Node, Place, STAGING};
 use crate::error::{Error, Result};
 use bytes::Bytes;
-use holdfast_client::{FileSystem, NewNode, Owner, RenameMode};
+use holdfast_client::{FileSystem, Owner, RenameMode};
 use holdfast_common::InodeId;
+use holdfast_mirror::attributes::{UNFINISHED_MODE, new_node};
 use holdfast_mirror::names::{Inode, find, link, remove, split, trail, unprotect};
 use holdfast_proto::classes::Preference;
 use holdfast_proto::meta::{Code, Kind};
@@ -18,8 +19,6 @@ use holdfast_volume::unless;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 
-/// Only its owner can open an inode until it is complete.
-pub(super) const UNFINISHED_MODE: u32 = 0o700;
 const CACHED_DIRECTORIES_MAX: usize = 4096;
 
 pub(super) struct Tree {
@@ -134,7 +133,8 @@ impl Tree {
         let (directory, name) = node.place.split();
         while node.place.is_new() {
             let (parent, owner) = (self.directory(&directory).await?, Owner { uid: node.uid, gid: node.gid });
-            let made = self.fs.create_node(parent, &name, new_node(node)?, UNFINISHED_MODE, owner).await;
+            let new = new_node(node.kind, node.rdev, node.target.clone())?;
+            let made = self.fs.create_node(parent, &name, new, UNFINISHED_MODE, owner).await;
             if let Some(made) = unless(Code::Exists, made)? {
                 if node.kind() == Kind::Directory {
                     self.remember(&node.place, made.inode);
@@ -163,17 +163,4 @@ impl Tree {
         }
         Ok(())
     }
-}
-
-fn new_node(node: &Node) -> Result<NewNode> {
-    Ok(match node.kind() {
-        Kind::File => NewNode::File,
-        Kind::Directory => NewNode::Directory,
-        Kind::Symlink => NewNode::Symlink(node.target.clone()),
-        Kind::Fifo => NewNode::Fifo,
-        Kind::Socket => NewNode::Socket,
-        Kind::CharDevice => NewNode::CharDevice(node.rdev),
-        Kind::BlockDevice => NewNode::BlockDevice(node.rdev),
-        Kind::Unknown => return Err(Error::Invalid("a file has an unknown type")),
-    })
 }

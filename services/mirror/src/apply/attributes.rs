@@ -1,20 +1,14 @@
-//! Copies everything of an inode but its data and names.
-//!
-//! The order matters. Setting the size outdates the S3 record and the times, and setting the size or the owner removes capabilities.
-//! The mode follows the ACL, or it would grant access for a moment that the ACL denies.
+//! Decides which attributes the copy of an inode gets.
 
-use super::{Applier, UNFINISHED_MODE};
-use crate::contents::{Xattrs, xattrs_of};
+use super::Applier;
+use crate::attributes::{self, UNFINISHED_MODE, Wanted, xattrs_of};
 use crate::error::Result;
 use crate::gateways::{DELIVERY, STORE};
 use crate::names::{Inode, permissions, stat};
-use bytes::Bytes;
-use holdfast_client::{SetAttributes, SetTime, XattrMode};
-use holdfast_common::{AclKind, InodeFlags, InodeId};
-use holdfast_proto::RECORD_XATTR;
+use holdfast_client::SetAttributes;
+use holdfast_common::InodeId;
 use holdfast_proto::classes::Preference;
-use holdfast_proto::meta::step::Change;
-use holdfast_proto::meta::{Attr, Code, Kind, SetRecord, Step, Transact};
+use holdfast_proto::meta::{Code, Kind};
 use holdfast_proto::object::Record;
 use holdfast_volume::unless;
 
@@ -37,45 +31,21 @@ impl Applier<'_> {
 
     /// A new inode has no extended attributes except inherited ACLs.
     pub(super) async fn set_attributes(&self, wanted: &Inode, copy: InodeId, path: &[u8], is_new: bool) -> Result<()> {
-        let wanted = &self.with_kept_record(wanted, path);
-        let mut present = stat(self.to, copy).await?;
+        let (wanted, present) = (&self.with_kept_record(wanted, path), stat(self.to, copy).await?);
         self.set_storage(wanted, copy, present.attr.flags).await?;
-        if wanted.attr.kind() == Kind::File && present.attr.size_bytes != wanted.attr.size_bytes {
-            self.set_size(wanted, copy).await?;
-            present = stat(self.to, copy).await?;
-        }
-        if present.record != wanted.record && (self.top, path) != (InodeId::ROOT, DELIVERY) {
-            self.set_record(wanted, copy).await?;
-        }
-        let Attr { mode, uid, gid, atime_ns, mtime_ns, .. } = wanted.attr;
-        if (uid, gid) != (present.attr.uid, present.attr.gid) {
-            let set = SetAttributes {
-                uid: Some(uid),
-                gid: Some(gid),
-                mode: Some(UNFINISHED_MODE),
-                ..SetAttributes::default()
-            };
-            self.to.set_attributes(copy, set).await?;
-        }
-        let has_acl = present.attr.flags & (InodeFlags::ACCESS_ACL | InodeFlags::DEFAULT_ACL).bits() != 0;
-        let present = if is_new && !has_acl { Xattrs::new() } else { xattrs_of(self.to, copy).await? };
-        self.set_xattrs(copy, present, xattrs_of(self.from, wanted.id).await?).await?;
-        let (atime, mtime) = (Some(SetTime::At(atime_ns)), Some(SetTime::At(mtime_ns)));
-        self.to
-            .set_attributes(copy, SetAttributes { mode: Some(mode), atime, mtime, ..SetAttributes::default() })
-            .await?;
+        let all = Wanted {
+            attr: wanted.attr,
+            record: wanted.record.clone(),
+            xattrs: xattrs_of(self.from, wanted.id).await?,
+            keeps_record: (self.top, path) == (InodeId::ROOT, DELIVERY),
+            keeps_gateway_xattrs: self.plan.is_some_and(|plan| plan.kept.has_xattrs),
+            is_new,
+        };
+        attributes::set(self.to, present, all).await?;
         if wanted.has_lock() {
             self.locked.insert(&copy.0, &())?;
         }
         self.job.totals.lock().files_count += 1;
-        Ok(())
-    }
-
-    /// Sets the chattr(1) flags, which forbid further changes.
-    pub(super) async fn protect(&self, wanted: &Inode, copy: InodeId) -> Result<()> {
-        if !wanted.protection().is_empty() {
-            self.to.protect(copy, wanted.protection()).await?;
-        }
         Ok(())
     }
 
@@ -102,42 +72,6 @@ impl Applier<'_> {
         // A class that was removed counts as the standard one.
         if unless(Code::Invalid, self.to.set_storage(&inodes, Some(wanted.class), compression).await)?.is_none() {
             self.to.set_storage(&inodes, Some(0), compression).await?;
-        }
-        Ok(())
-    }
-
-    pub(super) async fn set_size(&self, wanted: &Inode, copy: InodeId) -> Result<()> {
-        let set = SetAttributes { size_bytes: Some(wanted.attr.size_bytes), ..SetAttributes::default() };
-        Ok(self.to.set_attributes(copy, set).await.map(drop)?)
-    }
-
-    pub(super) async fn set_record(&self, wanted: &Inode, copy: InodeId) -> Result<()> {
-        let Some((record, is_modified)) = wanted.record.clone() else {
-            return Ok(self.to.remove_xattr(copy, RECORD_XATTR).await?);
-        };
-        let step = Step { change: Some(Change::Record(SetRecord { inode: copy.0, record })) };
-        self.to.transact(Transact { steps: vec![step], ..Transact::default() }).await?;
-        if is_modified && wanted.attr.kind() == Kind::File { self.set_size(wanted, copy).await } else { Ok(()) }
-    }
-
-    /// Removes first, because an inode's attributes have a total limit.
-    async fn set_xattrs(&self, copy: InodeId, mut present: Xattrs, mut wanted: Xattrs) -> Result<()> {
-        for xattrs in [&mut present, &mut wanted] {
-            xattrs.retain(|name, _| self.plan.is_none_or(|plan| !plan.kept.has_xattr(name)));
-        }
-        for (name, value) in present {
-            match AclKind::of_xattr(&name) {
-                _ if wanted.get(&name) == Some(&value) => _ = wanted.remove(&name),
-                Some(_) if wanted.contains_key(&name) => {}
-                Some(kind) => self.to.set_acl(copy, kind, Bytes::new(), false, None).await?,
-                None => self.to.remove_xattr(copy, &name).await?,
-            }
-        }
-        for (name, value) in wanted {
-            match AclKind::of_xattr(&name) {
-                Some(kind) => self.to.set_acl(copy, kind, value, false, None).await?,
-                None => self.to.set_xattr(copy, &name, value, XattrMode::Any).await?,
-            }
         }
         Ok(())
     }

@@ -1,16 +1,16 @@
 //! Creates subtrees, and adopts what an earlier attempt has created.
 
 use super::frontier::{LAST, Position, below};
-use super::{Applier, Journal, UNFINISHED_MODE};
+use super::{Applier, Journal};
+use crate::attributes::{UNFINISHED_MODE, new_node, protect, set_record};
 use crate::bucket::new_version;
 use crate::error::{Error, Result};
 use crate::names::{Inode, find, join, link, paths_of, remove, split, stat, unprotect};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use holdfast_client::{NewNode, Owner};
+use holdfast_client::Owner;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, Kind};
-use holdfast_proto::object::Record;
 use holdfast_proto::snapshots::live;
 use holdfast_volume::{Pages, Rest, unless, walk_by};
 
@@ -101,7 +101,7 @@ impl Applier<'_> {
                     self.close_journal().await?;
                 }
                 self.update_attributes(&wanted, directory, path).await?;
-                self.protect(&wanted, directory).await?;
+                protect(self.to, directory, wanted.protection()).await?;
             }
             _ if self.omits(&wanted, directory) => {}
             _ if wanted.is_directory() => {
@@ -120,23 +120,14 @@ impl Applier<'_> {
     /// A clone leaves out `.s3`, unless that is its source: older versions are private only at the root of a volume.
     fn omits(&self, wanted: &Inode, parent: InodeId) -> bool {
         let is_in_clone = self.diff.is_none() && self.remote.is_none() && parent != self.top;
-        is_in_clone
-            && wanted.is_directory()
-            && wanted.record.clone().is_some_and(|(it, _)| Record::read(it).settings.is_some())
+        is_in_clone && wanted.is_directory() && wanted.object().settings.is_some()
     }
 
     /// Returns the inode, and its size if it was adopted.
     async fn create_node(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<(InodeId, Option<u64>)> {
-        let node = match wanted.attr.kind() {
-            Kind::File => NewNode::File,
-            Kind::Directory => NewNode::Directory,
-            Kind::Symlink => NewNode::Symlink(self.from.read_link(wanted.id).await?),
-            Kind::Fifo => NewNode::Fifo,
-            Kind::Socket => NewNode::Socket,
-            Kind::CharDevice => NewNode::CharDevice(wanted.attr.rdev),
-            Kind::BlockDevice => NewNode::BlockDevice(wanted.attr.rdev),
-            Kind::Unknown => Err(holdfast_client::Error::Unknown { what: "kind of inode", number: wanted.attr.kind })?,
-        };
+        let is_symlink = wanted.attr.kind() == Kind::Symlink;
+        let target = if is_symlink { self.from.read_link(wanted.id).await? } else { Bytes::new() };
+        let node = new_node(wanted.attr.kind, wanted.attr.rdev, target)?;
         let (name, owner) = (split(path).1, Owner { uid: wanted.attr.uid, gid: wanted.attr.gid });
         if let Some(made) =
             unless(Code::Exists, self.to.create_node(parent, &name, node, UNFINISHED_MODE, owner).await)?
@@ -174,11 +165,11 @@ impl Applier<'_> {
         if self.makes_versions && wanted.was_put() {
             // The record comes last, so that a repeated rollback does not keep an unfinished copy as a version.
             self.set_attributes(&Inode { record: None, ..wanted.clone() }, copy, path, adopted_bytes.is_none()).await?;
-            self.set_record(&wanted.as_version(new_version(self.job)), copy).await?;
+            set_record(self.to, copy, wanted.as_version(new_version()).record.map(|it| it.0)).await?;
         } else {
             self.set_attributes(wanted, copy, path, adopted_bytes.is_none()).await?;
         }
-        self.protect(wanted, copy).await?;
+        protect(self.to, copy, wanted.protection()).await?;
         Ok(copy)
     }
 
@@ -217,7 +208,7 @@ impl Applier<'_> {
             known => known,
         };
         let Some(copy) = known else {
-            return self.copies.insert(&wanted.id, &self.create_file(wanted, parent, path).await?);
+            return Ok(self.copies.insert(&wanted.id, &self.create_file(wanted, parent, path).await?)?);
         };
         self.copies.insert(&wanted.id, &copy)?;
         let name = split(path).1;

@@ -80,7 +80,7 @@ impl Applier<'_> {
     async fn keep_saving(&self, journal: &Journal) -> Result<()> {
         let mut counted = self.job.totals();
         loop {
-            self.job.environment.sleep(SAVE_PAUSE).await;
+            tokio::time::sleep(SAVE_PAUSE).await;
             let (mut bookmark, totals) = (self.bookmark.lock().await, self.job.totals());
             let Some(bookmark) = bookmark.as_mut() else { continue };
             let stored = bookmark.clone();

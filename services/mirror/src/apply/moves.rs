@@ -4,9 +4,10 @@ use super::Applier;
 use crate::error::{Error, Result};
 use crate::names::{Name, find, remove_except, rename};
 use crate::plan::{Link, Pair, Plan};
-use crate::scratch::Map;
+use crate::records::each_record;
 use futures::FutureExt as _;
 use holdfast_common::InodeId;
+use holdfast_spill::Map;
 use holdfast_volume::each;
 
 /// An entry of the base, in the destination.
@@ -33,12 +34,14 @@ impl Applier<'_> {
     /// Frees all names that the plan adds. Returns what may be left to remove after the moves.
     pub(super) async fn clear_names(&self, plan: &Plan<'_>) -> Result<Map<Name, InodeId>> {
         let (spared, needed) = (&self.scratch.map::<Name, ()>(), self.scratch.map::<Name, ()>());
-        plan.moves
-            .each(|_, pair| async move { spared.insert(&self.locate(&pair.old).await?.name, &()) }.boxed())
-            .await?;
+        each_record(&plan.moves, |_, pair| {
+            async move { Ok(spared.insert(&self.locate(&pair.old).await?.name, &())?) }.boxed()
+        })
+        .await?;
         let has_moves = !spared.is_empty()?;
         if has_moves {
-            plan.additions.visit(|_, it| needed.insert(&(self.place_of(it.parent)?, it.name()), &())).await?;
+            let note = |_, it: Link| Result::<()>::Ok(needed.insert(&(self.place_of(it.parent)?, it.name()), &())?);
+            plan.additions.visit(note).await?;
         }
         let (mut removals, left) = (plan.removals.reader(), self.scratch.map());
         while let Some(page) = removals.next().await? {

@@ -3,7 +3,7 @@
 use super::outliers::{escaped, versions};
 use crate::error::{Error, Result};
 use crate::gateways::STORE;
-use crate::job::Job;
+use crate::job;
 use crate::names::{Inode, find, join, paths_of, remove, split, trail};
 use crate::side::below;
 use bytes::Bytes;
@@ -25,8 +25,13 @@ const ATTEMPTS_MAX: usize = 64;
 pub(crate) const KEYS_MAX: usize = 16;
 
 /// A version ID in the form that gateways use.
-pub(crate) fn new_version(job: &Job) -> String {
-    job.token() + &job.token()[..8]
+pub(crate) fn new_version() -> String {
+    job::token() + &job::token()[..8]
+}
+
+/// The directory of a key's older versions.
+pub(super) fn history_path(key: &str) -> Bytes {
+    history_of(key).trim_end_matches('/').to_owned().into()
 }
 
 pub(crate) struct Edit(Transact);
@@ -145,7 +150,7 @@ pub(crate) async fn retire(
     key: &str,
     marker: Option<String>,
 ) -> Result<()> {
-    let history = Bytes::from(history_of(key).trim_end_matches('/').to_owned());
+    let history = history_path(key);
     for _ in 0..ATTEMPTS_MAX {
         let (mut edit, mut top) = (Edit::new(), String::new());
         let (directory, deepest) = edit.make_directory(fs, InodeId::ROOT, &history).await?;
@@ -232,8 +237,7 @@ pub async fn adopt(fs: &FileSystem, directory: &[u8], from: &[u8], to: &[u8]) ->
     let Some(top) = find(fs, InodeId::ROOT, directory).await? else { return Ok(()) };
     let moving = versions(fs, top.id, b"").try_for_each_concurrent(KEYS_MAX, |it| async move {
         let Some(key) = it.history().and_then(|key| moved_key(key, from, to)) else { return Ok(()) };
-        relocate(fs, &join(directory, &it.path), it.inode.id, &history_of(&key).trim_end_matches('/').to_owned().into())
-            .await
+        relocate(fs, &join(directory, &it.path), it.inode.id, &history_path(&key)).await
     });
     moving.await?;
     remove(fs, vec![(top.id, STORE.into())]).await

@@ -3,7 +3,6 @@
 use super::histories::{current, new_version, path_of_current, retire};
 use super::outliers::{Listing, Stored};
 use crate::error::{Error, Result};
-use crate::job::Job;
 use crate::names::{Inode, find, split};
 use crate::side::below;
 use bytes::Bytes;
@@ -47,15 +46,14 @@ impl<F: FnMut(&Stored, i32)> Batch<'_, F> {
 }
 
 /// Deletes a key as S3 would, so that it still has a latest version.
-async fn hide(job: &Job, fs: &FileSystem, key: &str) -> Result<()> {
+async fn hide(fs: &FileSystem, key: &str) -> Result<()> {
     let Some(file) = current(fs, key).await?.filter(Inode::was_put) else { return Ok(()) };
-    retire(fs, &path_of_current(fs, key, file.id).await?, file.id, key, Some(new_version(job))).await
+    retire(fs, &path_of_current(fs, key, file.id).await?, file.id, key, Some(new_version())).await
 }
 
 /// `report` sees each file, with an errno or 0. The listing must be of the live root.
 /// A history that has a retained version stays whole, is reported once with EPERM, and ends with a delete marker.
 pub async fn remove(
-    job: &Job,
     fs: &FileSystem,
     mut listing: Listing<'_>,
     remover: Remover,
@@ -76,7 +74,7 @@ pub async fn remove(
         }
         let Some(it) = next else { return batch.flush().await };
         if let Some(key) = it.history().filter(|_| it.is_retained) {
-            hide(job, fs, key).await?;
+            hide(fs, key).await?;
             (batch.report)(&it, EPERM);
             retained = Some(it.path.clone());
         }

@@ -2,16 +2,15 @@
 //!
 //! When the current version is deleted, the next one takes its path. The deletions of a key are therefore undone in reverse order.
 
-use super::histories::{KEYS_MAX, current, newest, path_of_current, provide, retire};
+use super::histories::{KEYS_MAX, current, history_path, newest, path_of_current, provide, retire};
 use super::repair::repair;
 use crate::error::Result;
-use crate::job::Job;
 use crate::names::{Inode, find, split, stat};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_proto::bucket::{Role, escaped_names, history_of, name_before};
+use holdfast_proto::bucket::{Role, escaped_names, name_before};
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::Restore;
 use holdfast_proto::volume::manage::Change;
@@ -20,7 +19,7 @@ use holdfast_volume::unless;
 use std::collections::BTreeMap;
 
 /// The entries are in the order of their deletion. Returns how many were still in the trash.
-pub async fn undelete(job: &Job, fs: &FileSystem, entries: &[&Entry]) -> Result<u64> {
+pub async fn undelete(fs: &FileSystem, entries: &[&Entry]) -> Result<u64> {
     let mut keys = BTreeMap::<_, Vec<_>>::new();
     for entry in entries {
         let key = String::from_utf8_lossy(entry.role().name(path_of(entry).as_ref())).into_owned();
@@ -32,7 +31,7 @@ pub async fn undelete(job: &Job, fs: &FileSystem, entries: &[&Entry]) -> Result<
             count += u64::from(undo(fs, &key, entry).await.map_err(|error| error.at(key.as_bytes()))?);
         }
         // Versions that replaced each other without versioning all have the ID `null`.
-        repair(job, fs, &key).await.map(|()| count)
+        repair(fs, &key).await.map(|()| count)
     };
     stream::iter(keys).map(undo_all).buffer_unordered(KEYS_MAX).try_fold(0, async |sum, count| Ok(sum + count)).await
 }
@@ -42,7 +41,7 @@ fn path_of(entry: &Entry) -> Bytes {
 }
 
 async fn undo(fs: &FileSystem, key: &str, entry: &Entry) -> Result<bool> {
-    let (path, history) = (path_of(entry), Bytes::from(history_of(key).trim_end_matches('/').to_owned()));
+    let (path, history) = (path_of(entry), history_path(key));
     let (was_older, present) = (matches!(entry.role(), Role::Version(_)), current(fs, key).await?);
     let top = name_before(&newest(fs, find(fs, InodeId::ROOT, &history).await?.map_or(InodeId(0), |it| it.id)).await?);
     // A gap before a delete marker is where the present version was.

@@ -1,6 +1,7 @@
 //! Recognizes the files that an interrupted rollback has created, so that the next one leaves them.
 
-use crate::contents::{next_data, open_to_read, xattrs_of};
+use crate::attributes::xattrs_of;
+use crate::contents::{next_data, open_to_read};
 use crate::error::Result;
 use crate::names::{Inode, stat};
 use holdfast_client::FileSystem;

@@ -2,7 +2,7 @@
 
 use crate::catalog::{delete_snapshot, policy, retire, snapshots, take_snapshot};
 use crate::error::{Error, Result};
-use crate::job::Job;
+use crate::job;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
 use holdfast_proto::Origin;
@@ -48,11 +48,11 @@ impl<'a> History<'a> {
     }
 
     /// The name is not the token, which a replica may have twice.
-    pub(super) async fn take(&self, job: &Job, token: &str) -> Result<Snapshot> {
+    pub(super) async fn take(&self, token: &str) -> Result<Snapshot> {
         take_snapshot(
             self.fs,
             InodeId::ROOT,
-            &format!("replication-{}", job.token()),
+            &format!("replication-{}", job::token()),
             Origin::Replication(&format!("{}{token}", self.prefix)),
         )
         .await

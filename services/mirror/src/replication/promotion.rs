@@ -56,11 +56,11 @@ impl<'a> Promotion<'a> {
         let mut receiver = Box::new(Receiver::acquire(job, fs, promoting).await?);
         Box::pin(receiver.restore()).await?;
         let mut promotion = Self { receiver, quota_bytes: 0, notes: Vec::new() };
-        Box::pin(promotion.adopt(job)).await?;
+        Box::pin(promotion.adopt()).await?;
         Ok(promotion)
     }
 
-    async fn adopt(&mut self, job: &Job) -> Result<()> {
+    async fn adopt(&mut self) -> Result<()> {
         let fs = self.receiver.fs;
         let Some(mut adopted) = inherited::load(fs).await? else {
             self.notes.push(NO_SETTINGS.to_owned());
@@ -69,7 +69,7 @@ impl<'a> Promotion<'a> {
         // Recorded first: once they are applied, they look like the replica's own.
         if !self.receiver.state.has_adopted {
             adopted = settings::missing(fs, InodeId::ROOT, &adopted).await?;
-            let id = inherited::store(job, fs, &adopted).await?;
+            let id = inherited::store(fs, &adopted).await?;
             self.receiver
                 .update(|state| (state.settings, state.has_adopted) = (id.unwrap_or(state.settings), true))
                 .await?;

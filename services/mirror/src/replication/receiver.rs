@@ -6,14 +6,15 @@ use super::history::{History, token_of};
 use crate::catalog::{clean_up, policy, session, snapshot, take_snapshot, take_temporary_snapshot};
 use crate::diff::Diff;
 use crate::error::{Error, Result};
-use crate::job::Job;
+use crate::job::{self, Job};
 use crate::rollback::Rollback;
 use holdfast_client::FileSystem;
-use holdfast_common::InodeId;
+use holdfast_common::{Backoff, InodeId};
 use holdfast_proto::volume::{Policy, Replica, Snapshot};
 use std::time::Duration;
 
-const POLL_PAUSE: Duration = Duration::from_millis(500);
+/// The period at which a running round looks for a promotion.
+const PROMOTION_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Receiver<'a> {
     job: &'a Job,
@@ -28,9 +29,9 @@ pub(super) fn following(policy: &Policy, source_id: &str) -> Result<Replica> {
 }
 
 /// Ends with an error when a promotion waits for this sender.
-pub(super) async fn until_promotion<T>(job: &Job, fs: &FileSystem, source_id: &str) -> Result<T> {
+pub(super) async fn until_promotion<T>(fs: &FileSystem, source_id: &str) -> Result<T> {
     loop {
-        job.environment.sleep(POLL_PAUSE).await;
+        tokio::time::sleep(PROMOTION_INTERVAL).await;
         following(&policy(fs).await?, source_id)?;
     }
 }
@@ -48,6 +49,7 @@ impl<'a> Receiver<'a> {
         fs: &'a FileSystem,
         check: impl Fn(&Policy) -> Result<Replica>,
     ) -> Result<Self> {
+        let mut pauses = Backoff::STEADY;
         loop {
             let state = check(&policy(fs).await?)?;
             if state.receiver == session(fs)? || fs.sessions().await?.iter().all(|it| it.session != state.receiver) {
@@ -56,7 +58,7 @@ impl<'a> Receiver<'a> {
                     outcome => return outcome,
                 }
             }
-            job.environment.sleep(POLL_PAUSE).await;
+            tokio::time::sleep(pauses.next_pause()).await;
         }
     }
 
@@ -91,7 +93,7 @@ impl<'a> Receiver<'a> {
     /// Shows the live tree, which now equals the source's snapshot with this token, and is as old as `synced_ns`.
     /// `settings` is the id of the source's settings, if they have changed.
     pub(super) async fn publish(&mut self, token: &str, synced_ns: i64, settings: Option<u64>) -> Result<()> {
-        self.shown = self.history.take(self.job, token).await?;
+        self.shown = self.history.take(token).await?;
         let shown = self.shown.id;
         self.update(|state| {
             (state.shown, state.receiving, state.is_diverged) = (shown, String::new(), false);
@@ -120,7 +122,7 @@ impl<'a> Receiver<'a> {
             .await?;
         }
         // No snapshot has this token, so an interrupted rollback is repeated, and never taken for a partial round.
-        let token = self.job.token();
+        let token = job::token();
         self.update(|state| (state.receiving, state.is_diverged, state.is_restoring) = (token.clone(), false, true))
             .await?;
         rollback.run(self.job).await?;

@@ -11,7 +11,7 @@ use crate::diff::Diff;
 use crate::error::{Error, Result};
 use crate::holds::hold;
 use crate::inherited;
-use crate::job::Job;
+use crate::job::{self, Job};
 use crate::plan::Plan;
 use crate::settings;
 use futures::FutureExt as _;
@@ -45,7 +45,7 @@ pub async fn replicate(
         if round.is_empty() { Vec::new() } else { settings::read(destination, &receiver.shown).boxed().await?.quotas };
     let may_resume =
         abandoned != Some(round.as_str()) && (round.starts_with(ROUND_PREFIX) || token_of(&receiver.shown) == EMPTY);
-    let promotion = until_promotion(job, destination, &source_id).boxed();
+    let promotion = until_promotion(destination, &source_id).boxed();
     let outcome = select(catch_up(job, source, receiver, may_resume).boxed(), promotion).await.factor_first().0;
     let Err(error) = outcome else { return outcome };
     let history = History::new(source, &id_of(destination));
@@ -116,7 +116,7 @@ impl Sender<'_> {
 
     async fn advance(&mut self) -> Result<i64> {
         let base = self.base().await?;
-        let target = self.history.take(self.job, &self.job.token()).await?;
+        let target = self.history.take(&job::token()).await?;
         // From here on, a failed round is resumed instead of leaving another snapshot.
         self.receiver.update(|state| state.receiving = format!("{ROUND_PREFIX}{}", token_of(&target))).await?;
         self.send(base.as_ref(), &target, None).await.map(|()| target.created_ns)
@@ -127,7 +127,7 @@ impl Sender<'_> {
             hold(self.source, snapshot, "replication").await?;
         }
         let settings = settings::read(self.source, target).boxed().await?;
-        let settings = inherited::store(self.job, self.receiver.fs, &settings).boxed().await?;
+        let settings = inherited::store(self.receiver.fs, &settings).boxed().await?;
         let remote = Remote { fs: self.receiver.fs, base: &self.receiver.shown, progress };
         let state = &self.receiver.state;
         let bookmark =

@@ -4,7 +4,6 @@ use super::history::{EMPTY, History, id_of, token_of};
 use crate::catalog::{delete_snapshot, policy};
 use crate::error::{Error, Result};
 use crate::inherited;
-use crate::job::Job;
 use crate::settings::withdraw_adopted;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
@@ -93,8 +92,8 @@ impl<'a> Setup<'a> {
     }
 
     /// Makes the destination a replica, and stores the settings. `source_name` is for people.
-    pub async fn create(self, job: &Job, source_name: &str, mut settings: Replication) -> Result<()> {
-        let (source_id, shown) = (id_of(self.source), self.first_shown(job).await?);
+    pub async fn create(self, source_name: &str, mut settings: Replication) -> Result<()> {
+        let (source_id, shown) = (id_of(self.source), self.first_shown().await?);
         let wanted =
             Freshness { synced_ns: self.rolls_back_to_ns().unwrap_or(0), ..settings.freshness.unwrap_or_default() };
         let following = self.destination.change_policy::<Error>(|policy| {
@@ -128,11 +127,11 @@ impl<'a> Setup<'a> {
         adding.await.map(drop)
     }
 
-    async fn first_shown(&self, job: &Job) -> Result<Option<u64>> {
+    async fn first_shown(&self) -> Result<Option<u64>> {
         let snapshot = match &self.start {
             Start::Following => return Ok(None),
             Start::Common(snapshot, _) => return Ok(Some(snapshot.id)),
-            Start::Empty => History::new(self.destination, &id_of(self.source)).take(job, EMPTY).await?,
+            Start::Empty => History::new(self.destination, &id_of(self.source)).take(EMPTY).await?,
         };
         if is_empty(self.destination, snapshot.root()).await? {
             return Ok(Some(snapshot.id));

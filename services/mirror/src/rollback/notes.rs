@@ -4,6 +4,7 @@ use crate::error::Result;
 use crate::gateways::NBD_XATTRS;
 use crate::names::permissions;
 use crate::plan::{Pair, Plan};
+use crate::records::each_record;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_common::{AclKind, InodeId};
@@ -34,7 +35,7 @@ impl Effects {
 
 pub(super) async fn of(plan: &Plan<'_>) -> Result<Vec<String>> {
     let effects = &Effects::default();
-    plan.updates.each(|_, pair| of_update(plan, pair, effects).boxed()).await?;
+    each_record(&plan.updates, |_, pair| of_update(plan, pair, effects).boxed()).await?;
     let quotas = plan.diff.fs.query_all(Subject::Quotas(true), |page| page.quotas).await?;
     let limited: Vec<_> =
         quotas.iter().filter_map(|it| it.account).filter(|it| it.kind() == AccountKind::Directory).collect();

@@ -13,13 +13,14 @@ use crate::locks::is_retained;
 use crate::names::{Inode, find, join, split};
 use crate::plan::{Pair, Plan};
 use crate::prefix_copy::{Histories, copy_escaped};
-use crate::scratch::Map;
+use crate::records::each_record;
 use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _};
 use holdfast_common::InodeId;
 use holdfast_proto::bucket::Role;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::snapshots::live;
+use holdfast_spill::Map;
 use holdfast_volume::{Pages, Rest, walk};
 use parking_lot::Mutex;
 
@@ -119,13 +120,11 @@ impl Prefix {
                     plan.target.find(plan.target.top, &path).await?.is_some_and(|it| it.attr.kind() == Kind::File);
                 let path = join(&self.name, &path);
                 let key = key_of(&path).ok_or(Error::Interfered)?;
-                retire(fs, &path, inode, &key, (!returns).then(|| new_version(job)))
-                    .await
-                    .map_err(|error| error.at(&path))
+                retire(fs, &path, inode, &key, (!returns).then(new_version)).await.map_err(|error| error.at(&path))
             }
             .boxed()
         };
-        self.retired.each(retire_one).await
+        each_record(&self.retired, retire_one).await
     }
 
     /// Must follow the plan.
@@ -135,19 +134,19 @@ impl Prefix {
         });
         copy_escaped(job, plan.diff.fs, source, plan.base.top, place).boxed().await?;
         if plan.kept.has_versions {
-            plan.updates.each(|inode, pair| self.repair(job, plan, inode, pair).boxed()).await?;
+            each_record(&plan.updates, |inode, pair| self.repair(plan, inode, pair).boxed()).await?;
         }
         Ok(())
     }
 
     /// An inode that stays keeps its ID, which an older version at its former key can have too.
-    async fn repair(&self, job: &Job, plan: &Plan<'_>, inode: InodeId, pair: Pair) -> Result<()> {
+    async fn repair(&self, plan: &Plan<'_>, inode: InodeId, pair: Pair) -> Result<()> {
         let fs = plan.diff.fs;
         if pair.new.node.is_directory && plan.moves.contains(&inode)? {
-            bucket::check(fs, &join(&self.name, &pair.new.path), Some(job), drop).await?;
+            bucket::check(fs, &join(&self.name, &pair.new.path), true, drop).await?;
         } else if !pair.new.node.is_directory && plan.target.stat(inode).await?.attr.kind() == Kind::File {
             for key in plan.target.paths(inode).await?.iter().filter_map(|path| key_of(&join(&self.name, path))) {
-                bucket::repair(job, fs, &key).await?;
+                bucket::repair(fs, &key).await?;
             }
         }
         Ok(())

@@ -5,29 +5,28 @@ use super::ledger::{Excess, Ledger, Tree};
 use super::room::Demand;
 use crate::error::{Error, Result};
 use crate::holds;
-use crate::job::Job;
 use crate::names::{join, paths_of, split, trail};
 use crate::plan::{Link, Pair, Plan};
-use crate::scratch::{Map, Packed};
+use crate::records::each_record;
 use crate::side::Side;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::FileSystem;
-use holdfast_common::InodeId;
+use holdfast_common::{Backoff, InodeId};
 use holdfast_proto::snapshots::live;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{AccountKind, Quota};
+use holdfast_spill::{Map, Packed};
 use holdfast_volume::{Pages, Rest, each, walk};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Files that were just deleted count until the leader has freed them. So an excess is final only if it has not fallen in this many pauses.
-const STEADY_PAUSES: usize = 12;
-const PAUSE: Duration = Duration::from_millis(250);
+/// Files that were just deleted count until the leader has freed them. So an excess is final only if it has not fallen for this long.
+const STEADY_TIME: Duration = Duration::from_secs(3);
 
 /// `ledger` has the changes outside the plan.
-pub(super) async fn shortage(job: &Job, plan: &Plan<'_>, ledger: Ledger) -> Result<Option<Shortage>> {
+pub(super) async fn shortage(plan: &Plan<'_>, ledger: Ledger) -> Result<Option<Shortage>> {
     let fs = plan.diff.fs;
     let (all, volume, usage) = (quotas(fs).await?, fs.summary().await?, fs.volume_usage().await?);
     // If the quota is what limits the available space, the disks have more, and the ledger decides.
@@ -40,22 +39,23 @@ pub(super) async fn shortage(job: &Job, plan: &Plan<'_>, ledger: Ledger) -> Resu
     }
     let (ledger, demand) = Survey::new(plan, &all, ledger).await?.run().await?;
     match demand.shortage(&volume, free_bytes) {
-        None => Ok(excess(job, plan, &ledger).await?.map(Shortage::Quota)),
+        None => Ok(excess(plan, &ledger).await?.map(Shortage::Quota)),
         found => Ok(found),
     }
 }
 
-async fn excess(job: &Job, plan: &Plan<'_>, ledger: &Ledger) -> Result<Option<Excess>> {
-    let (mut least, mut steady_count) = ((u64::MAX, u64::MAX), 0);
+async fn excess(plan: &Plan<'_>, ledger: &Ledger) -> Result<Option<Excess>> {
+    let (mut least, mut steady_time, mut pauses) = ((u64::MAX, u64::MAX), Duration::ZERO, Backoff::PROMPT);
     loop {
         let Some(excess) = quotas(plan.diff.fs).await?.iter().find_map(|it| ledger.excess(it)) else { return Ok(None) };
         if (excess.bytes, excess.inodes) < least {
-            (least, steady_count) = ((excess.bytes, excess.inodes), 0);
-        } else if steady_count == STEADY_PAUSES {
+            (least, steady_time) = ((excess.bytes, excess.inodes), Duration::ZERO);
+        } else if steady_time >= STEADY_TIME {
             return Ok(Some(excess));
         }
-        steady_count += 1;
-        job.environment.sleep(PAUSE).await;
+        let pause = pauses.next_pause();
+        steady_time += pause;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -117,7 +117,7 @@ impl<'a> Survey<'a> {
 
     async fn run(self) -> Result<(Ledger, Demand)> {
         self.count_moves().await?;
-        self.plan.updates.each(|_, pair| self.count_update(pair).boxed()).await?;
+        each_record(&self.plan.updates, |_, pair| self.count_update(pair).boxed()).await?;
         self.count_trees(Tree::Base, &self.plan.removals).await?;
         self.count_trees(Tree::Target, &self.plan.additions).await?;
         let mut ledger = self.ledger.into_inner();

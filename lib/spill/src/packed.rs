@@ -4,10 +4,13 @@ use bytes::{Buf as _, Bytes};
 use holdfast_common::InodeId;
 
 /// Encoded keys sort as their values do.
-pub(crate) trait Packed: Sized + Send + 'static {
+pub trait Packed: Sized + Send + 'static {
+    /// Appends the encoding.
     fn pack(&self, to: &mut Vec<u8>);
+    /// Takes a value from the front. `None` if it is malformed.
     fn unpack(from: &mut Bytes) -> Option<Self>;
 
+    /// The encoding alone.
     fn packed(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.pack(&mut bytes);

@@ -41,14 +41,15 @@ mod view;
 pub(crate) use audit::storage_changes;
 pub use denial::{Denial, DenialKind};
 pub use holdfast_proto::VolmgrRequest;
-pub(crate) use proposal::{PROPOSE_DEADLINE, PROPOSE_PAUSE, Verdict, command_of, initialising, read_verdict, verdict};
+pub(crate) use proposal::{PROPOSE_DEADLINE, Verdict, command_of, initialising, read_verdict, verdict};
 pub(crate) use recovery::FENCED;
 pub use response::VolmgrResponse;
 pub use sabotage::Sabotage;
 
 use std::collections::BTreeSet;
 
-use holdfast_common::{ClusterId, DiskId, LogIndex, NodeId, Term, VolumeId};
+use holdfast_common::{ClusterId, DiskId, LogIndex, NodeId, VolumeId};
+use holdfast_consensus::{GroupStatus, Role};
 use holdfast_proto::SecurityRequest;
 use holdfast_proto::cluster::cluster_command::Op;
 use holdfast_proto::cluster::{ClusterReply, RenewNode};
@@ -125,17 +126,18 @@ impl Manager {
         self.reports.liveness.tick(now.ms());
     }
 
-    /// Begins to lead in a term, unless it already does. Reports of earlier terms are outdated, because others have led since.
-    pub(crate) fn lead(&mut self, now: Now, term: Term) {
-        if self.me.term != term {
+    /// Returns whether it leads. A new term begins without reports, because others have led since.
+    pub(crate) fn follow(&mut self, now: Now, log: &GroupStatus) -> bool {
+        if log.role == Role::Leader && self.me.term != log.term {
             *self = Self {
-                me: Identity { term, applied: LogIndex::default(), ..self.me },
+                me: Identity { term: log.term, applied: LogIndex::default(), ..self.me },
                 reports: Reports::new(now),
-                recovery: self.recovery.for_next_term(),
+                recovery: std::mem::take(&mut self.recovery).for_next_term(),
                 keys: std::mem::take(&mut self.keys).for_next_term(),
                 ..Self::default()
             };
         }
+        log.role == Role::Leader
     }
 
     /// Takes the result of reading the key file or command. `reload` is the last request that came before the read.

@@ -78,7 +78,7 @@ impl Candidate {
     }
 
     fn load(&self) -> Load {
-        Load::of(self)
+        Load { groups: self.groups_count.saturating_add(1), free_bytes: self.free_bytes }
     }
 }
 
@@ -129,11 +129,7 @@ fn place_group<'a>(
         let Some(best) = best else { return Err(TooFew { width, have: members.len() }) };
         let (chosen, domains, _) = left.remove(best);
         sets.peers_of(chosen.disk).for_each(|peer| *shared.entry(peer).or_default() += 1);
-        domains
-            .into_iter()
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .for_each(|domain| *used.entry(domain).or_default() += 1);
+        BTreeSet::from(domains).into_iter().for_each(|domain| *used.entry(domain).or_default() += 1);
         members.push(chosen.member());
     }
     Ok(members)
@@ -206,10 +202,6 @@ struct Load {
 }
 
 impl Load {
-    fn of(candidate: &Candidate) -> Self {
-        Self { groups: candidate.groups_count.saturating_add(1), free_bytes: candidate.free_bytes }
-    }
-
     /// Whether it exceeds `least` by at most so many half groups.
     fn is_near(self, least: Self, halves: u64) -> bool {
         Self { groups: self.groups.saturating_mul(2).saturating_sub(halves), ..self }

@@ -306,7 +306,7 @@ fn run(
             tick(core, &issuer.peers),
             master_keys,
             core.log_changes(),
-            core.files().run(&directory, &duties, || files.scrub()),
+            core.files.run(&directory, &duties, || files.scrub()),
             log
         );
     };

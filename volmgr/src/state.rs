@@ -32,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use group_map::Groups;
 use groups::DiskSets;
+pub(crate) use groups::{group_of, group_record};
 pub(crate) use healing::{HOST_GRACE_MS_INITIAL, HealingSettings, SCRUB_PERIOD_MS_INITIAL};
 pub(crate) use nodes::check_label;
 pub(crate) use refusal::{Refusal, RefusalKind, SecurityRefusal};
@@ -309,12 +310,8 @@ impl ClusterState {
     }
 
     fn initialise(&mut self, command: &Initialise) -> Result<ClusterReply, BrokenCommand> {
-        let cluster = <[u8; 16]>::try_from(&command.cluster[..])
-            .map(ClusterId)
-            .map_err(|_| BrokenCommand::MalformedInitialise)?;
-        let secret = <[u8; 32]>::try_from(&command.secret[..])
-            .map(ClusterSecret)
-            .map_err(|_| BrokenCommand::MalformedInitialise)?;
+        let cluster = ClusterId(command.cluster[..].try_into().map_err(|_| BrokenCommand::MalformedInitialise)?);
+        let secret = ClusterSecret(command.secret[..].try_into().map_err(|_| BrokenCommand::MalformedInitialise)?);
         match self.cluster {
             Some(have) if have != cluster => return Err(BrokenCommand::OtherCluster { have, got: cluster }),
             Some(_) => {}

@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_consensus::{
-    Advice, Founding, GroupError, GroupMessage, GroupStatus, LogFailed, NodeConfig, OpenError, ProposeError, ReadError,
-    Role, SnapshotOut, StateMachine, SteppedNode, Turn,
+    Advice, Founding, GroupError, GroupMessage, GroupStatus, LogFailed, NodeConfig, OpenError, Role, SnapshotOut,
+    StateMachine, SteppedNode, Turn,
 };
-use holdfast_proto::cluster::ClusterReply;
 use holdfast_proto::storage::Secret;
 use holdfast_security::{Caller, Peer};
 use holdfast_storage::Directory;
@@ -23,8 +22,8 @@ use holdfast_storage::Directory;
 use crate::machine::ClusterMachine;
 use crate::manager::conversation::{Conversation, Event, Step, World};
 use crate::manager::{
-    Denial, Manager, Now, PROPOSE_DEADLINE, PROPOSE_PAUSE, Sabotage, Verdict, VolmgrRequest, VolmgrResponse,
-    command_of, initialising, read_verdict, verdict,
+    Denial, Manager, Now, PROPOSE_DEADLINE, Sabotage, Verdict, VolmgrRequest, VolmgrResponse, command_of, initialising,
+    read_verdict, verdict,
 };
 use crate::master_key::{Entropy, MasterKey};
 use crate::state::{ClusterState, VOLMGR_GROUP, VOLMGR_NODE};
@@ -67,6 +66,8 @@ pub struct VolmgrOutput {
     pub snapshots: Vec<SnapshotOut>,
 }
 
+/// Pause before an attempt is repeated.
+const PROPOSE_PAUSE: Duration = Duration::from_millis(50);
 /// The volume manager's own ticket: the entry that initialises the log.
 const OWN: Option<u64> = None;
 
@@ -208,9 +209,7 @@ impl SteppedVolmgr {
     pub fn tick(&mut self, now: Now) {
         self.raft.tick();
         let status = self.status();
-        if status.role == Role::Leader {
-            self.manager.lead(now, status.term);
-        }
+        self.manager.follow(now, &status);
         self.manager.tick(now);
         let plan = self.cluster_state().volmgrs().plan();
         if plan.number > 0 {
@@ -310,10 +309,20 @@ impl SteppedVolmgr {
         }
         let changed = !turn.proposals.is_empty();
         for (ticket, outcome) in turn.proposals {
-            self.proposed(now, ticket, verdict(outcome));
+            match self.decided(now, ticket, verdict(outcome)) {
+                Some((Some(request), Ok(reply))) => self.proceed(now, request, Event::Proposed(reply)),
+                Some((Some(request), Err(denial))) => self.proceed(now, request, Event::Denied(denial)),
+                Some((OWN, Ok(_))) => self.phase = Phase::Serving,
+                Some((OWN, Err(denial))) => self.fail(OWN, denial),
+                None => {}
+            }
         }
         for (ticket, outcome) in turn.reads {
-            self.read(now, ticket, outcome);
+            match self.decided(now, ticket, read_verdict(outcome)) {
+                Some((Some(request), Ok(()))) => self.proceed(now, request, Event::Read),
+                Some((waiter, Err(denial))) => self.fail(waiter, denial),
+                Some((OWN, Ok(()))) | None => {}
+            }
         }
         if changed {
             self.wake(now, |talk| talk.waits_until_ms.is_some());
@@ -321,49 +330,24 @@ impl SteppedVolmgr {
         VolmgrOutput { answers: std::mem::take(&mut self.answers), messages: turn.messages, snapshots: turn.snapshots }
     }
 
-    fn proposed(&mut self, now: Now, ticket: u64, verdict: Verdict<ClusterReply, ProposeError>) {
+    /// Ends an attempt that the log has decided, and returns its waiter and its result.
+    fn decided<T>(&mut self, now: Now, ticket: u64, verdict: Verdict<T>) -> Option<(Waiter, Result<T, Denial>)> {
         match verdict {
-            Verdict::Decided(result) => {
-                let Some(attempt) = self.attempts.remove(&ticket) else { return };
-                match (attempt.waiter, result) {
-                    (Some(request), Ok(reply)) => self.proceed(now, request, Event::Proposed(reply)),
-                    (Some(request), Err(denial)) => self.proceed(now, request, Event::Denied(denial)),
-                    (None, Err(denial)) => self.fail(None, denial),
-                    (None, Ok(_)) => self.phase = Phase::Serving,
-                }
+            Verdict::Decided(result) => Some((self.attempts.remove(&ticket)?.waiter, result)),
+            Verdict::Again(reason) => {
+                self.pause(now, ticket, &reason);
+                None
             }
-            Verdict::Again(error) => self.pause(now, ticket, &error.to_string()),
-        }
-    }
-
-    fn read(&mut self, now: Now, ticket: u64, outcome: Result<(), ReadError>) {
-        match read_verdict(outcome) {
-            Verdict::Decided(Ok(())) => {
-                let waiter = self.attempts.remove(&ticket).and_then(|attempt| attempt.waiter);
-                if let Some(request) = waiter {
-                    self.proceed(now, request, Event::Read);
-                }
-            }
-            Verdict::Decided(Err(denial)) => {
-                let waiter = self.attempts.remove(&ticket).and_then(|attempt| attempt.waiter);
-                self.fail(waiter, denial);
-            }
-            Verdict::Again(error) => self.pause(now, ticket, &error.to_string()),
         }
     }
 
     /// Steps a conversation until it waits for something or is over.
     fn proceed(&mut self, now: Now, ticket: u64, event: Event) {
-        let status = self.status();
-        if status.role == Role::Leader {
-            self.manager.lead(now, status.term);
-        } else if matches!(event, Event::Changed) {
-            return self.fail(Some(ticket), Denial::elsewhere());
-        }
+        let log = self.status();
         let Some(talk) = self.talks.get_mut(&ticket) else { return };
         let state = self.raft.state(VOLMGR_GROUP).map_or(&self.nothing, ClusterMachine::state);
         talk.waits_until_ms = None;
-        match talk.conversation.step(World { manager: &mut self.manager, state, applied: status.applied, now }, event) {
+        match talk.conversation.step(World { manager: &mut self.manager, state, log: &log, now }, event) {
             Step::Read => self.ask(now, Some(ticket), Asked::Read),
             Step::Propose(op) => {
                 let command = command_of(op, talk.conversation.audit.clone(), self.manager.cluster_time(now));

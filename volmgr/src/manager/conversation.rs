@@ -7,15 +7,15 @@ mod settings;
 
 use std::collections::VecDeque;
 
-use holdfast_common::limits::GROUP_CAPACITY_BYTES;
-use holdfast_common::{DiskId, LogIndex, NodeId, VolumeId};
+use holdfast_common::{DiskId, GroupId, NodeId, VolumeId};
+use holdfast_consensus::GroupStatus;
 use holdfast_proto::SecurityRequest;
 use holdfast_proto::cluster::cluster_command::Op;
-use holdfast_proto::cluster::{ClusterReply, EndTask, GroupRecord, LabelNode, MemberRecord, MoveTable, SetHealing};
+use holdfast_proto::cluster::{ClusterReply, EndTask, LabelNode, MoveTable, SetHealing};
 use holdfast_proto::control::{
-    AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, DeleteVolumeResponse, Group, GroupMember,
-    LabelNodeRequest, ListTasksResponse, RemoveNodeRequest, RenewResponse, ReplaceMemberResponse,
-    ReplaceMetanodeRequest, ReplaceMetanodeResponse, SetHealingRequest, ShowVolumeRequest,
+    AllocateGroupsRequest, AllocateGroupsResponse, CancelTaskRequest, DeleteVolumeResponse, LabelNodeRequest,
+    ListTasksResponse, RemoveNodeRequest, RenewResponse, ReplaceMemberResponse, ReplaceMetanodeRequest,
+    ReplaceMetanodeResponse, SetHealingRequest, ShowVolumeRequest,
 };
 use holdfast_proto::security::{AuditRecord, Command};
 use holdfast_security::Caller;
@@ -25,10 +25,11 @@ use super::heartbeat::Heard;
 use super::planners::{groups, moving, nodes, renewing, tasks, volmgrs, volumes};
 use super::status::Status;
 use super::{
-    Denial, GROUPS_PER_REQUEST_MAX, Manager, Now, VolmgrRequest, VolmgrResponse, audit, clock, levels, security,
+    Denial, GROUPS_PER_REQUEST_MAX, Manager, Now, Sabotage, VolmgrRequest, VolmgrResponse, audit, clock, levels,
+    security,
 };
 use crate::master_key::Entropy;
-use crate::state::{ClusterState, Refusal};
+use crate::state::{ClusterState, Refusal, group_of};
 use settings::Setting;
 
 /// Longest wait of a volume's creation for its table: an election and a few entries, many times over.
@@ -65,8 +66,8 @@ pub(crate) enum Event {
 pub(crate) struct World<'a> {
     pub(crate) manager: &'a mut Manager,
     pub(crate) state: &'a ClusterState,
-    /// Index of an entry that the state has, with all before it. It may have more.
-    pub(crate) applied: LogIndex,
+    /// The Raft group. The state has the entries that it reports as applied, and may have more.
+    pub(crate) log: &'a GroupStatus,
     pub(crate) now: Now,
 }
 
@@ -135,8 +136,11 @@ impl Conversation {
 
     /// Goes on after what the last step waited for.
     pub(crate) fn step(&mut self, mut world: World<'_>, event: Event) -> Step {
+        if !world.manager.follow(world.now, world.log) && matches!(event, Event::Changed) {
+            return Step::Done(Err(Denial::elsewhere()));
+        }
         world.now = world.manager.cluster_time(world.now);
-        world.manager.me.applied = world.applied;
+        world.manager.me.applied = world.log.applied;
         let World { state, now, .. } = world;
         let stage = std::mem::replace(&mut self.stage, Stage::Over);
         let next = match (stage, event) {
@@ -159,7 +163,8 @@ impl Conversation {
             }
             (Stage::AwaitingOrders(heard), Event::Changed) => Ok(self.await_orders(world, heard)),
             (Stage::AllocatingGroups, Event::Proposed(reply)) => {
-                done(VolmgrResponse::AllocateGroups(groups_answer(reply)))
+                let groups = reply.groups.iter().map(|it| group_of(it).to_message(GroupId(it.group))).collect();
+                done(VolmgrResponse::AllocateGroups(AllocateGroupsResponse { groups }))
             }
             (Stage::CreatingVolume { name }, Event::Proposed(reply)) => {
                 self.await_table(world, VolumeId(reply.volume), name, now.ms() + READY_DEADLINE_MS)
@@ -296,10 +301,8 @@ impl Conversation {
             },
             VolmgrRequest::RemoveNode(RemoveNodeRequest { node, disk }) => {
                 let command = nodes::plan_removal(facts, NodeId(node), DiskId(disk))?;
-                self.propose(
-                    Op::RemoveNode(command),
-                    if node == 0 { Stage::ChangingNode } else { Stage::Revoking { node } },
-                )
+                let next = if node == 0 { Stage::ChangingNode } else { Stage::Revoking { node } };
+                self.propose(Op::RemoveNode(command), next)
             }
             VolmgrRequest::LabelNode(LabelNodeRequest { node, zone, rack, host, leaving }) => {
                 let command = LabelNode { node, zone, rack, host, leaving, ..LabelNode::default() };
@@ -329,7 +332,8 @@ impl Conversation {
                 done(VolmgrResponse::ListDuties(listed))
             }
             VolmgrRequest::ReportDuties(request) => {
-                done(VolmgrResponse::ReportDuties(reports.duties.note_process(now.ms(), &self.caller, request)?))
+                let credential = self.caller.peer.claims().map(|it| it.name.clone());
+                done(VolmgrResponse::ReportDuties(reports.duties.note_process(now.ms(), credential, request)?))
             }
             VolmgrRequest::Shutdown(request) => {
                 self.stage = Stage::PreparingShutdown;
@@ -352,7 +356,7 @@ impl Conversation {
                 })?;
                 self.propose(Op::RestoreVolume(command), Stage::RestoringVolume)
             }
-            VolmgrRequest::Renew(_) if me.sabotage.keeps_lost_replicas() => {
+            VolmgrRequest::Renew(_) if me.sabotage == Sabotage::LostReplicasUsedAgain => {
                 done(VolmgrResponse::Renew(RenewResponse {}))
             }
             VolmgrRequest::Renew(request) => {
@@ -457,15 +461,4 @@ fn done(response: VolmgrResponse) -> Result<Step, Denial> {
 fn shutdown_progress(World { manager, state, now, .. }: World<'_>) -> Step {
     let facts = Facts { me: manager.me, reports: &manager.reports, state, now };
     Step::Done(Ok(VolmgrResponse::Shutdown(manager.planners.outages.progress(facts))))
-}
-
-fn groups_answer(reply: ClusterReply) -> AllocateGroupsResponse {
-    let member = |m: MemberRecord| GroupMember { disk: m.disk, node: m.node };
-    let group = |record: GroupRecord| Group {
-        group: record.group,
-        members: record.members.into_iter().map(member).collect(),
-        capacity_bytes: GROUP_CAPACITY_BYTES,
-        layout: record.layout,
-    };
-    AllocateGroupsResponse { groups: reply.groups.into_iter().map(group).collect() }
 }

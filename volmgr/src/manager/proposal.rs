@@ -17,8 +17,6 @@ use crate::state::{
 
 /// Longest wait for an entry to be applied, repetitions included.
 pub(crate) const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
-/// Pause between repetitions.
-pub(crate) const PROPOSE_PAUSE: Duration = Duration::from_millis(50);
 
 /// Encodes the entry of an operation.
 pub(crate) fn command_of(op: Op, audit: Option<AuditRecord>, now: Now) -> Bytes {
@@ -41,15 +39,15 @@ pub(crate) fn initialising(cluster: ClusterId, secret: [u8; 32]) -> Op {
 }
 
 /// Outcome of a proposal, or of a question whether the state may be read.
-pub(crate) enum Verdict<T, E> {
+pub(crate) enum Verdict<T> {
     /// It was done or refused.
     Decided(Result<T, Denial>),
     /// Whether it was done is unknown, or it was not. Every command may safely be proposed twice.
-    Again(E),
+    Again(String),
 }
 
 /// Judges the outcome of a proposal.
-pub(crate) fn verdict(outcome: Result<Bytes, ProposeError>) -> Verdict<ClusterReply, ProposeError> {
+pub(crate) fn verdict(outcome: Result<Bytes, ProposeError>) -> Verdict<ClusterReply> {
     match outcome {
         Ok(reply) => Verdict::Decided(reply_of(&reply)),
         Err(error @ (ProposeError::Stopped | ProposeError::TooLarge)) => {
@@ -60,18 +58,20 @@ pub(crate) fn verdict(outcome: Result<Bytes, ProposeError>) -> Verdict<ClusterRe
         )))),
         Err(ProposeError::NotLeader { leader: Some(_) }) => Verdict::Decided(Err(Denial::elsewhere())),
         Err(error @ (ProposeError::NotLeader { leader: None } | ProposeError::Unknown | ProposeError::Overloaded)) => {
-            Verdict::Again(error)
+            Verdict::Again(error.to_string())
         }
     }
 }
 
 /// Judges the outcome of a read barrier.
-pub(crate) fn read_verdict(outcome: Result<(), ReadError>) -> Verdict<(), ReadError> {
+pub(crate) fn read_verdict(outcome: Result<(), ReadError>) -> Verdict<()> {
     match outcome {
         Ok(()) => Verdict::Decided(Ok(())),
         Err(error @ ReadError::Stopped) => Verdict::Decided(Err(Denial::internal(error.to_string()))),
         Err(ReadError::NotLeader { leader: Some(_) }) => Verdict::Decided(Err(Denial::elsewhere())),
-        Err(error @ (ReadError::NotLeader { leader: None } | ReadError::Overloaded)) => Verdict::Again(error),
+        Err(error @ (ReadError::NotLeader { leader: None } | ReadError::Overloaded)) => {
+            Verdict::Again(error.to_string())
+        }
     }
 }
 

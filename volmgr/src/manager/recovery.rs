@@ -50,16 +50,8 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
-    pub(super) fn for_next_term(&self) -> Self {
-        Self {
-            are_ids_current: self.are_ids_current,
-            fenced_by: self.fenced_by,
-            epoch: self.epoch,
-            former_epochs: self.former_epochs.clone(),
-            home: self.home.clone(),
-            seals: self.seals.clone(),
-            ..Self::default()
-        }
+    pub(super) fn for_next_term(self) -> Self {
+        Self { branch: None, survey: survey::Survey::default(), ..self }
     }
 
     /// The next step that must be in the log before a request is planned. To be called after a read barrier, until it returns `None`.

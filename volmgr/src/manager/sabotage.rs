@@ -45,11 +45,6 @@ impl Sabotage {
         if self == Self::DomainsIgnored { Apart::Disks } else { Apart::of(domain) }
     }
 
-    /// Whether a metanode that lost its log goes on under its old ids.
-    pub(super) fn keeps_lost_replicas(self) -> bool {
-        self == Self::LostReplicasUsedAgain
-    }
-
     /// A volume manager that does not lead any more may know older orders than those that a node has obeyed already: it has to ask first whether it
     /// leads.
     pub(super) fn may_answer_unread(self, request: &VolmgrRequest) -> bool {

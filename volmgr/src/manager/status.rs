@@ -1,10 +1,9 @@
 //! The responses that read several parts: the status of the cluster, and of its volumes, tasks and credentials.
 
-use holdfast_common::limits::GROUP_CAPACITY_BYTES;
-use holdfast_common::{GroupId, Incarnation, NodeId, VolumeId};
+use holdfast_common::{Incarnation, NodeId, VolumeId};
 use holdfast_proto::control::{
-    Cluster, Group, GroupMember, Healing, ListVolumesRequest, ListVolumesResponse, Node, RestoreVolumeResponse,
-    ShowVolumeRequest, Task, Volume, VolumeState,
+    Cluster, Healing, ListVolumesRequest, ListVolumesResponse, Node, RestoreVolumeResponse, ShowVolumeRequest, Task,
+    Volume, VolumeState,
 };
 use holdfast_proto::security::claims::Grant;
 use holdfast_proto::{SecurityRequest, pattern_covers};
@@ -18,7 +17,7 @@ use super::recovery::Recovery;
 use super::security::Security;
 use super::view::View;
 use super::{Denial, Sabotage, VolmgrResponse, levels};
-use crate::state::{GroupInfo, Refusal, VolumeInfo};
+use crate::state::{Refusal, VolumeInfo};
 
 /// The parts that a response is assembled from, read-only.
 pub(crate) struct Status<'a> {
@@ -115,22 +114,17 @@ impl Status<'_> {
     /// Answers a restore that is in the log.
     pub(super) fn restored(&self, id: VolumeId) -> Result<RestoreVolumeResponse, Denial> {
         let info = self.facts.state.volumes().get(&id).ok_or(Refusal::NoSuchVolumeId(id))?;
-        let group = |(group, known): (&GroupId, &GroupInfo)| Group {
-            group: group.0,
-            members: known.members.iter().map(|m| GroupMember { disk: m.disk.0, node: m.node.0 }).collect(),
-            capacity_bytes: GROUP_CAPACITY_BYTES,
-            layout: known.layout,
-        };
-        let volume = Some(self.shown(&View::new(self.facts), id, info));
-        Ok(RestoreVolumeResponse { volume, groups: info.groups.iter().map(group).collect() })
+        let groups = info.groups.iter().map(|(id, group)| group.to_message(*id)).collect();
+        Ok(RestoreVolumeResponse { volume: Some(self.shown(&View::new(self.facts), id, info)), groups })
     }
 
     pub(super) fn tasks(&self) -> Vec<Task> {
-        self.planners.drains.tasks(self.facts, &self.planners.replacements)
+        self.facts.state.tasks().keys().filter_map(|id| self.task(*id).ok()).collect()
     }
 
     pub(super) fn task(&self, id: u64) -> Result<Task, Denial> {
-        self.planners.drains.task(self.facts, &self.planners.replacements, id)
+        let task = self.facts.state.tasks().get(&id).ok_or(Refusal::NoSuchTask(id))?;
+        Ok(self.planners.drains.show(self.facts, &self.planners.replacements, id, task))
     }
 
     pub(super) fn security(&self, request: SecurityRequest, peer: &Peer) -> Result<VolmgrResponse, Denial> {

@@ -41,7 +41,12 @@ pub(super) struct View<'a> {
     leaving: BTreeSet<DiskId>,
     /// Those of them that tables may still need.
     emptying: BTreeSet<DiskId>,
-    /// Computed once for each layout, however many volumes have it.
+    cache: Cache<'a>,
+}
+
+/// Values that a view computes on first use, once for all volumes.
+#[derive(Default)]
+struct Cache<'a> {
     supplies: RefCell<Vec<(Layout, layouts::Supply)>>,
     host_limits: RefCell<Vec<(Layout, Option<usize>)>>,
     places: OnceCell<BTreeMap<NodeId, Place<'a>>>,
@@ -54,25 +59,9 @@ impl<'a> View<'a> {
     pub(super) fn new(Facts { me, reports, state, now }: Facts<'a>) -> Self {
         let (nodes, now_ms) = (state.nodes().keys().copied(), now.ms());
         let alive = nodes.filter(|node| reports.liveness.is_alive(now_ms, *node)).collect();
-        let (spaces, losses, supplies) = (Vec::new(), Losses::default(), RefCell::default());
+        let (spaces, losses, cache) = Default::default();
         let (leaving, emptying) = (state.leaving_disks(), state.emptying_disks());
-        let mut view = Self {
-            me,
-            reports,
-            state,
-            now_ms,
-            alive,
-            spaces,
-            losses,
-            leaving,
-            emptying,
-            supplies,
-            host_limits: RefCell::default(),
-            places: OnceCell::new(),
-            serving_disks: OnceCell::new(),
-            domains: OnceCell::new(),
-            client_volmgrs: OnceCell::new(),
-        };
+        let mut view = Self { me, reports, state, now_ms, alive, spaces, losses, leaving, emptying, cache };
         view.spaces = view.disk_spaces();
         view.losses = view.judge_losses();
         view
@@ -222,7 +211,7 @@ impl<'a> View<'a> {
 
     /// Where all nodes stand.
     pub(super) fn places(&self) -> &BTreeMap<NodeId, Place<'a>> {
-        self.places.get_or_init(|| self.state.nodes().iter().map(|(id, node)| (*id, place_of(node))).collect())
+        self.cache.places.get_or_init(|| self.state.nodes().iter().map(|(id, node)| (*id, place_of(node))).collect())
     }
 
     /// Metanodes that may get tables, for [`crate::placement::place_table`].

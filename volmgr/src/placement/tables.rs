@@ -75,29 +75,20 @@ fn member(node: NodeId) -> Member {
 
 /// Counts of the `others` in a metanode's zone, in its rack and on its host. Compared in this order, less is better.
 pub(crate) fn crowding(places: &Places<'_>, others: &[NodeId], node: NodeId) -> [usize; 3] {
-    let spread = Spread::new(places, Apart::Zones);
-    [Apart::Zones, Apart::Racks, Apart::Hosts].map(|apart| {
-        let domain = spread.domain(apart, member(node));
-        others.iter().filter(|other| spread.domain(apart, member(**other)) == domain).count()
-    })
+    [Apart::Zones, Apart::Racks, Apart::Hosts].map(|apart| sharers_count(places, apart, others.iter().copied(), node))
 }
 
 /// Count of the `others` in a metanode's failure domain.
-fn sharers_count(
-    places: &Places<'_>,
-    domain: FailureDomain,
-    others: impl Iterator<Item = NodeId>,
-    node: NodeId,
-) -> usize {
-    let spread = Spread::new(places, Apart::of(domain));
-    let own = spread.domain(spread.apart, member(node));
-    others.filter(|other| spread.domain(spread.apart, member(*other)) == own).count()
+fn sharers_count(places: &Places<'_>, apart: Apart, others: impl Iterator<Item = NodeId>, node: NodeId) -> usize {
+    let spread = Spread::new(places, apart);
+    let own = spread.domain(apart, member(node));
+    others.filter(|other| spread.domain(apart, member(*other)) == own).count()
 }
 
 /// Whether a majority of several replicas shares a failure domain of the volume's kind: its loss would stop the volume.
 pub(crate) fn is_crowded(places: &Places<'_>, domain: FailureDomain, replicas: &BTreeSet<NodeId>) -> bool {
     let has_majority =
-        |node: &NodeId| 2 * sharers_count(places, domain, replicas.iter().copied(), *node) > replicas.len();
+        |node: &NodeId| 2 * sharers_count(places, Apart::of(domain), replicas.iter().copied(), *node) > replicas.len();
     domain != FailureDomain::Widest && replicas.len() > 1 && replicas.iter().any(has_majority)
 }
 
@@ -111,7 +102,7 @@ pub(crate) fn better_replica(
     let domain = domain.max(FailureDomain::Host);
     let best_for = |from: NodeId| {
         let others = replicas.iter().copied().filter(|node| *node != from);
-        let sharers = |node| sharers_count(places, domain, others.clone(), node);
+        let sharers = |node| sharers_count(places, Apart::of(domain), others.clone(), node);
         let present = Some(sharers(from)).filter(|count| *count > 0)?;
         let others: Vec<NodeId> = others.clone().collect();
         candidates

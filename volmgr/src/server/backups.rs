@@ -84,18 +84,13 @@ impl BackupSchedule {
                 }
             };
             tokio::select! { _ = periodic.next_round() => {}, () = new_authority => {} }
-            let authorities = Some(issuer.core.authorities());
-            // A follower needs a moment to fetch a new CA key.
-            let has_keys = || {
-                block_in_place(|| {
-                    authorities.iter().flatten().all(|it| issuer.peers.keys.signer(std::slice::from_ref(it)).is_some())
-                })
-            };
+            let authorities = issuer.core.authorities();
             let Some(machine) = issuer.core.current_replica().filter(|_| issuer.core.is_member()) else {
                 periodic.set_pause(Some(POLL_INTERVAL));
                 continue;
             };
-            if !has_keys() {
+            // A follower needs a moment to fetch a new CA key.
+            if !block_in_place(|| issuer.peers.keys.has_all(&authorities)) {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
             duties.expect(BACKUP, WRITE_DEADLINE_MS, &remedy);
@@ -103,11 +98,8 @@ impl BackupSchedule {
             let is_declared_open = issuer.core.is_declared_open.load(std::sync::atomic::Ordering::Relaxed);
             let write = move || -> Result<Duration, Failure> {
                 let (state, time_ns) = (machine.state().to_snapshot().into(), holdfast_security::now_ns());
-                schedule.write(
-                    node,
-                    &CheckedBackup::new(Backup { state, time_ns, ca_keys: peers.keys.all()?, is_declared_open })?,
-                    is_first,
-                )
+                let backup = Backup { state, time_ns, ca_keys: peers.keys.all()?, is_declared_open };
+                schedule.write(node, &CheckedBackup::new(backup)?, is_first)
             };
             let mut pause = None;
             let work = async {
@@ -116,7 +108,7 @@ impl BackupSchedule {
             };
             periodic.run(BACKUP, &remedy, work).await;
             periodic.set_pause(pause);
-            saved_authorities = authorities;
+            saved_authorities = Some(authorities);
         }
     }
 }

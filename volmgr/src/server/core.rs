@@ -7,7 +7,8 @@ mod recovery;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_common::{ClusterId, NodeId, random_bytes};
+use backon::Retryable as _;
+use holdfast_common::{Backoff, ClusterId, NodeId, random_bytes};
 use holdfast_consensus::{Advice, Group, GroupStatus, Role};
 use holdfast_node::{EVENT_TARGET, FileScrub, LogDisk, again};
 use holdfast_proto::cluster::ClusterReply;
@@ -25,8 +26,8 @@ use super::peers::Peers;
 use crate::machine::ClusterMachine;
 use crate::manager::conversation::{Conversation, Event, Step, World};
 use crate::manager::{
-    Denial, DenialKind, Manager, Now, PROPOSE_DEADLINE, PROPOSE_PAUSE, Sabotage, Verdict, VolmgrRequest,
-    VolmgrResponse, command_of, initialising, read_verdict, verdict,
+    Denial, DenialKind, Manager, Now, PROPOSE_DEADLINE, Sabotage, Verdict, VolmgrRequest, VolmgrResponse, command_of,
+    initialising, read_verdict, verdict,
 };
 use crate::master_key::Entropy;
 use crate::state::VOLMGR_NODE;
@@ -54,7 +55,8 @@ pub(super) struct Core {
     started: Instant,
     /// Counts entries that were applied for requests.
     changes: watch::Sender<u64>,
-    files: FileScrub,
+    /// Scrub of its own files.
+    pub(super) files: FileScrub,
     /// The leader's last request to read the master keys again.
     key_reload: AtomicU64,
     pub(super) is_declared_open: AtomicBool,
@@ -167,13 +169,10 @@ impl Core {
         // One of them may be down, and a handover blocks proposals until it times out.
         let second = self.started.elapsed().as_secs();
         if second.is_multiple_of(HANDOVER_INTERVAL_S)
-            && let Some(turn) = (second / HANDOVER_INTERVAL_S).checked_rem(successors.len() as u64)
+            && let Ok(round) = usize::try_from(second / HANDOVER_INTERVAL_S)
+            && let Some(turn) = round.checked_rem(successors.len())
         {
-            successors
-                .iter()
-                .zip(0..)
-                .filter(|(_, index)| *index == turn)
-                .for_each(|(node, _)| self.group.advise(Advice::HandOver(*node)));
+            self.group.advise(Advice::HandOver(successors[turn]));
         }
     }
 
@@ -282,11 +281,10 @@ impl Core {
     }
 
     fn nodes_if_leader(&self) -> Option<Cluster> {
-        let status = Some(self.group.status()).filter(|status| status.role == Role::Leader)?;
+        let status = self.group.status();
         let machine = self.group.state().read();
         let mut manager = self.manager.lock();
-        manager.lead(self.now(), status.term);
-        Some(manager.status(self.now(), machine.state()).nodes())
+        manager.follow(self.now(), &status).then(|| manager.status(self.now(), machine.state()).nodes())
     }
 
     /// The state as a backup holds it. No lock is held while it is encoded.
@@ -297,16 +295,10 @@ impl Core {
 
     /// Locks the state before the manager: the order of all who hold both.
     fn step(&self, conversation: &mut Conversation, event: Event) -> Step {
-        let status = self.group.status();
+        let log = self.group.status();
         let machine = self.group.state().read();
         let mut manager = self.manager.lock();
-        if status.role == Role::Leader {
-            manager.lead(self.now(), status.term);
-        } else if matches!(event, Event::Changed) {
-            return Step::Done(Err(Denial::elsewhere()));
-        }
-        let (state, applied, now) = (machine.state(), status.applied, self.now());
-        conversation.step(World { manager: &mut manager, state, applied, now }, event)
+        conversation.step(World { manager: &mut manager, state: machine.state(), log: &log, now: self.now() }, event)
     }
 
     /// Proposes until the entry was applied or the deadline is over. Every command may safely be proposed twice, so
@@ -343,11 +335,6 @@ impl Core {
         self.group.state().read().state().volmgrs().settled_plan(&status)
     }
 
-    /// Scrub of its own files.
-    pub(super) fn files(&self) -> &FileScrub {
-        &self.files
-    }
-
     /// To be called several times a second.
     pub(super) fn tick(&self, peers: &Peers) {
         self.yield_unless_enrolled();
@@ -362,8 +349,7 @@ impl Core {
         }
         let (status, now) = (self.group.status(), self.now());
         let mut manager = self.manager.lock();
-        if status.role == Role::Leader {
-            manager.lead(now, status.term);
+        if manager.follow(now, &status) {
             self.yield_to(&manager.successors_with_space(now, &members));
         }
         manager.tick(now);
@@ -371,20 +357,16 @@ impl Core {
 }
 
 /// Tries until the log decides or the deadline is over; `denial` then tells the last reason.
-async fn until_decided<T, E: std::fmt::Display, F: Future<Output = Verdict<T, E>>>(
+async fn until_decided<T, F: Future<Output = Verdict<T>>>(
     attempt: impl Fn() -> F,
     denial: fn(&str) -> Denial,
 ) -> Result<T, Denial> {
-    let deadline = Instant::now() + PROPOSE_DEADLINE;
-    loop {
-        let last = match tokio::time::timeout(PROPOSE_DEADLINE, attempt()).await {
-            Ok(Verdict::Decided(result)) => return result,
-            Ok(Verdict::Again(error)) => error.to_string(),
-            Err(_) => "no response".to_owned(),
-        };
-        if Instant::now() >= deadline {
-            return Err(denial(&last));
+    let timed = || async {
+        match tokio::time::timeout(PROPOSE_DEADLINE, attempt()).await {
+            Ok(Verdict::Decided(result)) => Ok(result),
+            Ok(Verdict::Again(reason)) => Err(reason),
+            Err(_) => Err("no response".to_owned()),
         }
-        tokio::time::sleep(PROPOSE_PAUSE).await;
-    }
+    };
+    timed.retry(Backoff::PROMPT.within(PROPOSE_DEADLINE)).await.map_err(|last| denial(&last))?
 }

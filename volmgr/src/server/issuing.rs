@@ -109,9 +109,7 @@ impl Issuer {
             tokio::time::sleep(FETCH_INTERVAL).await;
             let authorities = self.core.authorities();
             let Some(first) = authorities.first().filter(|_| self.core.keyring.claims().is_some()) else { continue };
-            let is_complete = block_in_place(|| {
-                authorities.iter().all(|authority| keys.signer(slice::from_ref(authority)).is_some())
-            });
+            let is_complete = block_in_place(|| keys.has_all(&authorities));
             let mut fetched = Vec::new();
             for address in self.core.volmgr_addresses().iter().filter(|_| !is_complete) {
                 let theirs = self.peers.keys_at(address).await.unwrap_or_default();

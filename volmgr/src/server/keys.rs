@@ -48,6 +48,11 @@ impl KeyStore {
         Signer::load(authorities.iter().rev().find_map(key_of)?).ok()
     }
 
+    /// Whether the key of each of these CAs is here.
+    pub(super) fn has_all(&self, authorities: &[Authority]) -> bool {
+        authorities.iter().all(|authority| self.signer(std::slice::from_ref(authority)).is_some())
+    }
+
     /// Adds keys, and deletes those of CAs with a number below `first`. Durable when it returns.
     pub fn update(&self, added: Vec<AuthorityKey>, first: u32) -> Result<(), SuperblockError> {
         let is_erased = self.is_erased.lock();

@@ -50,7 +50,7 @@ pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: 
             cluster: me.cluster.to_string(),
             node: me.node.0,
             generation: me.generation,
-            files: Some(core.files().report()),
+            files: Some(core.files.report()),
             disk_details: vec![core.log_disk.detail()],
             volmgr_plan: core.settled_plan(),
             replica: Some(Box::new(core.replica_report())),
@@ -61,7 +61,7 @@ pub(super) async fn run(me: Sender, core: Arc<Core>, peers: Arc<Peers>, others: 
         match others.heartbeat(heartbeat).await {
             Ok(response) => {
                 complaint.end();
-                core.files().obey(&response);
+                core.files.obey(&response);
                 core.told_member(response.keeps_state);
                 core.note_current_ids(response.are_ids_current);
                 core.note_key_reload(response.key_reload);

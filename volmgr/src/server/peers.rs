@@ -183,14 +183,8 @@ impl Peers {
     /// The CA keys of the volume manager at an address.
     pub(super) async fn keys_at(&self, address: &str) -> Option<Vec<AuthorityKey>> {
         let mut client = VolmgrsClient::new(self.me.route_to(address)?.channel(BATCH_TIMEOUT));
-        Some(
-            tokio::time::timeout(BATCH_TIMEOUT, client.fetch_keys(FetchKeysRequest {}))
-                .await
-                .ok()?
-                .ok()?
-                .into_inner()
-                .keys,
-        )
+        let response = tokio::time::timeout(BATCH_TIMEOUT, client.fetch_keys(FetchKeysRequest {})).await;
+        Some(response.ok()?.ok()?.into_inner().keys)
     }
 
     fn permit<T>(&self, request: &Request<T>, action: Action<'_>) -> Result<(), Status> {

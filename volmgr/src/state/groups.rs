@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_common::limits::GROUP_CAPACITY_BYTES;
 use holdfast_common::{DiskId, Epoch, GroupId, Incarnation, NodeId, VolumeId};
 
 use holdfast_proto::cluster::{AllocateGroups, ClusterReply, GroupRecord, MemberRecord, ReplaceMember, RetireGroups};
-use holdfast_proto::control::VolumeState;
+use holdfast_proto::control::{Group, GroupMember, VolumeState};
 
 use super::{ClusterState, GroupInfo, Member, Refusal, Volumes};
 
@@ -40,13 +41,13 @@ impl DiskSets {
 }
 
 /// A block group as records carry it.
-pub(super) fn group_record(group: GroupId, info: &GroupInfo) -> GroupRecord {
+pub(crate) fn group_record(group: GroupId, info: &GroupInfo) -> GroupRecord {
     let members = info.members.iter().map(|m| MemberRecord { disk: m.disk.0, node: m.node.0 }).collect();
     GroupRecord { group: group.0, members, epoch: info.replaced.0, layout: info.layout }
 }
 
 /// A block group as the state keeps it.
-pub(super) fn group_of(record: &GroupRecord) -> GroupInfo {
+pub(crate) fn group_of(record: &GroupRecord) -> GroupInfo {
     GroupInfo {
         members: record.members.iter().map(member_of).collect(),
         replaced: Epoch(record.epoch),
@@ -59,6 +60,12 @@ fn member_of(record: &MemberRecord) -> Member {
 }
 
 impl GroupInfo {
+    /// The group as its table gets it.
+    pub(crate) fn to_message(&self, id: GroupId) -> Group {
+        let members = self.members.iter().map(|m| GroupMember { disk: m.disk.0, node: m.node.0 }).collect();
+        Group { group: id.0, members, capacity_bytes: GROUP_CAPACITY_BYTES, layout: self.layout }
+    }
+
     /// Whether its id is below the bound of its layout.
     pub(crate) fn is_below(&self, id: GroupId, bounds: &[u64]) -> bool {
         bounds.get(self.layout as usize).is_some_and(|bound| id.0 < *bound)

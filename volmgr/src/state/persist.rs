@@ -1,13 +1,11 @@
 //! The state as a snapshot, and back. The record is versioned; a newer one is refused.
 
 use std::io::{self, Write};
-use std::mem::take;
 
 use bytes::Bytes;
 use holdfast_common::proof::ClusterSecret;
 use holdfast_common::{ClusterId, DiskId, FormatNonce, GroupId, Incarnation, NodeId, VolumeId};
 use holdfast_erasure::CodeMode;
-use holdfast_proto::classes::STORAGE_PROTOCOL_LEVEL;
 use holdfast_proto::cluster::{ClusterSnapshot, DiskLabelRecord, GroupRecord, MinimumLevels, NodeRecord, VolumeRecord};
 use holdfast_proto::control::{Role, VolumeState};
 use prost::Message;
@@ -19,21 +17,8 @@ use super::security::Security;
 use super::storage::{domain_number, domain_of, storage_of};
 use super::{ClusterState, HealingSettings, Labels, NodeState, Replicas, Tasks, Volmgrs, VolumeInfo, Volumes};
 
-const SNAPSHOT_VERSION: u32 = 1;
-/// Version of a snapshot with minimum levels. Builds of protocol level 0 refuse it; they would forget the minimum.
-const LEVELS_VERSION: u32 = 2;
-/// Version of a snapshot in which a volume has `async_dirs`. Builds below protocol level 2 refuse it; they would forget the setting.
-const ASYNC_DIRS_VERSION: u32 = 3;
-/// Version of a snapshot with security enabled. Builds below protocol level 3 refuse it; they would serve everyone.
-const SECURITY_VERSION: u32 = 4;
-/// Version of a snapshot that requires protocol level 4 of nodes. Older builds refuse it; they would forget labels, layouts and keys.
-const STORAGE_VERSION: u32 = 5;
-/// Version of a snapshot with a history. Builds below protocol level 5 refuse it.
-const HISTORY_VERSION: u32 = 6;
-/// Version of a snapshot with policies or roles. Builds below protocol level 6 refuse it; they would forget denials.
-const DEFINITIONS_VERSION: u32 = 7;
-/// Once nodes must know object stores.
-const STORES_VERSION: u32 = 8;
+/// The version that is written. Earlier ones only lack fields, so all of them are read.
+const SNAPSHOT_VERSION: u32 = 8;
 
 /// A snapshot that cannot be read back.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,16 +45,15 @@ impl ClusterState {
 
     /// Writes one volume at a time: as records, they take several times the memory of the state. Concatenated messages are one message.
     pub(crate) fn write_snapshot(&self, to: &mut dyn Write) -> io::Result<()> {
-        let mut rest = self.record_without_volumes();
         // The fields stay in the order of their numbers.
         let head = ClusterSnapshot {
-            version: take(&mut rest.version),
-            cluster: take(&mut rest.cluster),
-            secret: take(&mut rest.secret),
-            next_node: take(&mut rest.next_node),
-            next_disk: take(&mut rest.next_disk),
-            next_volume: take(&mut rest.next_volume),
-            nodes: take(&mut rest.nodes),
+            version: SNAPSHOT_VERSION,
+            cluster: self.cluster.map(|c| Bytes::copy_from_slice(&c.0)).unwrap_or_default(),
+            secret: self.secret.as_ref().map(|s| Bytes::copy_from_slice(&s.0)).unwrap_or_default(),
+            next_node: self.next_node,
+            next_disk: self.next_disk,
+            next_volume: self.next_volume,
+            nodes: self.nodes.iter().map(|(id, node)| node_record(*id, node)).collect(),
             ..ClusterSnapshot::default()
         };
         to.write_all(&head.encode_to_vec())?;
@@ -77,32 +61,14 @@ impl ClusterState {
             let part = ClusterSnapshot { volumes: vec![volume_record(*id, volume)], ..ClusterSnapshot::default() };
             to.write_all(&part.encode_to_vec())?;
         }
-        to.write_all(&rest.encode_to_vec())
+        to.write_all(&self.fields_after_volumes().encode_to_vec())
     }
 
-    fn record_without_volumes(&self) -> ClusterSnapshot {
-        let minimum_levels = Some(self.minimum_levels).filter(|levels| *levels != MinimumLevels::default());
-        let security = self.security.to_snapshot();
+    fn fields_after_volumes(&self) -> ClusterSnapshot {
         let label = |(disk, label): (&DiskId, &String)| DiskLabelRecord { disk: disk.0, label: label.clone() };
         let mut record = ClusterSnapshot {
-            version: match minimum_levels {
-                Some(levels) if levels.nodes >= holdfast_proto::stores::STORES_PROTOCOL_LEVEL => STORES_VERSION,
-                _ if self.security.definitions.all().next().is_some() => DEFINITIONS_VERSION,
-                _ if self.history.is_kept() => HISTORY_VERSION,
-                Some(levels) if levels.nodes >= STORAGE_PROTOCOL_LEVEL => STORAGE_VERSION,
-                _ if security.is_some() => SECURITY_VERSION,
-                _ if self.has_async_dirs() => ASYNC_DIRS_VERSION,
-                Some(_) => LEVELS_VERSION,
-                None => SNAPSHOT_VERSION,
-            },
-            minimum_levels,
-            security,
-            cluster: self.cluster.map(|c| Bytes::copy_from_slice(&c.0)).unwrap_or_default(),
-            secret: self.secret.as_ref().map(|s| Bytes::copy_from_slice(&s.0)).unwrap_or_default(),
-            next_node: self.next_node,
-            next_disk: self.next_disk,
-            next_volume: self.next_volume,
-            nodes: self.nodes.iter().map(|(id, node)| node_record(*id, node)).collect(),
+            minimum_levels: Some(self.minimum_levels).filter(|levels| *levels != MinimumLevels::default()),
+            security: self.security.to_snapshot(),
             disk_labels: self.disk_labels.iter().map(label).collect(),
             grace_ms: self.healing.grace_ms,
             host_grace_ms: self.healing.host_grace_ms,
@@ -127,11 +93,9 @@ impl ClusterState {
     /// [`RestoreError`].
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, RestoreError> {
         let (record, volumes) = decode(bytes)?;
-        let cluster = optional(&record.cluster).map_err(|()| RestoreError::Malformed("cluster id"))?;
-        let secret = optional(&record.secret).map_err(|()| RestoreError::Malformed("secret"))?;
         Ok(Self {
-            cluster: cluster.map(ClusterId),
-            secret: secret.map(ClusterSecret),
+            cluster: optional(&record.cluster, "cluster id")?.map(ClusterId),
+            secret: optional(&record.secret, "secret")?.map(ClusterSecret),
             next_node: record.next_node,
             next_disk: record.next_disk,
             next_volume: record.next_volume,
@@ -165,7 +129,7 @@ impl ClusterState {
 /// Decodes field by field, so that only one volume's record is in memory at a time.
 fn decode(mut bytes: &[u8]) -> Result<(ClusterSnapshot, Volumes), RestoreError> {
     let (mut record, mut volumes) = (ClusterSnapshot::default(), Volumes::default());
-    while !bytes.is_empty() && record.version <= STORES_VERSION {
+    while !bytes.is_empty() && record.version <= SNAPSHOT_VERSION {
         let (tag, wire_type) = decode_key(&mut bytes).map_err(|_| RestoreError::Undecodable)?;
         record
             .merge_field(tag, wire_type, &mut bytes, DecodeContext::default())
@@ -175,14 +139,14 @@ fn decode(mut bytes: &[u8]) -> Result<(ClusterSnapshot, Volumes), RestoreError> 
             volumes.insert(id, info);
         }
     }
-    if !(SNAPSHOT_VERSION..=STORES_VERSION).contains(&record.version) {
+    if !(1..=SNAPSHOT_VERSION).contains(&record.version) {
         return Err(RestoreError::UnknownVersion(record.version));
     }
     Ok((record, volumes))
 }
 
-fn optional<const N: usize>(bytes: &[u8]) -> Result<Option<[u8; N]>, ()> {
-    if bytes.is_empty() { Ok(None) } else { <[u8; N]>::try_from(bytes).map(Some).map_err(|_| ()) }
+fn optional<const N: usize>(bytes: &[u8], field: &'static str) -> Result<Option<[u8; N]>, RestoreError> {
+    if bytes.is_empty() { Ok(None) } else { bytes.try_into().map(Some).map_err(|_| RestoreError::Malformed(field)) }
 }
 
 fn node_record(id: NodeId, node: &NodeState) -> NodeRecord {

@@ -1,6 +1,6 @@
 //! Storage classes of volumes, and labels of disks (decision 17).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::{DiskId, Incarnation, VolumeId};
 
@@ -11,7 +11,7 @@ use holdfast_proto::control::FailureDomain;
 use holdfast_proto::storage::{Layout, Storage};
 
 use super::nodes::check_label;
-use super::{ClusterState, Refusal, VolumeInfo};
+use super::{ClusterState, GroupInfo, Refusal, VolumeInfo};
 
 /// The code of a layout that was validated.
 pub(crate) fn code_of(layout: &Layout) -> CodeMode {
@@ -72,6 +72,17 @@ impl VolumeInfo {
     pub(crate) fn table_domain(&self) -> FailureDomain {
         let has_zones = self.storage.current_layouts().any(|(_, layout)| layout.zones_count > 0);
         if has_zones { FailureDomain::Zone } else { self.failure_domain() }
+    }
+
+    /// Whether a block group of a layout has enough slots on these disks for new data, or the layout has none on any disk.
+    pub(crate) fn is_writable(&self, layout: u32, disks: &BTreeSet<DiskId>) -> bool {
+        let has_enough = |group: &GroupInfo| {
+            let serving = (0..=u8::MAX).zip(&group.members).filter(|(_, member)| disks.contains(&member.disk));
+            let slots = Vec::from_iter(serving.map(|(slot, _)| slot));
+            slots.len() >= code_of(self.layout(layout)).least_slots(&slots)
+        };
+        let mut groups = self.local_groups().filter(|group| group.layout == layout).peekable();
+        groups.peek().is_none() || groups.any(has_enough)
     }
 
     /// The number of block groups that its table was given, retired ones included.

@@ -414,6 +414,17 @@ proptest! {
 }
 
 #[test]
+fn a_snapshot_of_every_earlier_version_is_read() {
+    let state = cluster_of(1);
+    let mut snapshot = state.to_snapshot();
+    assert_eq!(snapshot[..2], [8, 8], "field 1, version 8");
+    for version in 1..=8 {
+        snapshot[1] = version;
+        assert_eq!(ClusterState::from_snapshot(&snapshot).as_ref(), Ok(&state));
+    }
+}
+
+#[test]
 fn a_snapshot_of_a_newer_version_or_of_rubbish_is_refused() {
     let mut newer = cluster_of(1).to_snapshot();
     newer[1] = 9;

@@ -9,13 +9,11 @@ use holdfast_proto::cluster::{
     ActivateVolume, ClusterReply, ConfirmDrops, CreateVolume, DeleteVolume, RestoreVolume, SetVolume,
 };
 use holdfast_proto::control::{Role, VolumeState};
-use holdfast_proto::pattern_covers;
+use holdfast_proto::{VOLUME_NAME_BYTES_MAX, is_name_character, pattern_covers};
 
 use super::storage::{domain_of, storage_of};
 use super::{ClusterState, FIRST_VOLUME, Groups, Refusal, Replicas, VolumeInfo};
 
-/// Longest name of a volume: it goes into paths, metrics and mount tables.
-const VOLUME_NAME_BYTES_MAX: usize = 63;
 /// The first block group of every volume.
 pub(super) const FIRST_GROUP: GroupId = GroupId(1);
 
@@ -24,7 +22,7 @@ pub(super) const FIRST_GROUP: GroupId = GroupId(1);
 /// # Errors
 /// `Refusal::BadName`.
 pub fn check_volume_name(name: &str) -> Result<(), Refusal> {
-    let is_plain = name.len() <= VOLUME_NAME_BYTES_MAX && !name.starts_with('_') && !name.contains(char::is_uppercase);
+    let is_plain = name.len() <= VOLUME_NAME_BYTES_MAX && !name.starts_with('_') && name.chars().all(is_name_character);
     if is_plain { check_logged_name(name) } else { Err(Refusal::BadName(name.to_owned())) }
 }
 
@@ -146,11 +144,6 @@ impl ClusterState {
         self.count_in(&revived);
         self.history.unconfirmed.remove(&volume);
         Ok(reply)
-    }
-
-    /// Whether any volume has the setting `async_dirs` on.
-    pub(crate) fn has_async_dirs(&self) -> bool {
-        self.volumes.values().any(|info| info.async_dirs)
     }
 
     /// Renames a volume, or changes what holds for it. Its table follows.

@@ -1,14 +1,14 @@
 //! Block groups that tables ask for, and those that they have retired.
 
-use holdfast_common::{GroupId, Incarnation, VolumeId};
-use holdfast_proto::cluster::{AllocateGroups, GroupRecord, MemberRecord, RetireGroups};
+use holdfast_common::{Epoch, GroupId, Incarnation, VolumeId};
+use holdfast_proto::cluster::{AllocateGroups, RetireGroups};
 use holdfast_proto::control::{AllocateGroupsRequest, TableReport};
 
 use crate::manager::Denial;
 use crate::manager::facts::Facts;
 use crate::manager::view::View;
 use crate::placement::{Apart, Candidate, Counts};
-use crate::state::{ClusterState, Member, Refusal};
+use crate::state::{ClusterState, GroupInfo, Member, Refusal, group_record};
 
 /// Members for the block groups asked for. Where a group exists already, apply answers it and ignores what is planned.
 pub(crate) fn plan_groups(facts: Facts<'_>, request: &AllocateGroupsRequest) -> Result<AllocateGroups, Denial> {
@@ -27,7 +27,7 @@ pub(crate) fn plan_groups(facts: Facts<'_>, request: &AllocateGroupsRequest) -> 
     let mut open = Counts::new();
     let newest = info.groups.values().rev().filter(|group| group.layout == number).take(open_count as usize);
     newest.flat_map(|group| group.members.iter()).for_each(|member| *open.entry(member.disk).or_default() += 1);
-    let placed = match zones {
+    let placed: Vec<_> = match zones {
         _ if !layout.is_local() => ids.map(|id| (GroupId(id), vec![Member::of_store(layout.store)])).collect(),
         Ok(zones) => pool
             .place(&zones, ids, &Vec::from_iter(facts.state.disk_sets()), &open)
@@ -38,13 +38,7 @@ pub(crate) fn plan_groups(facts: Facts<'_>, request: &AllocateGroupsRequest) -> 
         }
         Err(shortage) => return Err(Denial::busy(shortage.to_string())),
     };
-    let member = |m: &Member| MemberRecord { disk: m.disk.0, node: m.node.0 };
-    let record = |(group, members): (GroupId, Vec<_>)| GroupRecord {
-        group: group.0,
-        members: members.iter().map(member).collect(),
-        epoch: 0,
-        layout: number,
-    };
+    let record = |(group, members)| group_record(group, &GroupInfo { members, replaced: Epoch(0), layout: number });
     Ok(AllocateGroups { volume, incarnation, groups: placed.into_iter().map(record).collect() })
 }
 

@@ -11,7 +11,7 @@ use holdfast_proto::control::{
 
 use crate::manager::facts::Facts;
 use crate::manager::view::View;
-use crate::state::{ClusterState, GroupInfo, VolumeInfo, code_of};
+use crate::state::{ClusterState, VolumeInfo};
 
 /// The planner of the notices that make mounts flush before their volume becomes unavailable.
 #[derive(Debug, Default)]
@@ -103,16 +103,8 @@ impl Servers {
 
     /// Whether they suffice to flush to the volume.
     fn can_write(&self, info: &VolumeInfo) -> bool {
-        let is_writable = |group: &GroupInfo| {
-            let serving = (0..=u8::MAX).zip(&group.members).filter(|(_, member)| self.disks.contains(&member.disk));
-            let slots: Vec<u8> = serving.map(|(slot, _)| slot).collect();
-            slots.len() >= code_of(info.layout(group.layout)).least_slots(&slots)
-        };
         self.are_majority_of(info.replicas.wanted())
-            && info.storage.current_layouts().all(|(layout, _)| {
-                let mut groups = info.local_groups().filter(|group| group.layout == layout).peekable();
-                groups.peek().is_none() || groups.any(is_writable)
-            })
+            && info.storage.current_layouts().all(|(layout, _)| info.is_writable(layout, &self.disks))
     }
 
     /// Without the volume managers, a later stop could not be announced.

@@ -13,7 +13,7 @@ use crate::manager::{Denial, Sabotage};
 use crate::placement::{Apart, Readiness, Shortage};
 use crate::state::{GroupInfo, Refusal, Task, VolumeInfo};
 
-/// Time over which the pace of a task is measured, and between two measurements. What is left falls by a whole slot at a time, which may take
+/// Time over which the pace of a task is measured, and between two measurements. The remainder falls by a whole slot at a time, which may take
 /// minutes.
 const PACE_MS: u64 = 3_600_000;
 const MEASURE_INTERVAL_MS: u64 = 10_000;
@@ -21,7 +21,7 @@ const MEASURE_INTERVAL_MS: u64 = 10_000;
 /// Time for every table's leader to hear of a task and to say what it needs: no news for anybody.
 const ANSWER_NS_MAX: i64 = 10_000_000_000;
 
-/// What a task's disks still have, over all tables.
+/// The slots and bytes that remain on a task's disks, summed over all tables.
 #[derive(Clone, Debug, Default)]
 struct Left {
     places_count: u64,
@@ -66,16 +66,7 @@ impl Drains {
         }
     }
 
-    pub(crate) fn tasks(&self, facts: Facts<'_>, replacements: &Replacements) -> Vec<Shown> {
-        facts.state.tasks().iter().map(|(id, task)| self.show_task(facts, replacements, *id, task)).collect()
-    }
-
-    pub(crate) fn task(&self, facts: Facts<'_>, replacements: &Replacements, id: u64) -> Result<Shown, Denial> {
-        let task = facts.state.tasks().get(&id).ok_or(Refusal::NoSuchTask(id))?;
-        Ok(self.show_task(facts, replacements, id, task))
-    }
-
-    fn show_task(&self, facts: Facts<'_>, replacements: &Replacements, id: u64, task: &Task) -> Shown {
+    pub(crate) fn show(&self, facts: Facts<'_>, replacements: &Replacements, id: u64, task: &Task) -> Shown {
         let state = facts.state;
         let nodes: BTreeSet<NodeId> = task.disks.iter().filter_map(|disk| state.node_of_disk(*disk)).collect();
         let unsigned = |ns: i64| u64::try_from(ns).unwrap_or(0);
@@ -180,7 +171,7 @@ fn check_room(facts: Facts<'_>, disks: &BTreeSet<DiskId>) -> Result<(), Denial> 
     Ok(())
 }
 
-/// What tables still need a task's disks for; or the reason why that is not known.
+/// The data that remains on a task's disks, or the reason why it is unknown.
 fn left(facts: Facts<'_>, task: &Task) -> Result<Left, String> {
     let mut left = Left::default();
     let has_data = |volume: &&VolumeInfo| volume.state != VolumeState::Deleting && !volume.groups.is_empty();
@@ -253,7 +244,7 @@ mod tests {
             drains.measure(it.facts());
             it.pass(MEASURE_INTERVAL_MS, &[]);
         }
-        let shown = drains.task(it.facts(), &Replacements::default(), task).unwrap();
+        let shown = drains.show(it.facts(), &Replacements::default(), task, &it.state.tasks()[&task]);
         assert_eq!((shown.bytes_per_s, shown.left_ms), (50, Some(10_000)));
         assert_eq!(ended_task(it.facts(), || false), None);
         it.report(2, volume, needing(0, 0));

@@ -10,7 +10,7 @@ use crate::manager::{Denial, Now};
 use crate::state::ClusterState;
 
 /// The CA keys of this volume manager.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Seals(pub(crate) Vec<AuthorityKey>);
 
 fn position_message(witness: &Witness) -> Vec<u8> {

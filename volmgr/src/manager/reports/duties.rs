@@ -11,7 +11,6 @@ use holdfast_proto::duty::{
     Severity,
 };
 use holdfast_proto::security::Mode;
-use holdfast_security::Caller;
 use prost::Message as _;
 
 use crate::manager::Denial;
@@ -145,15 +144,6 @@ impl DutyBoard {
     pub(crate) fn note_process(
         &mut self,
         now_ms: u64,
-        from: &Caller,
-        sent: ReportDutiesRequest,
-    ) -> Result<ReportDutiesResponse, Denial> {
-        self.note_named(now_ms, from.peer.claims().map(|it| it.name.clone()), sent)
-    }
-
-    fn note_named(
-        &mut self,
-        now_ms: u64,
         credential: Option<String>,
         sent: ReportDutiesRequest,
     ) -> Result<ReportDutiesResponse, Denial> {
@@ -277,15 +267,15 @@ mod tests {
                 .flat_map(|it| it.reports)
                 .find_map(|it| it.problem().map(Failure::severity))
         };
-        board.note_named(0, None, sent("gateway", log.reports(0).pop())).unwrap();
+        board.note_process(0, None, sent("gateway", log.reports(0).pop())).unwrap();
         assert_eq!(problem(&board, 14_000, false), None);
-        board.note_named(20_000, None, sent("other", None)).unwrap();
+        board.note_process(20_000, None, sent("other", None)).unwrap();
         let seen = [20_000, SILENCE_GRADED_MS, SILENCE_LISTED_MS].map(|now_ms| problem(&board, now_ms, false));
         assert_eq!(seen, [Some(Severity::Degraded), Some(Severity::Note), None]);
         assert_eq!(problem(&board, 20_000, true), None);
-        board.note_named(30_000, Some("s3".into()), sent("gateway", log.reports(0).pop())).unwrap();
+        board.note_process(30_000, Some("s3".into()), sent("gateway", log.reports(0).pop())).unwrap();
         assert_eq!([31_000, 50_000].map(|now_ms| problem(&board, now_ms, false)), [None, Some(Severity::Degraded)]);
-        board.note_named(60_000, Some("revoked".into()), sent("gateway", log.reports(0).pop())).unwrap();
+        board.note_process(60_000, Some("revoked".into()), sent("gateway", log.reports(0).pop())).unwrap();
         assert_eq!(problem(&board, 80_000, true), Some(Severity::Note));
     }
 

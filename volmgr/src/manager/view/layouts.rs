@@ -50,7 +50,7 @@ impl View<'_> {
     }
 
     fn host_limit(&self, layout: &Layout) -> Option<usize> {
-        let mut known = self.host_limits.borrow_mut();
+        let mut known = self.cache.host_limits.borrow_mut();
         if let Some((_, limit)) = known.iter().find(|(other, _)| other == layout) {
             return *limit;
         }
@@ -102,7 +102,7 @@ impl View<'_> {
         if !layout.is_local() {
             return Supply { available_bytes: STORE_BYTES, shortage: None, fitting_code: None };
         }
-        let mut known = self.supplies.borrow_mut();
+        let mut known = self.cache.supplies.borrow_mut();
         if let Some((_, supply)) = known.iter().find(|(other, _)| other == layout) {
             return supply.clone();
         }

@@ -1,6 +1,6 @@
 //! A volume's redundancy without some nodes (decision 11). It visits each block group once, and no chunk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use holdfast_common::{DiskId, NodeId, VolumeId};
 
@@ -8,7 +8,7 @@ use holdfast_proto::control::Remainder;
 
 use super::View;
 use super::slots::{self, Slot};
-use crate::state::{NodeState, VolumeInfo, code_of};
+use crate::state::{NodeState, VolumeInfo};
 
 /// The disks that are in service now.
 #[derive(Default)]
@@ -89,13 +89,8 @@ impl View<'_> {
 
 /// Whether a class that loses a disk would have no block group with enough slots for new data.
 fn is_unwritable(info: &VolumeInfo, disks: &Disks) -> bool {
-    let (mut affected, mut is_writable) = (BTreeSet::new(), BTreeMap::<u32, bool>::new());
-    for group in info.local_groups() {
-        let slots = (0..=u8::MAX).zip(&group.members);
-        let staying = Vec::from_iter(slots.filter(|(_, it)| disks.staying.contains(&it.disk)).map(|(slot, _)| slot));
-        let least_count = code_of(info.layout(group.layout)).least_slots(&staying);
-        *is_writable.entry(group.layout).or_default() |= staying.len() >= least_count;
-        affected.extend(group.members.iter().any(|it| disks.stopping.contains(&it.disk)).then_some(group.layout));
-    }
-    info.storage.current_layouts().any(|(layout, _)| affected.contains(&layout) && !is_writable[&layout])
+    info.storage.current_layouts().any(|(layout, _)| {
+        let mut members = info.local_groups().filter(|group| group.layout == layout).flat_map(|group| &group.members);
+        members.any(|it| disks.stopping.contains(&it.disk)) && !info.is_writable(layout, &disks.staying)
+    })
 }

@@ -79,7 +79,7 @@ impl View<'_> {
 
     /// The domains of those disks that are in service.
     fn serving(&self, disks: impl Iterator<Item = (NodeId, DiskId)>) -> Vec<Domains> {
-        let domains = self.domains.get_or_init(|| self.serving_domains());
+        let domains = self.cache.domains.get_or_init(|| self.serving_domains());
         disks.filter_map(|disk| domains.get(&disk).copied()).collect()
     }
 

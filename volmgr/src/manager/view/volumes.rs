@@ -1,7 +1,5 @@
 //! Volumes, as people and metanodes are told of them.
 
-use std::collections::BTreeMap;
-
 use holdfast_common::proof::Claim;
 use holdfast_common::{Incarnation, NodeId, VolumeId};
 use holdfast_proto::control::{FailureDomain, Role, TableAssignment, Volume, VolumeState};
@@ -77,7 +75,7 @@ impl View<'_> {
             failure_domain: info.failure_domain().into(),
             open_bytes: rebuilding.left_bytes(),
             rebuilt_bytes_per_s: rebuilding.bytes_per_s,
-            volmgrs: self.client_volmgrs.get_or_init(|| self.volmgrs_for_clients()).clone(),
+            volmgrs: self.cache.client_volmgrs.get_or_init(|| self.volmgrs_for_clients()).clone(),
             asleep: report.asleep,
             feature_level: report.feature_level,
             replicas_change: !self.reports.plans.is_whole(id, info),
@@ -115,21 +113,14 @@ impl View<'_> {
             return wounds;
         }
         let serving = || self.spaces.iter().filter(|disk| self.is_alive(disk.node)).map(|disk| disk.disk).collect();
-        let serving = self.serving_disks.get_or_init(serving);
-        let mut is_writable: BTreeMap<u32, bool> = BTreeMap::new();
+        let serving = self.cache.serving_disks.get_or_init(serving);
         for group in info.local_groups() {
-            let code = code_of(info.layout(group.layout));
-            let slots: Vec<u8> = (0..=u8::MAX)
-                .zip(&group.members)
-                .filter(|(_, it)| serving.contains(&it.disk))
-                .map(|(slot, _)| slot)
-                .collect();
-            let (gone, parity) = (group.members.len() - slots.len(), usize::from(code.m()));
+            let gone = group.members.iter().filter(|it| !serving.contains(&it.disk)).count();
+            let parity = usize::from(code_of(info.layout(group.layout)).m());
             wounds.bare_groups += u64::from(gone >= parity);
             wounds.unreadable_groups += u64::from(gone > parity);
-            *is_writable.entry(group.layout).or_default() |= slots.len() >= code.least_slots(&slots);
         }
-        wounds.unwritable = info.storage.current_layouts().any(|(number, _)| is_writable.get(&number) == Some(&false));
+        wounds.unwritable = info.storage.current_layouts().any(|(number, _)| !info.is_writable(number, serving));
         wounds
     }
 

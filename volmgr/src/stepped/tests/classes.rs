@@ -3,13 +3,11 @@
 mod placing;
 
 use holdfast_common::limits::{FEATURE_LEVEL, PROTOCOL_LEVEL};
-use holdfast_proto::cluster::ClusterSnapshot;
 use holdfast_proto::control::{
     ChangeStorageRequest, ClassChange, ClientLevels, DrainRequest, FailureDomain, Group, LabelDisksRequest,
     LabelNodeRequest, RestoreVolumeRequest, SetReplicasRequest, TableAssignment, VolumeOptions,
 };
 use holdfast_proto::storage::Compression;
-use prost::Message as _;
 
 use super::*;
 
@@ -164,7 +162,7 @@ impl Site {
 #[test]
 fn the_first_storage_waits_for_the_feature_level_of_the_table() {
     let mut site = Site::plain(2, 1);
-    let version = |site: &Site| ClusterSnapshot::decode(&site.state().to_snapshot()[..]).unwrap().version;
+    let required_of_nodes = |site: &Site| site.state().minimum_levels().nodes;
     site.report.feature_level = 17;
     site.pass(500);
     assert_refused(site.change(change()), "has not been upgraded yet");
@@ -175,14 +173,14 @@ fn the_first_storage_waits_for_the_feature_level_of_the_table() {
         set_class: Some(class("standard", 2, 1)),
         ..change()
     };
-    assert_eq!((site.change(same).unwrap().storage, version(&site)), (None, 1));
+    assert_eq!((site.change(same).unwrap().storage, required_of_nodes(&site)), (None, 0));
 
     for _ in 0..2 {
         assert_eq!(site.change(change()).unwrap().storage.unwrap().version, 1);
         assert_eq!(site.report.storage_version, 1, "the answer waits for the table");
     }
     site.rig.crash();
-    assert_eq!((version(&site), site.state().minimum_levels().clients), (5, 0));
+    assert_eq!((required_of_nodes(&site), site.state().minimum_levels().clients), (4, 0));
 }
 
 #[test]

@@ -1,9 +1,7 @@
 //! Protocol levels, and the minimum.
 
 use holdfast_common::limits::PROTOCOL_LEVEL;
-use holdfast_proto::cluster::ClusterSnapshot;
 use holdfast_proto::control::{ClientLevels, Levels, OlderClient, RemoveNodeRequest, RequireLevelRequest};
-use prost::Message as _;
 
 use super::*;
 use crate::state::ClusterState;
@@ -103,8 +101,7 @@ fn an_older_node_is_refused_for_good_once_a_minimum_is_recorded() {
     let mut rig = Rig::new(Sabotage::None);
     let nodes = rig.populate();
     upgrade(&mut rig, &nodes);
-    let version = |rig: &Rig| ClusterSnapshot::decode(&rig.volmgr.cluster_state().to_snapshot()[..]).unwrap().version;
-    assert_eq!(version(&rig), 1);
+    assert_eq!(rig.volmgr.cluster_state().minimum_levels().nodes, 0);
     require(&mut rig, 8, false).unwrap();
     rig.crash();
     let refusals = [rig.beat(heartbeat(&nodes[3])).unwrap_err(), rig.register(Role::Datanode, 20, 1, 0).unwrap_err()];
@@ -113,7 +110,7 @@ fn an_older_node_is_refused_for_good_once_a_minimum_is_recorded() {
     }
     assert_eq!(rig.beat(upgraded(&nodes[3])).unwrap().minimum_client_level, 8);
     let state = rig.volmgr.cluster_state();
-    assert_eq!((version(&rig), &ClusterState::from_snapshot(&state.to_snapshot()).unwrap()), (8, state));
+    assert_eq!(&ClusterState::from_snapshot(&state.to_snapshot()).unwrap(), state);
 }
 
 #[test]
@@ -139,18 +136,16 @@ fn set_async_dirs(rig: &mut Rig, async_dirs: Option<bool>) -> bool {
 }
 
 #[test]
-fn async_dirs_survives_a_crash_and_older_builds_refuse_its_snapshot() {
+fn async_dirs_survives_a_crash_and_a_snapshot() {
     let mut rig = Rig::new(Sabotage::None);
     let nodes = rig.populate();
     assert!(!rig.active(&nodes).async_dirs);
-    for (is_on, version) in [(true, 3), (false, 1)] {
+    for is_on in [true, false] {
         assert_eq!(set_async_dirs(&mut rig, Some(is_on)), is_on);
         rig.crash();
         assert_eq!(set_async_dirs(&mut rig, None), is_on);
         let state = rig.volmgr.cluster_state();
-        let snapshot = state.to_snapshot();
-        assert_eq!(ClusterSnapshot::decode(&snapshot[..]).unwrap().version, version);
-        assert_eq!(&ClusterState::from_snapshot(&snapshot).unwrap(), state);
+        assert_eq!(&ClusterState::from_snapshot(&state.to_snapshot()).unwrap(), state);
     }
 }
 

@@ -260,7 +260,7 @@ impl<P, R> NodeCore<P, R> {
             match input {
                 Input::Propose { group, command, ticket, frees } => {
                     // Whoever does not lead says so: the leader may have room.
-                    let leads = self.groups.load(group).is_some_and(|core| core.leads() && !core.is_stopped());
+                    let leads = self.groups.running(group).is_some_and(|core| core.leads());
                     let is_taken = frees && self.options.sabotage != Sabotage::FreeingRefused;
                     match self.is_tight() && !is_taken && leads {
                         true => refused.push((ticket, ProposeError::NoSpace)),
@@ -286,7 +286,7 @@ impl<P, R> NodeCore<P, R> {
         // After the messages, so that proposals do not meet a leader that was just deposed.
         for (group, commands) in proposals {
             touched.insert(group);
-            if self.groups.load(group).is_some_and(|core| !core.is_stopped()) {
+            if self.groups.running(group).is_some() {
                 self.with(group, |core, _, out| core.propose(now, commands, out));
             } else {
                 self.out.failed.extend(commands.into_iter().map(|(_, ticket)| (ticket, ProposeError::Stopped)));
@@ -304,7 +304,7 @@ impl<P, R> NodeCore<P, R> {
         let now = self.now;
         match input {
             Input::Read { group, ticket } => {
-                if self.groups.load(group).is_some_and(|core| !core.is_stopped()) {
+                if self.groups.running(group).is_some() {
                     self.with(group, |core, _, out| core.read(now, ticket, out));
                     return Some(group);
                 }
@@ -396,7 +396,7 @@ impl<P, R> NodeCore<P, R> {
 
     /// Takes a group out on this node (R26); the others go on.
     pub(crate) fn stop(&mut self, group: RaftGroupId, reason: StopReason) {
-        if let Some(core) = self.groups.load(group).filter(|core| !core.is_stopped()) {
+        if let Some(core) = self.groups.running(group) {
             core.stop(reason.clone(), &mut self.out);
             self.out.broken.push((group, reason));
         }
@@ -409,7 +409,7 @@ impl<P, R> NodeCore<P, R> {
         group: RaftGroupId,
         action: impl FnOnce(&mut GroupCore<P, R>, &mut u64, &mut Effects<P, R>),
     ) -> Option<RaftGroupId> {
-        let core = self.groups.load(group).filter(|core| !core.is_stopped())?;
+        let core = self.groups.running(group)?;
         let (next_file, out) = (&mut self.next_file, &mut self.out);
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| action(core, next_file, out))) {
             core.distrust();
@@ -420,7 +420,7 @@ impl<P, R> NodeCore<P, R> {
 
     /// `None` if the Raft group is not here, or stopped.
     pub(crate) fn unapplied(&mut self, group: RaftGroupId) -> Option<Unapplied> {
-        self.groups.load(group).filter(|core| !core.is_stopped()).map(|core| core.unapplied())
+        self.groups.running(group).map(|core| core.unapplied())
     }
 
     pub(crate) fn status(&self, group: RaftGroupId) -> Option<(GroupStatus, u64)> {

@@ -152,6 +152,23 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
+    /// Without live bytes. `None` if it has too many shards.
+    pub(crate) fn of(record: &ChunkRecord) -> Option<Self> {
+        Some(Self {
+            nonce: Nonce(record.nonce),
+            group: GroupId(record.group),
+            epoch: Epoch(record.epoch),
+            length_bytes: record.length_bytes,
+            shard_length_bytes: record.shard_length_bytes,
+            data_shards: record.data_shards.try_into().ok()?,
+            parity_shards: record.parity_shards.try_into().ok()?,
+            slots: record.slots.as_ref().into(),
+            encoding: record.encoding.clone(),
+            live_bytes: 0,
+            freed_ns: 0,
+        })
+    }
+
     /// The length of the data that extents refer to.
     pub(crate) fn plain_bytes(&self) -> u32 {
         self.encoding.as_ref().map_or(self.length_bytes, |encoding| encoding.plain_bytes)

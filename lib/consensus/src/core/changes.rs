@@ -68,9 +68,8 @@ impl<P, R> GroupCore<P, R> {
     /// send the rest.
     pub(crate) fn yield_to(&mut self, now: u64, to: NodeId, out: &mut Effects<P, R>) {
         if self.leads() && self.is_course_settled() {
-            let matched = |voter: &ReplicaId| self.raw.raft.prs().get(voter.0).map_or(0, |progress| progress.matched);
             let others = self.members.voters.iter().filter(|voter| **voter != self.id);
-            let best = others.max_by_key(|voter| (matched(voter), voter.node() == to));
+            let best = others.max_by_key(|voter| (self.matched(**voter), voter.node() == to));
             self.hand_over_to(now, best.map_or(to, |voter| voter.node()), out);
             self.course.is_cut_off = true;
             let pace = || Pace { silent_ticks: 0, steady_ticks: STEADY_TICKS - SILENT_TICKS };
@@ -130,14 +129,13 @@ impl<P, R> GroupCore<P, R> {
 
     fn tick_paces(&mut self) {
         let last = self.last_index();
-        let (members, progress) = (&self.members, self.raw.raft.prs());
-        let others = members.voters.iter().chain(&members.learners).filter(|replica| **replica != self.id);
+        let others = self.members.voters.iter().chain(&self.members.learners).filter(|replica| **replica != self.id);
         let mut paces = std::mem::take(&mut self.course.others);
         let silent_ticks_max = if self.course.is_cut_off { CUT_OFF_SILENT_TICKS } else { SILENT_TICKS };
         for replica in others {
             let mut pace = paces.remove(replica).unwrap_or_default();
             pace.silent_ticks += 1;
-            let matched = progress.get(replica.0).map_or(0, |progress| progress.matched);
+            let matched = self.matched(*replica);
             let keeps_up = pace.silent_ticks < silent_ticks_max && matched + BEHIND_MAX >= last.0 && matched > 0;
             pace.steady_ticks = if keeps_up { pace.steady_ticks + 1 } else { 0 };
             self.course.others.insert(*replica, pace);
@@ -164,11 +162,10 @@ impl<P, R> GroupCore<P, R> {
         if waits || (is_transferring && !self.course.is_cut_off) {
             return;
         }
-        let progress = self.raw.raft.prs();
         let others = self.members.voters.iter().filter(|voter| **voter != self.id && self.is_steady(**voter));
         // The plan may be another one by now: who is not wanted either hands over in turn.
         let fitness = |voter: &&ReplicaId| {
-            let matched = progress.get(voter.0).map_or(0, |progress| progress.matched);
+            let matched = self.matched(**voter);
             let is_successor = self.course.successor.is_some_and(|(successor, _)| successor == **voter);
             (if is_transferring { matched } else { 0 }, self.course.plan.voters.contains(voter), is_successor, matched)
         };

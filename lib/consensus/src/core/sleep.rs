@@ -45,11 +45,10 @@ impl<P, R> GroupCore<P, R> {
         let commit = self.commit();
         let others: Vec<ReplicaId> = self.members.voters.iter().copied().filter(|voter| *voter != self.id).collect();
         for to in others {
-            let matched = self.raw.raft.prs().get(to.0).map_or(0, |progress| progress.matched);
             let mut message = Message::default();
             message.set_msg_type(MessageType::MsgHeartbeat);
             (message.from, message.to, message.term) = (self.id.0, to.0, self.term().0);
-            message.commit = commit.0.min(matched);
+            message.commit = commit.0.min(self.matched(to));
             message.context = [&GOOD_NIGHT[..], &index.0.to_le_bytes()].concat().into();
             self.tell(to.node(), wire::encode(&message), out);
         }

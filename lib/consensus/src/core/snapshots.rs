@@ -44,7 +44,7 @@ impl<P, R> GroupCore<P, R> {
 
     /// Length of its next snapshot, about: a state grows by what is in the log.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
-        self.raw.store().mark().bytes + self.raw.store().bytes_above_snapshot()
+        self.mark().bytes + self.raw.store().bytes_above_snapshot()
     }
 
     /// A frozen state is durable in its file, or was not written.
@@ -56,7 +56,7 @@ impl<P, R> GroupCore<P, R> {
             self.wake(now, out);
             self.freeze_at_bytes = self.raw.store().bytes_above_snapshot() + self.options.snapshot_log_bytes;
             self.drop_snapshot_requests();
-        } else if !mark.replaces(&self.raw.store().mark()) {
+        } else if !mark.replaces(&self.mark()) {
             out.remove(self.group, Some(mark));
         } else {
             let state = self.raw.store().group_state(mark, members.clone(), false);
@@ -68,7 +68,7 @@ impl<P, R> GroupCore<P, R> {
 
     /// Has another snapshot written if this file, which is damaged, is the current one. Says whether it is.
     pub(crate) fn replace_damaged(&mut self, file: u64) -> bool {
-        let is_current = self.raw.store().mark().file == file;
+        let is_current = self.mark().file == file;
         if is_current {
             self.damaged_file = Some(file);
         }
@@ -109,7 +109,7 @@ impl<P, R> GroupCore<P, R> {
         if !is_tight {
             self.shorten_pause();
         }
-        let often = self.options.snapshot_log_bytes.max(self.raw.store().mark().cost_bytes() / 2);
+        let often = self.options.snapshot_log_bytes.max(self.mark().cost_bytes() / 2);
         // Only a snapshot gives back what was deleted.
         let often = if is_tight { self.options.snapshot_log_bytes / TIGHT_SNAPSHOTS } else { often };
         let due = often.max(self.freeze_at_bytes);
@@ -129,8 +129,7 @@ impl<P, R> GroupCore<P, R> {
 
     fn freeze(&mut self, is_full: bool, next_file: &mut u64, out: &mut Effects<P, R>) {
         let Some(term) = self.raw.store().term_of(self.applied) else { return };
-        let mark =
-            SnapshotMark { index: self.applied, term, file: *next_file, bytes: 0, reused_bytes: 0, dead_bytes: 0 };
+        let mark = SnapshotMark { index: self.applied, term, file: *next_file, ..SnapshotMark::default() };
         *next_file += 1;
         let members = Members::clone(&self.members);
         self.freezing = Some(members.clone());

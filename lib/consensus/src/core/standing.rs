@@ -32,6 +32,11 @@ impl<P, R> GroupCore<P, R> {
         LogIndex(self.raw.raft.raft_log.committed)
     }
 
+    /// The last entry that a leader knows a replica to have.
+    pub(super) fn matched(&self, replica: ReplicaId) -> u64 {
+        self.raw.raft.prs().get(replica.0).map_or(0, |progress| progress.matched)
+    }
+
     pub(super) fn alone(&self) -> bool {
         self.raw.raft.prs().is_singleton()
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::batch::{Batch, FIRST_BATCH, HeaderError, Position, Scan, SegmentHeader, is_cut_off, records, scan};
+use super::batch::{FIRST_BATCH, HeaderError, Position, Scan, SegmentHeader, is_cut_off, records, scan};
 use super::head::Witness;
 use super::pins::AllPins;
 use super::record::{GroupState, Record};
@@ -55,6 +55,24 @@ struct Extent {
 }
 
 impl Extent {
+    /// Hands out the position and the records of each batch, in their order.
+    fn visit(
+        &self,
+        disk: &dyn Directory,
+        scans: &Scans,
+        mut take: impl FnMut(Position, Vec<Record>),
+    ) -> Result<(), RecoveryError> {
+        for &(segment, end) in &self.parts {
+            let bytes = read(disk, segment)?;
+            for batch in scans[&segment].0.batches.iter().filter(|batch| batch.end <= end) {
+                let found = records(&bytes, batch).ok().filter(|records| records.iter().all(Record::is_possible));
+                let found = found.ok_or(RecoveryError::Damaged { segment, what: "a batch contains no records" })?;
+                take(Position { segment, offset: batch.offset }, found);
+            }
+        }
+        Ok(())
+    }
+
     /// Ends of the segments of which something is needed once the rest was written again.
     fn durable_ends(&self) -> BTreeMap<u64, u32> {
         let Position { segment, offset } = self.covered;
@@ -93,19 +111,15 @@ impl Found {
         let mut replay = Replay::new(options.tail_entries, options.sabotage);
         let mut pins = AllPins::default();
         let mut tail = Vec::new();
-        for (segment, end) in &extent.parts {
-            let bytes = read(disk, *segment)?;
-            for batch in scans[segment].0.batches.iter().filter(|batch| batch.end <= *end) {
-                let records = batch_records(*segment, &bytes, batch)?;
-                if (Position { segment: *segment, offset: batch.offset }) >= extent.covered {
-                    tail.push(records.clone());
-                }
-                for record in records {
-                    pins.note(&record, *segment);
-                    replay.take(record);
-                }
+        extent.visit(disk, &scans, |position, records| {
+            if position >= extent.covered {
+                tail.push(records.clone());
             }
-        }
+            for record in records {
+                pins.note(&record, position.segment);
+                replay.take(record);
+            }
+        })?;
         let groups = replay.finish()?;
         Ok(Self { scans, extent, groups, pins, tail, witness })
     }
@@ -188,13 +202,9 @@ impl Log {
     pub(crate) fn stored(&self, group: RaftGroupId) -> Result<Option<Replayed>, RecoveryError> {
         let (scans, _) = scan_all(&*self.disk, self.options)?;
         let mut replay = Replay::new(0, self.options.sabotage);
-        for (segment, end) in &extent(&scans)?.parts {
-            let bytes = read(&*self.disk, *segment)?;
-            for batch in scans[segment].0.batches.iter().filter(|batch| batch.end <= *end) {
-                let records = batch_records(*segment, &bytes, batch)?;
-                records.into_iter().filter(|record| record.group() == group).for_each(|record| replay.take(record));
-            }
-        }
+        extent(&scans)?.visit(&*self.disk, &scans, |_, records| {
+            records.into_iter().filter(|record| record.group() == group).for_each(|record| replay.take(record));
+        })?;
         Ok(replay.finish()?.remove(&group))
     }
 
@@ -255,11 +265,6 @@ fn read(disk: &dyn Directory, segment: u64) -> io::Result<Bytes> {
     let n = file.read_at(0, &mut bytes)?;
     bytes.truncate(n);
     Ok(bytes.into())
-}
-
-fn batch_records(segment: u64, bytes: &Bytes, batch: &Batch) -> Result<Vec<Record>, RecoveryError> {
-    let found = records(bytes, batch).ok().filter(|records| records.iter().all(Record::is_possible));
-    found.ok_or(RecoveryError::Damaged { segment, what: "a batch contains no records" })
 }
 
 /// All segments with their sizes; and the numbers of those that nothing is left of, which may have held anything. A header says nothing that is

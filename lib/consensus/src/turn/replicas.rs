@@ -91,6 +91,11 @@ impl<P, R> Replicas<P, R> {
         self.loaded.get_mut(&group).map(|core| &mut **core)
     }
 
+    /// The same, unless it is stopped.
+    pub(super) fn running(&mut self, group: RaftGroupId) -> Option<&mut GroupCore<P, R>> {
+        self.load(group).filter(|core| !core.is_stopped())
+    }
+
     pub(super) fn loaded(&self) -> impl Iterator<Item = (RaftGroupId, &GroupCore<P, R>)> {
         self.loaded.iter().map(|(group, core)| (*group, &**core))
     }

@@ -14,11 +14,10 @@ use crate::records::{inode_of, inode_record, session_record};
 use crate::state::stored_inline;
 use crate::{RestoreError, Table};
 use blocks::{BlockReader, BlockWriter, VERSION_PAGED, VERSION_PLAIN, VERSION_WITH_LEVEL};
-use bytes::{Buf, Bytes};
-use holdfast_proto::Wire;
+use bytes::Bytes;
 use holdfast_proto::snapshot::snapshot_record::Record;
 use holdfast_proto::snapshot::{
-    ChunkState, DentryRecord, DepartedRecord, Governance, GroupRecord, Header, OwedRecord, SnapshotRecord, XattrRecord,
+    ChunkState, DentryRecord, DepartedRecord, Governance, GroupRecord, Header, OwedRecord, XattrRecord,
 };
 use std::io::{self, Read, Write};
 
@@ -54,28 +53,11 @@ impl Table {
         Ok(table)
     }
 
-    fn restore_records(&mut self, mut blocks: BlockReader<'_>) -> Result<(), RestoreError> {
-        let mut records_count = 0;
-        loop {
-            let mut block = blocks.read_block()?;
-            while block.has_remaining() {
-                let record = SnapshotRecord::decode_length_delimited(&mut block)?;
-                let record = record.record.ok_or(RestoreError::Malformed("unknown record"))?;
-                match record {
-                    Record::End(end) if end.records_count == records_count && records_count > 0 => {
-                        return Ok(());
-                    }
-                    Record::End(_) => return Err(RestoreError::Malformed("records are missing")),
-                    Record::Header(_) if records_count != 0 => {
-                        return Err(RestoreError::Malformed("a second header"));
-                    }
-                    Record::Header(header) => self.restore_header(&header)?,
-                    _ if records_count == 0 => return Err(RestoreError::Malformed("no header")),
-                    other => self.restore_record(other)?,
-                }
-                records_count += 1;
-            }
-        }
+    fn restore_records(&mut self, blocks: BlockReader<'_>) -> Result<(), RestoreError> {
+        blocks.read_records(|record| match record {
+            Record::Header(header) => self.restore_header(&header),
+            other => self.restore_record(other),
+        })
     }
 
     pub(crate) fn restore_header(&mut self, header: &Header) -> Result<(), RestoreError> {

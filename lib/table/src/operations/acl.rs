@@ -25,10 +25,7 @@ impl Table {
                 }
             }
         }
-        let ctime_ns = self.view().change_time(id, now_ns);
-        let mut inode = self.known_mut(id)?;
-        inode.ctime_ns = ctime_ns;
-        Ok(with_attr(inode.attr(id)))
+        Ok(with_attr(self.changed_mut(id, now_ns)?.attr(id)))
     }
 
     /// chmod(2).

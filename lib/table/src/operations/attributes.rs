@@ -15,10 +15,8 @@ impl Table {
         if !InodeFlags::PROTECTION.contains(wanted) {
             return Err(Code::NotSupported.into());
         }
-        let ctime_ns = self.view().change_time(id, now_ns);
-        let mut inode = self.known_mut(id)?;
+        let mut inode = self.changed_mut(id, now_ns)?;
         inode.flags = (inode.flags - InodeFlags::PROTECTION) | wanted;
-        inode.ctime_ns = ctime_ns;
         Ok(with_attr(inode.attr(id)))
     }
 

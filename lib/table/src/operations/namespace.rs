@@ -125,11 +125,9 @@ impl Table {
         let kind = inode.kind;
         self.before_arrival(self.scratch.store, id, (parent_id, &op.name), now_ns)?;
         self.charge_again(id)?;
-        let ctime_ns = self.view().change_time(id, now_ns);
-        let mut inode = self.known_mut(id)?;
+        let mut inode = self.changed_mut(id, now_ns)?;
         inode.nlink += 1;
         inode.flags -= InodeFlags::LINKABLE;
-        inode.ctime_ns = ctime_ns;
         let attr = inode.attr(id);
         drop(inode);
         if attr.nlink > 1 {
@@ -150,18 +148,23 @@ impl Table {
         if op.directory && dentry.kind == Kind::Directory {
             self.detach_snapshots(dentry.inode);
         }
-        match (op.directory, dentry.kind == Kind::Directory) {
-            (true, false) => return Err(Code::NotDirectory.into()),
-            (false, true) => return Err(Code::IsDirectory.into()),
-            (true, true) if !self.view().is_removable(dentry.inode) => return Err(Code::NotEmpty.into()),
-            (true, true) | (false, false) => {}
-        }
+        self.check_removable(dentry, op.directory)?;
         let leaving = || vec![Leaving { parent: parent_id, name: op.name.clone(), is_replaced: false, to: None }];
         self.keep_names(leaving, now_ns)?;
         self.remove_name(parent_id, &probe, now_ns)?;
         self.trash_name(parent_id, &op.name, dentry.inode, Cause::Unlink(op.remover.as_ref()), now_ns);
         let attr = self.drop_removed(dentry.inode, parent_id, now_ns)?;
         Ok(MutateResponse { other_attr: Some(attr), ..MutateResponse::default() })
+    }
+
+    /// Whether unlink, rmdir or a rename over it may take a name away.
+    pub(super) fn check_removable(&self, dentry: Dentry, as_directory: bool) -> Result<(), Code> {
+        match (as_directory, dentry.kind == Kind::Directory) {
+            (true, false) => Err(Code::NotDirectory),
+            (false, true) => Err(Code::IsDirectory),
+            (true, true) if !self.view().is_removable(dentry.inode) => Err(Code::NotEmpty),
+            (true, true) | (false, false) => Ok(()),
+        }
     }
 
     /// [`Self::drop_link`] for a name that a client has removed or replaced.
@@ -172,10 +175,8 @@ impl Table {
 
     /// Takes one name's link away; the last one makes an orphan, unless the trash has it: only the leader knows who has it open.
     pub(super) fn drop_link(&mut self, id: InodeId, parent: InodeId, now_ns: i64) -> Result<Attr, Broken> {
-        let ctime_ns = self.view().change_time(id, now_ns);
-        let mut inode = self.known_mut(id)?;
+        let mut inode = self.changed_mut(id, now_ns)?;
         inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
-        inode.ctime_ns = ctime_ns;
         let attr = inode.attr(id);
         drop(inode);
         if attr.nlink == 0 {
@@ -248,6 +249,14 @@ impl Table {
         self.before_change(id);
         self.note_redating(id, None);
         self.namespace.inode_mut(id).ok_or_else(|| missing_inode(id))
+    }
+
+    /// The same with a new ctime, for a change that keeps the data version.
+    pub(super) fn changed_mut(&mut self, id: InodeId, now_ns: i64) -> Result<Unpacked<'_, Inode>, Broken> {
+        let ctime_ns = self.view().change_time(id, now_ns);
+        let mut inode = self.known_mut(id)?;
+        inode.ctime_ns = ctime_ns;
+        Ok(inode)
     }
 
     /// The same for a file whose content changes without a commit.

@@ -63,10 +63,18 @@ impl Table {
         if source.kind == Kind::Directory && self.namespace.is_inside(to.parent, source.inode)? {
             return Err(Code::Invalid.into());
         }
-        match target {
-            None => self.rename_to_new_name(&from, &to, source, now_ns),
-            Some(target) if op.exchange => self.exchange(&from, &to, (source, target), now_ns),
-            Some(target) => self.rename_over(&from, &to, (source, target), now_ns),
+        let Some(target) = target else { return self.rename_to_new_name(&from, &to, source, now_ns) };
+        // As Linux does it: a target that is an ancestor of the source is not empty, whatever the source is.
+        if target.kind == Kind::Directory && self.namespace.is_inside(from.parent, target.inode)? {
+            return Err(if op.exchange { Code::Invalid } else { Code::NotEmpty }.into());
+        }
+        if source.inode == target.inode {
+            let attr = self.namespace.known(source.inode)?.attr(source.inode);
+            return Ok(MutateResponse { other_attr: op.exchange.then_some(attr), ..with_attr(attr) });
+        }
+        match op.exchange {
+            true => self.exchange(&from, &to, source, target, now_ns),
+            false => self.rename_over(&from, &to, source, target, now_ns),
         }
     }
 
@@ -83,22 +91,11 @@ impl Table {
         &mut self,
         from: &Place,
         to: &Place,
-        (source, target): (Dentry, Dentry),
+        source: Dentry,
+        target: Dentry,
         now_ns: i64,
     ) -> Outcome<MutateResponse> {
-        // As Linux does it: a target that is an ancestor of the source is not empty, whatever the source is.
-        if target.kind == Kind::Directory && self.namespace.is_inside(from.parent, target.inode)? {
-            return Err(Code::NotEmpty.into());
-        }
-        if source.inode == target.inode {
-            return Ok(with_attr(self.namespace.known(source.inode)?.attr(source.inode)));
-        }
-        match (source.kind == Kind::Directory, target.kind == Kind::Directory) {
-            (true, false) => return Err(Code::NotDirectory.into()),
-            (false, true) => return Err(Code::IsDirectory.into()),
-            (true, true) if !self.view().is_removable(target.inode) => return Err(Code::NotEmpty.into()),
-            (true, true) | (false, false) => {}
-        }
+        self.check_removable(target, source.kind == Kind::Directory)?;
         self.keep_names(|| vec![from.leaving(None, Some(to)), to.leaving(Some(source), None)], now_ns)?;
         self.remove_name(from.parent, &from.probe, now_ns)?;
         // The kinds agree, so the new parent keeps its count: the replaced directory goes, the moved one comes.
@@ -113,16 +110,10 @@ impl Table {
         &mut self,
         from: &Place,
         to: &Place,
-        (source, target): (Dentry, Dentry),
+        source: Dentry,
+        target: Dentry,
         now_ns: i64,
     ) -> Outcome<MutateResponse> {
-        if target.kind == Kind::Directory && self.namespace.is_inside(from.parent, target.inode)? {
-            return Err(Code::Invalid.into());
-        }
-        if source.inode == target.inode {
-            let attr = self.namespace.known(source.inode)?.attr(source.inode);
-            return Ok(MutateResponse { other_attr: Some(attr), ..with_attr(attr) });
-        }
         self.keep_names(|| vec![from.leaving(Some(target), Some(to)), to.leaving(Some(source), Some(from))], now_ns)?;
         self.redirect(from, target, now_ns)?;
         self.redirect(to, source, now_ns)?;
@@ -156,9 +147,7 @@ impl Table {
 
     /// The inode has its new place; a directory's `..` follows.
     fn moved(&mut self, id: InodeId, new_parent: InodeId, now_ns: i64) -> Outcome<MutateResponse> {
-        let ctime_ns = self.view().change_time(id, now_ns);
-        let mut inode = self.known_mut(id)?;
-        inode.ctime_ns = ctime_ns;
+        let mut inode = self.changed_mut(id, now_ns)?;
         if let Body::Directory { parent, .. } = &mut inode.body {
             *parent = new_parent;
         }

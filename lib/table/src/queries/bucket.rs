@@ -21,8 +21,12 @@ pub(crate) struct Store {
 impl Table {
     /// `None` unless the directory is the root, live or in a snapshot.
     pub(crate) fn store_in(&self, directory: InodeId) -> Option<Store> {
+        self.store_of(&self.store_entry(directory)?)
+    }
+
+    fn store_entry(&self, directory: InodeId) -> Option<Dentry> {
         let root = Some(directory).filter(|it| live(*it) == InodeId::ROOT && self.feature_level() >= BUCKET_LEVEL)?;
-        self.store_of(&self.view().dentry(root, STORE.as_bytes())?)
+        self.view().dentry(root, STORE.as_bytes())
     }
 
     fn store_of(&self, dentry: &Dentry) -> Option<Store> {
@@ -38,7 +42,7 @@ impl Table {
     /// The live `.s3` if it is hidden from the session, and its directory for any session. Replicas and restores fill that before
     /// it gets its settings.
     pub(crate) fn stores_for(&self, session: SessionId) -> (Option<Store>, Option<InodeId>) {
-        match self.view().dentry(InodeId::ROOT, STORE.as_bytes()).filter(|_| self.feature_level() >= BUCKET_LEVEL) {
+        match self.store_entry(InodeId::ROOT) {
             Some(dentry) if self.knows_only_files(session) => {
                 self.store_of(&dentry).map(|it| (it, it.directory)).unzip()
             }

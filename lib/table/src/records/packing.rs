@@ -1,5 +1,5 @@
-//! How the records of files are encoded in packed trees. Each encoder takes its type apart, so that a new field does not compile
-//! until it is stored. Any value of any field survives, also one that `check` would reject.
+//! How the records of files are encoded in packed trees. Each decoder names every field, so that a new one does not compile until it
+//! is stored. Any value of any field survives, also one that `check` would reject.
 
 use super::{Body, Chunk, Dentry, Inode, Run, seconds};
 use crate::tree::{FIELD_BYTES_MAX, NUMBER_BYTES_MAX, Pack, Reader, Unpack, Writer};
@@ -33,41 +33,22 @@ const STAMPED: u64 = 1 << 6;
 
 impl Pack for Inode {
     fn pack(&self, to: &mut Writer) {
-        let Self {
-            kind,
-            mode,
-            nlink,
-            uid,
-            gid,
-            rdev,
-            flags,
-            size_bytes,
-            mapped_pages,
-            atime_ns,
-            mtime_ns,
-            ctime_ns,
-            btime_ns,
-            truncate_generation,
-            data_version,
-            stamps,
-            ref body,
-        } = *self;
-        to.delta(btime_ns, 0);
-        to.delta(ctime_ns, btime_ns);
-        to.delta(mtime_ns, ctime_ns);
-        to.delta(atime_ns, btime_ns);
-        to.number(u64::from(i32::from(kind).cast_unsigned()) | stamps.map_or(0, |_| STAMPED));
-        if let Some(Stamps { used_s, written_s }) = stamps {
-            to.delta(written_s, seconds(ctime_ns));
+        to.delta(self.btime_ns, 0);
+        to.delta(self.ctime_ns, self.btime_ns);
+        to.delta(self.mtime_ns, self.ctime_ns);
+        to.delta(self.atime_ns, self.btime_ns);
+        to.number(u64::from(i32::from(self.kind).cast_unsigned()) | self.stamps.map_or(0, |_| STAMPED));
+        if let Some(Stamps { used_s, written_s }) = self.stamps {
+            to.delta(written_s, seconds(self.ctime_ns));
             to.delta(used_s, written_s);
         }
-        for number in [mode, nlink, uid, gid, rdev, flags.bits()] {
+        for number in [self.mode, self.nlink, self.uid, self.gid, self.rdev, self.flags.bits()] {
             to.number(number.into());
         }
-        for number in [size_bytes, mapped_pages, truncate_generation, data_version] {
+        for number in [self.size_bytes, self.mapped_pages, self.truncate_generation, self.data_version] {
             to.number(number);
         }
-        body.pack(to);
+        self.body.pack(to);
     }
 }
 
@@ -139,9 +120,8 @@ impl Unpack for Body {
 
 impl Pack for Dentry {
     fn pack(&self, to: &mut Writer) {
-        let Self { inode, kind, cookie } = *self;
-        (inode, cookie).pack(to);
-        kind.pack(to);
+        (self.inode, self.cookie).pack(to);
+        self.kind.pack(to);
     }
 }
 
@@ -155,8 +135,7 @@ impl Unpack for Dentry {
 
 impl Pack for Run {
     fn pack(&self, to: &mut Writer) {
-        let Self { length_bytes, chunk_offset, chunk } = *self;
-        for number in [length_bytes.into(), chunk_offset.into(), chunk.0] {
+        for number in [self.length_bytes.into(), self.chunk_offset.into(), self.chunk.0] {
             to.number(number);
         }
     }
@@ -187,28 +166,15 @@ impl Unpack for Box<Encoding> {
 
 impl Pack for Chunk {
     fn pack(&self, to: &mut Writer) {
-        let Self {
-            nonce,
-            group,
-            epoch,
-            length_bytes,
-            shard_length_bytes,
-            data_shards,
-            parity_shards,
-            ref slots,
-            ref encoding,
-            live_bytes,
-            freed_ns,
-        } = *self;
-        for number in [nonce.0, group.0, epoch.0, live_bytes] {
+        for number in [self.nonce.0, self.group.0, self.epoch.0, self.live_bytes] {
             to.number(number);
         }
-        for number in [length_bytes, shard_length_bytes, data_shards.into(), parity_shards.into()] {
+        for number in [self.length_bytes, self.shard_length_bytes, self.data_shards.into(), self.parity_shards.into()] {
             to.number(number.into());
         }
-        to.delta(freed_ns, 0);
-        encoding.pack(to);
-        to.rest(slots);
+        to.delta(self.freed_ns, 0);
+        self.encoding.pack(to);
+        to.rest(&self.slots);
     }
 }
 

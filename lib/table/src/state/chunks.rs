@@ -25,13 +25,13 @@ pub use shards::{PageLimits, SlotPage};
 
 use super::{Next, getters};
 use crate::level::{REPACKING_LEVEL, kept_chunks_max};
-use crate::records::{Chunk, Owed, narrow_u8};
+use crate::records::{Chunk, Owed};
 use crate::sabotage::Sabotage;
 use crate::tree::{PackedTree, Tree, paged};
 use crate::{Broken, Outcome, RestoreError, broken};
 use census::Stripes;
 use fills::Fills;
-use holdfast_common::{ChunkId, DiskId, Epoch, GroupId, Nonce, Uncompared};
+use holdfast_common::{ChunkId, DiskId, GroupId, Uncompared};
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::snapshot::{ChunkState, Header};
 use holds::Holds;
@@ -228,19 +228,8 @@ impl Chunks {
         if state.live_bytes == 0 {
             self.freed.insert((state.freed_ns, id), ());
         }
-        let chunk = Chunk {
-            nonce: Nonce(record.nonce),
-            group: GroupId(record.group),
-            epoch: Epoch(record.epoch),
-            length_bytes: record.length_bytes,
-            shard_length_bytes: record.shard_length_bytes,
-            data_shards: narrow_u8(record.data_shards)?,
-            parity_shards: narrow_u8(record.parity_shards)?,
-            slots: record.slots.as_ref().into(),
-            encoding: record.encoding,
-            live_bytes: state.live_bytes,
-            freed_ns: state.freed_ns,
-        };
+        let chunk = Chunk::of(&record).ok_or(RestoreError::Malformed("too many shards"))?;
+        let chunk = Chunk { live_bytes: state.live_bytes, freed_ns: state.freed_ns, ..chunk };
         if chunk.live_bytes > 0 {
             self.stripes.count(&chunk, true);
         }

@@ -50,6 +50,15 @@ fn signed(by: u64) -> i64 {
 
 /// One change in place of one field of a record of a tree.
 macro_rules! fields {
+    (indexed |$table:ident| $index:expr; $($record:ident, $by:ident => $change:expr;)*) => {
+        [$({
+            let change: Change = |$table, n, $by| {
+                let key = nth_key!($index, n);
+                $index.update(key, |$record| $change).unwrap();
+            };
+            change
+        }),*]
+    };
     (|$table:ident| $tree:expr; $($record:ident, $by:ident => $change:expr;)*) => {
         [$({
             let change: Change = |$table, n, $by| {
@@ -135,7 +144,7 @@ fn changes() -> Vec<Change> {
         session, by => session.inodes.end ^= by;
     });
     all.extend(fields! { |table| table.sessions.raw().client_keys; session, by => session.0 ^= by; });
-    all.extend(fields! { |table| table.chunks.groups_mut().raw().groups;
+    all.extend(fields! { indexed |table| table.chunks.groups_mut().raw().groups;
         group, by => group.epoch.0 ^= by;
         group, by => group.slots = slots(&group.slots, |slot| other_disk(&mut slot.member, by));
         group, by => group.slots = slots(&group.slots, |slot| other_node(&mut slot.member, by));

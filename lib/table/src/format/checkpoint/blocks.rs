@@ -3,7 +3,7 @@
 //! of `snapshot.proto`, none cut by a block's end.
 
 use crate::RestoreError;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use holdfast_common::checksum::{crc32c, crc32c_append};
 use holdfast_proto::Wire;
 use holdfast_proto::snapshot::snapshot_record::Record;
@@ -77,23 +77,18 @@ pub(super) struct BlockReader<'a> {
 impl<'a> BlockReader<'a> {
     /// Reads what comes before the blocks: the version, if it is a known one.
     pub(super) fn open(from: &'a mut dyn Read) -> Result<(Self, u32), RestoreError> {
+        let mut magic = [0; MAGIC.len()];
+        from.read_exact(&mut magic)?;
         let mut blocks = Self { from };
-        let version = blocks.read_preamble()?;
-        Ok((blocks, version))
+        let version = blocks.read_u32()?;
+        let known = [VERSION_PLAIN, VERSION_WITH_LEVEL, VERSION_PAGED].contains(&version);
+        if &magic == MAGIC && known { Ok((blocks, version)) } else { Err(RestoreError::Version) }
     }
 
     fn read_u32(&mut self) -> io::Result<u32> {
         let mut bytes = [0; 4];
         self.from.read_exact(&mut bytes)?;
         Ok(u32::from_le_bytes(bytes))
-    }
-
-    fn read_preamble(&mut self) -> Result<u32, RestoreError> {
-        let mut magic = [0; MAGIC.len()];
-        self.from.read_exact(&mut magic)?;
-        let version = self.read_u32()?;
-        let known = [VERSION_PLAIN, VERSION_WITH_LEVEL, VERSION_PAGED].contains(&version);
-        if &magic == MAGIC && known { Ok(version) } else { Err(RestoreError::Version) }
     }
 
     pub(super) fn read_block(&mut self) -> Result<Bytes, RestoreError> {
@@ -109,5 +104,27 @@ impl<'a> BlockReader<'a> {
             return Err(RestoreError::Damaged);
         }
         Ok(block.into())
+    }
+
+    /// Hands out the header and the records between it and the end.
+    pub(super) fn read_records(
+        mut self,
+        mut take: impl FnMut(Record) -> Result<(), RestoreError>,
+    ) -> Result<(), RestoreError> {
+        let mut records_count = 0;
+        loop {
+            let mut block = self.read_block()?;
+            while block.has_remaining() {
+                let record = SnapshotRecord::decode_length_delimited(&mut block)?;
+                match (record.record.ok_or(RestoreError::Malformed("unknown record"))?, records_count) {
+                    (Record::End(end), 1..) if end.records_count == records_count => return Ok(()),
+                    (Record::End(_), _) => return Err(RestoreError::Malformed("records are missing")),
+                    (Record::Header(_), 1..) => return Err(RestoreError::Malformed("a second header")),
+                    (record @ Record::Header(_), _) | (record, 1..) => take(record)?,
+                    (_, 0) => return Err(RestoreError::Malformed("no header")),
+                }
+                records_count += 1;
+            }
+        }
     }
 }

@@ -7,7 +7,7 @@ use crate::records::{Chunk, Group};
 use crate::sabotage::Sabotage;
 use crate::state::sessions::Sessions;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, SHARDS_MAX};
-use holdfast_common::{ChunkId, Epoch, GroupId, Nonce, SessionId};
+use holdfast_common::{ChunkId, Epoch, GroupId, SessionId};
 use holdfast_erasure::geometry;
 use holdfast_proto::meta::{ChunkRecord, Code, GroupState};
 
@@ -61,9 +61,8 @@ impl Chunks {
     /// The chunk of a record whose geometry is possible in this volume.
     fn well_formed(&self, record: &ChunkRecord, group: &Group, level: u32) -> Option<Chunk> {
         let layout = self.groups.storage().layout(group.layout)?;
-        let data_shards = u8::try_from(record.data_shards).ok()?;
-        let parity_shards = u8::try_from(record.parity_shards).ok()?;
-        let shards_count = usize::from(data_shards) + usize::from(parity_shards);
+        let chunk = Chunk::of(record)?;
+        let shards_count = usize::from(chunk.data_shards) + usize::from(chunk.parity_shards);
         let mut seen = [false; SHARDS_MAX];
         for &slot in &record.slots {
             let slot = usize::from(slot);
@@ -75,20 +74,8 @@ impl Chunks {
             && (layout.least_parity()..=layout.parity_shards).contains(&record.parity_shards)
             && self.takes_encoding(record)
             && record.slots.len() == shards_count
-            && Self::is_stripe(record, data_shards, level);
-        fits.then(|| Chunk {
-            nonce: Nonce(record.nonce),
-            group: GroupId(record.group),
-            epoch: Epoch(record.epoch),
-            length_bytes: record.length_bytes,
-            shard_length_bytes: record.shard_length_bytes,
-            data_shards,
-            parity_shards,
-            slots: record.slots.as_ref().into(),
-            encoding: record.encoding.clone(),
-            live_bytes: 0,
-            freed_ns: 0,
-        })
+            && Self::is_stripe(record, chunk.data_shards, level);
+        fits.then_some(chunk)
     }
 
     /// A volume has either only encrypted chunks, or none. Encoded chunks require that older clients are refused.

@@ -72,12 +72,13 @@ impl Groups {
 
     /// Counts the bytes of a chunk that was added to a group, or forgotten.
     pub(super) fn count_used(&mut self, id: GroupId, change_bytes: i64) -> Result<(), Broken> {
-        let Some(mut group) = self.index.get_mut(&id) else { return broken(format!("group {id} is not there")) };
-        match group.used_bytes.checked_add_signed(change_bytes) {
-            Some(bytes) => group.used_bytes = bytes,
-            None => return broken(format!("group {id} has fewer bytes than its chunks")),
-        }
-        Ok(())
+        self.index.update(id, |group| {
+            let Some(used_bytes) = group.used_bytes.checked_add_signed(change_bytes) else {
+                return broken(format!("group {id} has fewer bytes than its chunks"));
+            };
+            group.used_bytes = used_bytes;
+            Ok(())
+        })?
     }
 
     pub(super) fn note_departed(&mut self, (node, disk): Member, level: u32) {
@@ -144,11 +145,7 @@ impl Groups {
             return Ok(());
         }
         let version = self.version;
-        let Some(mut group) = self.index.get_mut(&id) else {
-            return broken(format!("group {id} is not there"));
-        };
-        let former = std::mem::replace(&mut group.changed, version);
-        drop(group);
+        let former = self.index.update(id, |group| std::mem::replace(&mut group.changed, version))?;
         self.changes.remove(&(former, id));
         self.changes.insert((version, id), ());
         Ok(())
@@ -160,7 +157,7 @@ impl Groups {
         match (self.index.get(&id).ok_or(Code::NotFound)?.state, state) {
             (GroupState::GroupRetired, _) => return Err(Code::Changed.into()),
             (_, GroupState::GroupRetired) => self.retire_group(id)?,
-            _ => self.index.get_mut(&id).ok_or(Code::NotFound)?.state = state,
+            _ => self.index.update(id, |group| group.state = state)?,
         }
         self.group_changed(id, level)?;
         Ok(MutateResponse::default())

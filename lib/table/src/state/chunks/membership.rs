@@ -81,7 +81,7 @@ impl Chunks {
         else {
             return Ok(());
         };
-        let changed = self.groups.change_slot((id.0, group.epoch.0, index), |_, _| Ok(new), level);
+        let changed = self.groups.change_slot((id.0, group.epoch.0, index), level, |_, _| Ok(new));
         changed.map(drop).or_else(|fault| broken(format!("block group {id}: {fault:?}")))
     }
 

@@ -2,11 +2,12 @@
 
 use crate::records::{Group, Member, Slot};
 use crate::tree::{Counts, Digest, PackedTree, Tree, Unpack, adjust};
+use crate::{Broken, broken};
 use holdfast_common::{DiskId, GroupId, NodeId};
 use holdfast_proto::meta::GroupState;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
 
 const FIRST: GroupId = GroupId(0);
 const LAST: GroupId = GroupId(u64::MAX);
@@ -73,33 +74,6 @@ impl Group {
     }
 }
 
-/// A copy of a group, which is written back when this is dropped.
-pub(crate) struct GroupEdit<'a> {
-    groups: &'a mut Index,
-    id: GroupId,
-    group: Group,
-}
-
-impl Deref for GroupEdit<'_> {
-    type Target = Group;
-
-    fn deref(&self) -> &Group {
-        &self.group
-    }
-}
-
-impl DerefMut for GroupEdit<'_> {
-    fn deref_mut(&mut self) -> &mut Group {
-        &mut self.group
-    }
-}
-
-impl Drop for GroupEdit<'_> {
-    fn drop(&mut self) {
-        self.groups.insert(self.id, self.group.clone());
-    }
-}
-
 impl Deref for Index {
     type Target = Tree<GroupId, Group>;
 
@@ -117,9 +91,12 @@ fn mark<K: Unpack + Digest>(set: &mut PackedTree<K, ()>, key: K, sign: i64) {
 }
 
 impl Index {
-    pub(crate) fn get_mut(&mut self, id: &GroupId) -> Option<GroupEdit<'_>> {
-        let group = self.all.get(id)?.clone();
-        Some(GroupEdit { groups: self, id: *id, group })
+    /// Changes a group that must exist.
+    pub(crate) fn update<T>(&mut self, id: GroupId, change: impl FnOnce(&mut Group) -> T) -> Result<T, Broken> {
+        let Some(mut group) = self.all.get(&id).cloned() else { return broken(format!("group {id} is not there")) };
+        let result = change(&mut group);
+        self.insert(id, group);
+        Ok(result)
     }
 
     pub(crate) fn insert(&mut self, id: GroupId, new: Group) {

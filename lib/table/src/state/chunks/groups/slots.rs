@@ -80,14 +80,10 @@ pub struct Lacks {
 impl Groups {
     pub(crate) fn vacate_slot(&mut self, op: &VacateSlot, level: u32) -> Outcome<MutateResponse> {
         let remembers = level >= HEALING_LEVEL;
-        self.change_slot(
-            (op.group, op.epoch, op.slot),
-            |slot, _| {
-                let former = slot.member.ok_or(Code::Changed)?;
-                Ok(Slot { member: None, former: Some(former).filter(|_| remembers), ..slot })
-            },
-            level,
-        )
+        self.change_slot((op.group, op.epoch, op.slot), level, |slot, _| {
+            let former = slot.member.ok_or(Code::Changed)?;
+            Ok(Slot { member: None, former: Some(former).filter(|_| remembers), ..slot })
+        })
     }
 
     pub(crate) fn assign_slot(&mut self, op: &AssignSlot, level: u32) -> Outcome<MutateResponse> {
@@ -95,32 +91,24 @@ impl Groups {
             return Err(Code::Invalid.into());
         }
         let next = (NodeId(op.node), DiskId(op.disk));
-        self.change_slot(
-            (op.group, op.epoch, op.slot),
-            |slot, others| {
-                // Nor one that may come back with all of another slot's shards.
-                let is_taken = others.iter().flat_map(Slot::disks).any(|(_, disk)| disk == next.1);
-                if slot.member.is_some() || is_taken {
-                    return Err(Code::Changed);
-                }
-                Ok(Slot { next: Some(next), ..slot })
-            },
-            level,
-        )
+        self.change_slot((op.group, op.epoch, op.slot), level, |slot, others| {
+            // Nor one that may come back with all of another slot's shards.
+            let is_taken = others.iter().flat_map(Slot::disks).any(|(_, disk)| disk == next.1);
+            if slot.member.is_some() || is_taken {
+                return Err(Code::Changed);
+            }
+            Ok(Slot { next: Some(next), ..slot })
+        })
     }
 
     pub(crate) fn fill_slot(&mut self, op: &FillSlot, level: u32) -> Outcome<MutateResponse> {
         if level < HEALING_LEVEL {
             return Err(Code::Invalid.into());
         }
-        self.change_slot(
-            (op.group, op.epoch, op.slot),
-            |slot, _| {
-                let member = slot.next.ok_or(Code::Changed)?;
-                Ok(Slot { member: Some(member), former: None, next: None, ..slot })
-            },
-            level,
-        )
+        self.change_slot((op.group, op.epoch, op.slot), level, |slot, _| {
+            let member = slot.next.ok_or(Code::Changed)?;
+            Ok(Slot { member: Some(member), former: None, next: None, ..slot })
+        })
     }
 
     /// The disk has all that it had, so that chunks which are on their way to its slots are taken as before.
@@ -151,10 +139,7 @@ impl Groups {
                 self.slot_versions.0.insert(disk.0, self.version + 1);
             }
         }
-        if let Some(mut group) = self.index.get_mut(&id) {
-            group.epoch = group.epoch.next();
-            group.slots = slots.into();
-        }
+        self.index.update(id, |group| (group.epoch, group.slots) = (group.epoch.next(), slots.into()))?;
         self.group_changed(id, level)
     }
 
@@ -163,8 +148,8 @@ impl Groups {
     pub(crate) fn change_slot(
         &mut self,
         (group_id, epoch, index): (u64, u64, u32),
-        change: impl FnOnce(Slot, &[Slot]) -> Result<Slot, Code>,
         level: u32,
+        change: impl FnOnce(Slot, &[Slot]) -> Result<Slot, Code>,
     ) -> Outcome<MutateResponse> {
         let id = GroupId(group_id);
         let group = self.index.get(&id).ok_or(Code::NotFound)?;

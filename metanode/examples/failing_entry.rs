@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use holdfast_consensus::{ExpectedLog, StoredGroup, append_to_stopped, read_groups};
 use holdfast_metanode::TableMachine;
-use holdfast_proto::meta::TableCommand;
-use prost::Message;
+use holdfast_proto::Wire;
+use holdfast_proto::record::TableCommand;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);

@@ -31,7 +31,7 @@ pub(crate) fn claims() -> Vec<Claim> {
 fn every_released_interface_is_still_there(_: &mut Room) {
     let mut items = Items::new();
     add_command(&[], &mut items);
-    for scenario in ["scenario.sh", "features.sh"] {
+    for scenario in ["scenario.sh", "features.sh", "services.sh"] {
         add_scenario(scenario, &mut items);
     }
     if let Some(file) = std::env::var_os(RECORD) {

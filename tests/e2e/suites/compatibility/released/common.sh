@@ -18,6 +18,21 @@ answer_with() {
     until answer "${@:2}" | grep -E "$1"; do sleep 0.2; done
 }
 
+# Like `answer`, for a server. $! is its process ID.
+server() {
+    local words
+    read -ra words <<< "$1"
+    : > "$1.json"
+    holdfast "${words[@]}" "${@:2}" --json > "$1.json" &
+    until grep -q '}$' "$1.json"; do kill -0 $!; sleep 0.2; done
+    sed -n "1s/^/json $1|/p" "$1.json"
+}
+
+stop() {
+    kill $!
+    wait $!
+}
+
 scrape() {
     exec 3<> "/dev/tcp/127.0.0.1/$2"
     printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3

@@ -1,21 +1,6 @@
 #!/bin/bash
 # The interfaces of a secure cluster: credentials, keys, snapshots, storage settings and gateways. See common.sh.
 
-# Like `answer`, for a server. $! is its process ID.
-server() {
-    local words
-    read -ra words <<< "$1"
-    : > "$1.json"
-    holdfast "${words[@]}" "${@:2}" --json > "$1.json" &
-    until grep -q '}$' "$1.json"; do kill -0 $!; sleep 0.2; done
-    sed -n "1s/^/json $1|/p" "$1.json"
-}
-
-stop() {
-    kill $!
-    wait $!
-}
-
 configuration() {
     openssl req -x509 -newkey ed25519 -nodes -subj /CN=localhost -out /srv/cert.pem -keyout /srv/key.pem 2> /dev/null
     local gateway cache=$'cache_dir = "/srv/cache"\ncache_size = "1G"'
@@ -46,6 +31,7 @@ blob_volumes = ["demo"]
 cors_origins = ["https://example.com"]
 guess_content_type = true
 encrypt = true
+access_log = "/srv/access.log"
 [console]
 listen = "127.0.0.1:7503"
 $gateway
@@ -70,6 +56,11 @@ source = "127.0.0.1/demo"
 destination = "127.0.0.1/standby"
 credential = "$HOLDFAST_CREDENTIAL"
 destination_credential = "$HOLDFAST_CREDENTIAL"
+[[audit_trail]]
+volume = "demo"
+to = "https://example.com/ingest"
+cursor_file = "/srv/trail.cursor"
+credential = "$HOLDFAST_CREDENTIAL"
 END
         holdfast serve --config all.toml --check-config > /dev/null
         awk '/^\[/ { table = $1 " " } / = / { print "key " table $1 }' all.toml
@@ -134,6 +125,7 @@ history() {
     answer 'snapshot release' demo first --tag audit
     answer 'backup create' demo first --output first.tar --no-hold --allow-unencrypted
     answer 'backup verify' first.tar
+    answer 'backup list' first.tar
     answer 'backup restore' demo/restored first.tar --no-settings
     answer 'snapshot delete' demo first --yes
     answer 'snapshot schedule' demo daily --every 1d --keep 7

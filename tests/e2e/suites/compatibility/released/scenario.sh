@@ -6,7 +6,8 @@ mount_options() {
         defaults default_permissions nofail _netdev users owner group user=name comment=text x-any X-any max_read=65536 \
         transport={auto,dev,uring} memory=64M metrics=127.0.0.1:7410 {,no}{asyncdirs,lazytime} acl user_xattr credential=none \
         cache_dir=/srv/cache{,\,cache_size=1G} retry=1s open_metrics zone=east client_key=key readahead=32K \
-        {read,write}_limit=10M ops_limit=100 prefetch=8M flush_jobs=4 connections=2 fuse_threads=2 nonempty; do
+        {read,write}_limit=10M ops_limit=100 prefetch=8M flush_jobs=4 connections=2 fuse_threads=2 nonempty \
+        hard soft timeout=30s {,no}{strictlocks,syncfs,idmap,symfollow}; do
         if holdfast mount -f 127.0.0.1/demo /mnt -o "$option"; then echo "option $option"; fi
     done
     for source in h/v h:7400/v/a/b a,b:1/v '[::1]:7400/v' fd00::/v h:/v :/v; do

@@ -50,9 +50,9 @@ stores() {
     holdfast storage set demo/cold --class remote > /dev/null
     seq 200000 | dd of=/mnt/demo/cold/file bs=1M iflag=fullblock conv=fsync status=none
     answer_with '"store":"remote"' info /mnt/demo/cold/file
-    answer_with '"objects":[1-9]' 'store list'
+    answer_with '"objects_count":[1-9]' 'store list'
     answer 'class list' demo
-    answer du demo/cold --store
+    answer du :/demo/cold --store
     until grep -qs 'holdfast_store_objects{' metrics; do
         curl -fksS --noproxy '*' -H 'Accept: application/openmetrics-text' --cert "$HOLDFAST_CREDENTIAL" https://127.0.0.1:7409/metrics > metrics
         sleep 0.2

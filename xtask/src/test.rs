@@ -84,11 +84,12 @@ fn install_and_lint(stages: &Stages, arguments: &Arguments) -> bool {
 fn run_in_background(stages: &Stages, arguments: &Arguments) {
     command::lower_thread_priority();
     let (lints, simulates) = (arguments.wants(Part::Lint), arguments.wants(Part::Sim));
+    // It comes first, because its last crate is compiled on one core.
+    let is_built = (lints || simulates) && stages.prepare("simulation build", || Build::Simulation.prepare());
     if lints {
         stages.run("quick start", lint::without_features);
         stages.run("dependencies", lint::dependencies);
     }
-    let is_built = (lints || simulates) && stages.prepare("simulation build", || Build::Simulation.prepare());
     if is_built && lints {
         stages.run("simulation lint", || lint::warnings(Build::Simulation));
     }

@@ -2,7 +2,8 @@
 
 use super::attendance::Attendance;
 use super::known::Known;
-use super::view::Borrowed;
+use super::leases::{Lessor, SharedLessor};
+use super::view::{Borrowed, View};
 use holdfast_common::{Term, VolumeId};
 use holdfast_proto::Wire;
 use holdfast_proto::control::{Endpoint, HeartbeatResponse, TableAssignment};
@@ -14,7 +15,7 @@ use holdfast_proto::meta::{
 };
 use holdfast_proto::record::TableCommand;
 use holdfast_table::{FEATURE_LEVEL, Table};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 pub(crate) const VOLUME: VolumeId = VolumeId(7);
 
@@ -29,6 +30,68 @@ pub(crate) struct Rig {
     pub(crate) duties: RefCell<DutyLog>,
     /// Added to the wall clock, which otherwise stands still.
     pub(crate) ahead_ns: i64,
+}
+
+/// A view whose clock advances by a millisecond at each reading, as a real one may.
+pub(crate) struct Ticking<'a> {
+    view: Borrowed<'a>,
+    now_ms: Cell<u64>,
+}
+
+impl<'a> Ticking<'a> {
+    pub(crate) fn new(view: Borrowed<'a>) -> Self {
+        Self { now_ms: view.now_ms.into(), view }
+    }
+}
+
+impl View for Ticking<'_> {
+    fn volume(&self) -> VolumeId {
+        self.view.volume()
+    }
+
+    fn term(&self) -> Term {
+        self.view.term()
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.now_ms.replace(self.now_ms.get() + 1)
+    }
+
+    fn stamp_ns(&self) -> i64 {
+        self.view.stamp_ns()
+    }
+
+    fn table<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
+        self.view.table(look)
+    }
+
+    fn known<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
+        self.view.known(look)
+    }
+
+    fn attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
+        self.view.attendance(act)
+    }
+
+    fn fresh_attendance<T>(&mut self, act: impl FnOnce(&mut Attendance) -> T) -> T {
+        self.view.fresh_attendance(act)
+    }
+
+    fn leases<T>(&mut self, act: impl FnOnce(&mut Lessor<'_>) -> T) -> T {
+        self.view.leases(act)
+    }
+
+    fn shared_leases<T>(&self, act: impl FnOnce(&mut SharedLessor<'_>) -> T) -> T {
+        self.view.shared_leases(act)
+    }
+
+    fn duties(&self, record: impl FnOnce(&mut DutyLog, u64)) {
+        self.view.duties(record);
+    }
+
+    fn judge_zones(&mut self, chunks: &mut [ChunkRecord]) {
+        self.view.judge_zones(chunks);
+    }
 }
 
 /// A client's request that was not sent before, of a client that waits for no other answer.

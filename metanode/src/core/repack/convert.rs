@@ -326,7 +326,8 @@ impl Converter {
         is_taken: &dyn Fn(ChunkId) -> bool,
     ) -> Result<(), Obstacle> {
         let Some(queue) = self.backlog.queues.get_mut(&route) else { return Ok(()) };
-        let waited_ms = view.now_ms() - *self.gathering.entry(route.layout).or_insert(view.now_ms());
+        let now_ms = view.now_ms();
+        let waited_ms = now_ms - *self.gathering.entry(route.layout).or_insert(now_ms);
         admit_upload(route, queue, waited_ms, view)?;
         let arriving = self.passes.values().filter(|pass| pass.route.layout == route.layout);
         let count = admit(route, queue, arriving.map(|pass| pass.left_bytes).sum(), view)?;

@@ -7,7 +7,7 @@ mod recalls;
 
 use super::*;
 use crate::core::repack::convert::Obstacle;
-use crate::core::testing::{assignment, group, unlink};
+use crate::core::testing::{Ticking, assignment, group, unlink};
 use holdfast_common::InodeId;
 use holdfast_erasure::Geometry;
 use holdfast_proto::Wire;
@@ -439,4 +439,22 @@ fn with_a_transition_only_files_with_new_ages_are_read_until_it_is_due() {
         reads_count
     });
     assert!(reads[1] < reads[0] + 90, "one walk reads 90 more extents: {reads:?}");
+}
+
+#[test]
+fn data_is_converted_although_the_clock_advances_within_a_step() {
+    let mut world = World::with_stripes(2);
+    world.set_class(world.inode, COLD);
+    let is_ordered = (0..1000).any(|_| {
+        let view = Ticking::new(world.rig.view());
+        let step = world.repacker.next(&view, &SECRET);
+        world.rig.now_ms = view.now_ms();
+        match step {
+            Step::Propose(op) => world.propose(op),
+            Step::Rest => world.rig.now_ms += ROUND_INTERVAL_MS,
+            Step::Ask(_) | Step::Wait => return matches!(step, Step::Ask(_)),
+        }
+        false
+    });
+    assert!(is_ordered);
 }

@@ -19,7 +19,7 @@ issuer() {
 
 identities() {
     local definition fingerprint
-    echo '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::archive/*"}]}' > homes.json
+    echo '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::archive/*"]}]}' > homes.json
     answer 'iam set policy' homes homes.json
     answer 'iam set group' staff --policy homes
     answer 'iam set key' ann --group staff

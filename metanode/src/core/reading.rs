@@ -266,7 +266,8 @@ impl<V: View> Reader<'_, V> {
             tracing::info!(volume = %self.view.volume(), %session, "a suspended session has resumed");
         }
         response.attach_needed = attach_needed.ok_or(Code::Unavailable)?;
-        if caches && self.view.leases(|leases| leases.is_unconfirmed(session, Term(term))) {
+        // Its attach is not enough: a later leader that still saw the mark would end the session within the renewed lease (R20).
+        if caches && self.view.table(|table| table.marked_term(session)) != 0 {
             return Err(Code::Unavailable.into());
         }
         response.term = term;

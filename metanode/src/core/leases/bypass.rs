@@ -7,7 +7,7 @@
 use super::{LeaseAccess, Leases, Lessor};
 use crate::lease_records::READING;
 use crate::sabotage::Sabotage;
-use holdfast_common::{InodeId, Rights, SessionId, Term};
+use holdfast_common::{InodeId, Rights, SessionId};
 use holdfast_proto::lease::Attach;
 use holdfast_proto::meta::{Kind, MarkSessions, Suspension};
 
@@ -48,11 +48,6 @@ impl<L: LeaseAccess> Lessor<'_, L> {
     fn are_absent_marked(&self) -> bool {
         let is_marked = |session: &SessionId| self.table.marked_term(*session) == self.all.term.0;
         self.all.recovery.absent().iter().all(|session| self.all.is_suspended(*session) && is_marked(session))
-    }
-
-    /// Whether a session may have lost a lock or unflushed data, so that its keep-alives must wait for its attach.
-    pub(crate) fn is_unconfirmed(&self, session: SessionId, term: Term) -> bool {
-        self.table.marked_term(session) != 0 && !(self.all.term == term && self.is_attached(session))
     }
 }
 

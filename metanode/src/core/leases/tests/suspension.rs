@@ -65,13 +65,13 @@ impl Pair {
         self.returns(self.silent)
     }
 
-    /// The first keep-alive has the record of a suspension removed.
+    /// Refused keep-alives have the record of a suspension removed, and then a mark.
     fn returns(&mut self, session: u64) -> bool {
-        if self.keep_alive(session) == Code::Ok {
-            return true;
-        }
-        round(&mut Upkeep::default(), &mut self.rig);
-        self.rig.table.has_session(SessionId(session)) && self.keep_alive(session) == Code::Ok
+        self.keep_alive(session) == Code::Ok
+            || (0..2).any(|_| {
+                round(&mut Upkeep::default(), &mut self.rig);
+                self.rig.table.has_session(SessionId(session)) && self.keep_alive(session) == Code::Ok
+            })
     }
 
     /// A file that the silent mount has created, and may buffer if it is `open`.
@@ -272,6 +272,26 @@ fn a_new_leader_confirms_a_silent_session_unless_it_held_what_another_has_used()
         pair.pass(1);
         assert_eq!((pair.is_kept(), pair.rig.table.marked_term(SessionId(silent))), (is_confirmed, 0));
     }
+}
+
+#[test]
+fn a_confirmed_session_whose_lease_was_renewed_survives_the_next_leader() {
+    let mut pair = Pair::new();
+    let (silent, other) = (pair.silent, pair.other);
+    let [held, used] = [b"0", b"1"].map(|name| pair.rig.mutate(other, create(name, false)).attr.unwrap().inode);
+    let kept = || vec![Kept { inode: held, rights: Rights::EXCLUSIVE.bits(), stamp: 0, range: None }];
+    pair.elect(2);
+    pair.seconds_until(|rig| opens(rig, other, used));
+    assert!(!pair.resumes());
+    attach(&mut pair.rig, silent, kept());
+    assert!(pair.resumes());
+
+    pair.elect(3);
+    let attach = Some(Attach { files: kept(), is_last: true, ..Attach::default() });
+    let watch = Watch { term: 3, attach, ..Watch::default() };
+    pair.rig.view().leases(|leases| leases.watch(SessionId(silent), &watch, Waited::default()));
+    pair.pass(1);
+    assert!(pair.is_kept());
 }
 
 #[test]

@@ -64,15 +64,15 @@ impl<P, R> GroupCore<P, R> {
         }
     }
 
-    /// Hands over after a few heartbeats. A voter with more of the log is preferred to `to`, because this leader may be unable to
-    /// send the rest.
+    /// Hands over when the lease has expired. A voter with more of the log is preferred to `to`, because this leader may be unable
+    /// to send the rest.
     pub(crate) fn yield_to(&mut self, now: u64, to: NodeId, out: &mut Effects<P, R>) {
         if self.leads() && self.is_course_settled() {
             let others = self.members.voters.iter().filter(|voter| **voter != self.id);
             let best = others.max_by_key(|voter| (self.matched(**voter), voter.node() == to));
             self.hand_over_to(now, best.map_or(to, |voter| voter.node()), out);
             self.course.is_cut_off = true;
-            let pace = || Pace { silent_ticks: 0, steady_ticks: STEADY_TICKS - SILENT_TICKS };
+            let pace = || Pace { silent_ticks: 0, steady_ticks: STEADY_TICKS };
             self.course.others.extend(self.members.voters.iter().map(|voter| (*voter, pace())));
         }
     }
@@ -146,6 +146,10 @@ impl<P, R> GroupCore<P, R> {
         self.course.others.get(&replica).is_some_and(|pace| pace.steady_ticks >= STEADY_TICKS)
     }
 
+    fn answers_heartbeats(&self, replica: ReplicaId) -> bool {
+        self.course.others.get(&replica).is_some_and(|pace| pace.silent_ticks <= HEARTBEAT_TICKS + 1)
+    }
+
     fn propose_change(&mut self, parts: &[(ReplicaId, Part)]) {
         let plan = self.course.plan.number.max(self.members.plan);
         // A refusal needs no answer: the next tick proposes it again.
@@ -167,10 +171,13 @@ impl<P, R> GroupCore<P, R> {
         let fitness = |voter: &&ReplicaId| {
             let matched = self.matched(**voter);
             let is_successor = self.course.successor.is_some_and(|(successor, _)| successor == **voter);
-            (if is_transferring { matched } else { 0 }, self.course.plan.voters.contains(voter), is_successor, matched)
+            // The order would not arrive on a stalled connection.
+            let urgency = is_transferring.then_some((self.answers_heartbeats(**voter), matched));
+            (urgency, self.course.plan.voters.contains(voter), is_successor, matched)
         };
         match others.max_by_key(fitness).copied() {
-            // raft-rs waits until the successor has the whole log. The follower with most of it can win without this replica's vote.
+            // raft-rs waits until the successor has the whole log. The follower with most of it can win without this replica's vote,
+            // and campaigns as soon as another follower does.
             Some(next) if is_transferring => self.raw.raft.send_timeout_now(next.0),
             Some(next) => self.raw.transfer_leader(next.0),
             None => {}

@@ -1,6 +1,7 @@
 //! Members that change, record by record.
 
 use super::*;
+use crate::config::ELECTION_TICKS;
 use crate::members::Plan;
 use holdfast_common::ReplicaId;
 
@@ -73,4 +74,30 @@ fn a_leader_that_is_cut_off_yields_to_a_follower_that_it_hears_only_now_and_then
         }
     }
     assert_eq!(two.status(GROUP).unwrap().0.role, Role::Leader);
+}
+
+/// Large entries keep the connection to the follower with the longest log stalled (seed 2027042819).
+#[test]
+fn a_leader_that_is_cut_off_yields_through_the_follower_that_it_reaches() {
+    let (one, two, mut now) = pair();
+    let mut cores = [one, two, core(3)];
+    cores[2].create(GROUP, &voters(3)).unwrap();
+    let mut waiting: [Vec<_>; 3] = Default::default();
+    let mut pass = |ticks, mut input: Option<_>, unreached| {
+        for _ in 0..ticks {
+            now += TICK_NS;
+            waiting[0].extend(input.take().into_iter().chain([Input::Tick]));
+            for (sender, node) in (0..8).flat_map(|_| (0..3).zip(1..)) {
+                let out = turn(&mut cores[sender], now, std::mem::take(&mut waiting[sender]));
+                for (receiver, to) in (0..3).zip(1..).filter(|(_, to)| (node, *to) != (1, unreached)) {
+                    waiting[receiver].extend(from(node, out.messages.clone(), to));
+                }
+            }
+        }
+        cores.each_ref().map(role)
+    };
+    pass(10, None, 0);
+    pass(2, Some(Input::Propose { group: GROUP, command: Bytes::from_static(b"x"), ticket: 1, frees: false }), 3);
+    let roles = pass(ELECTION_TICKS + 3, Some(Input::Advice(GROUP, Advice::Yield(NodeId(2)))), 2);
+    assert!(roles[1..].contains(&Role::Leader), "{roles:?}");
 }

@@ -265,7 +265,7 @@ fn serve(
     identity: Identity,
     keyring: Keyring,
 ) -> io::Result<Server> {
-    Server::serve(listener, identity, keyring, Arc::clone(service), ServerLimits::default())
+    Server::serve(listener, identity, keyring, Arc::clone(service), ServerLimits::of_host())
 }
 
 /// Inline, so that the crate that starts the node compiles the supervisors.

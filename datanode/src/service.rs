@@ -275,6 +275,8 @@ impl DataService {
 }
 
 impl Service for DataService {
+    const IS_BRIEF: bool = true;
+
     async fn call(&self, mut call: Call) -> Result<Reply, Refusal> {
         let deadline = call.deadline.into_std();
         if deadline <= Instant::now() {

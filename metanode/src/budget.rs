@@ -1,9 +1,5 @@
 //! The memory that all tables of a metanode take together, with its metrics and log messages. [`Pressure`] decides what follows.
 
-mod host;
-
-pub(crate) use host::default_limit_bytes;
-
 use holdfast_common::NodeId;
 use holdfast_metrics::MetadataMemory;
 use holdfast_node::Duties;
@@ -11,6 +7,12 @@ use holdfast_proto::duties::{Duty, Severity};
 use holdfast_table::Pressure;
 use parking_lot::Mutex;
 use std::sync::Arc;
+
+/// Half of what the process may use. The rest is for the Raft log, leases, and the leaves that change while a snapshot is written.
+/// There is no limit if `/proc` cannot be read.
+pub(crate) fn default_limit_bytes() -> u64 {
+    holdfast_serving::host::memory_bytes().map_or(u64::MAX, |bytes| bytes / 2)
+}
 
 const MEMORY: Duty = Duty::new("metadata_memory", "admitting new metadata").graded(Severity::Unavailable);
 

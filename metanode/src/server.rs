@@ -192,8 +192,7 @@ pub async fn start(config: MetanodeConfig) -> Result<Metanode, StartError> {
 /// Neither generic nor `async`, so that this crate compiles the request path.
 fn serve(context: &Arc<Context<RealPlatform>>, listener: TcpListener, keyring: Keyring) -> io::Result<Server> {
     let cluster = holdfast_transport::Identity { cluster: context.reporter.cluster };
-    // A mount has two connections: one is for its watch.
-    let limits = ServerLimits::with_connections(2 * ServerLimits::default().admission.connections_max);
+    let limits = ServerLimits::of_host();
     Server::serve(listener, cluster, keyring, Arc::new(MetaService::new(Arc::clone(context))), limits)
 }
 

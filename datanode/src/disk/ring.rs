@@ -54,7 +54,16 @@ impl Ring {
     }
 
     /// Starts to fill `buffer`. The channel closes if the read cannot be submitted, fails or is short.
-    pub(super) fn read(&self, file: PendingRead, offset: u64, mut buffer: Buffer) -> oneshot::Receiver<Buffer> {
+    ///
+    /// With `is_mapped`, this thread passes the read to the device. Otherwise one of the kernel's workers does, because ext4 waits for
+    /// the file's extent blocks even if it is asked not to.
+    pub(super) fn read(
+        &self,
+        file: PendingRead,
+        offset: u64,
+        mut buffer: Buffer,
+        is_mapped: bool,
+    ) -> oneshot::Receiver<Buffer> {
         let (reply, answer) = oneshot::channel();
         let state = &mut *self.shared.get_ref().0.lock();
         let Ok(length_bytes) = u32::try_from(buffer.len()) else { return answer };
@@ -63,8 +72,8 @@ impl Ring {
         }
         state.last_id += 1;
         let read = opcode::Read::new(types::Fd(file.as_raw_fd()), buffer.as_mut_ptr(), length_bytes).offset(offset);
-        // Without ASYNC, this thread would enter the file system and the block layer, and could wait there.
-        let entry = read.build().flags(squeue::Flags::ASYNC).user_data(state.last_id);
+        let flags = if is_mapped { squeue::Flags::empty() } else { squeue::Flags::ASYNC };
+        let entry = read.build().flags(flags).user_data(state.last_id);
         // SAFETY: if the kernel takes the entry, `flights` keeps the descriptor and the buffer, whose address is fixed, until it
         // completes. Otherwise the ring is never entered again.
         let pushed = unsafe { state.ring.submission().push(&entry) };
@@ -82,13 +91,15 @@ impl Ring {
 async fn complete(shared: Arc<AsyncFd<Shared>>) {
     while let Ok(mut ready) = shared.readable().await {
         ready.clear_ready();
-        while let Some((Flight { file, buffer, reply }, result)) = shared.get_ref().next_completed() {
-            // Before the reader releases its segment: the last close of a removed file waits for the disk.
-            drop(file);
-            if usize::try_from(result) == Ok(buffer.len()) {
-                let _ = reply.send(buffer);
+        holdfast_transport::burst(|| {
+            while let Some((Flight { file, buffer, reply }, result)) = shared.get_ref().next_completed() {
+                // Before the reader releases its segment: the last close of a removed file waits for the disk.
+                drop(file);
+                if usize::try_from(result) == Ok(buffer.len()) {
+                    let _ = reply.send(buffer);
+                }
             }
-        }
+        });
     }
 }
 

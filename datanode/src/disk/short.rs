@@ -1,11 +1,11 @@
 //! Short reads from the network thread: out of the page cache, or through the disk's ring.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_common::Buffer;
 use holdfast_metrics::{Layer, count_bytes};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::ring::Ring;
@@ -14,19 +14,28 @@ use crate::latency::READ_MIN;
 use crate::store::short::Miss;
 use crate::store::types::{ReadData, ReadRange};
 
+/// A disk that has answered quickly within this time is unlikely to hang now.
+const ALIVE_TIME: Duration = Duration::from_millis(10);
+
 pub(super) struct ShortReads {
     options: ReadOptions,
     /// The transport limits the requests that wait here.
     turns: Semaphore,
     ring: OnceLock<Option<Ring>>,
-    /// The last read took so long that the cost of caching does not matter.
-    is_slow: AtomicBool,
+    last: Mutex<Option<Ended>>,
+}
+
+#[derive(Clone, Copy)]
+struct Ended {
+    at: Instant,
+    /// It took so long that the cost of caching does not matter.
+    was_slow: bool,
 }
 
 impl ShortReads {
     pub(super) fn new(options: ReadOptions) -> Self {
         let turns = Semaphore::new(options.depth().into());
-        Self { options, turns, ring: OnceLock::new(), is_slow: AtomicBool::new(false) }
+        Self { options, turns, ring: OnceLock::new(), last: Mutex::default() }
     }
 }
 
@@ -52,12 +61,16 @@ impl Disk {
 
     async fn load(&self, Miss { file, offset, buffer, may_bypass_cache }: Miss) -> Option<Buffer> {
         let (ring, short, begun) = (self.ring()?, &self.short, Instant::now());
-        let pending = file.begin_read(may_bypass_cache && !short.is_slow.load(Ordering::Relaxed))?;
+        let last = *short.last.lock();
+        let is_direct = may_bypass_cache && last.is_none_or(|it| !it.was_slow);
+        let pending = file.begin_read(is_direct)?;
+        // The record's header is in the page cache, so the kernel has very likely kept the extent too.
+        let is_mapped = is_direct && last.is_some_and(|it| begun.saturating_duration_since(it.at) < ALIVE_TIME);
         let in_flight = usize::from(short.options.depth()) - short.turns.available_permits();
         count_bytes(Layer::Disk, "read_io_uring", buffer.len());
-        let buffer = self.answer(ring.read(pending, offset, buffer)).await.ok()?;
+        let buffer = self.answer(ring.read(pending, offset, buffer, is_mapped)).await.ok()?;
         let ended = Instant::now();
-        short.is_slow.store(ended - begun >= READ_MIN, Ordering::Relaxed);
+        *short.last.lock() = Some(Ended { at: ended, was_slow: ended - begun >= READ_MIN });
         self.latency.lock().add_read(begun..ended, in_flight);
         Some(buffer)
     }

@@ -7,6 +7,13 @@ use std::sync::atomic::AtomicUsize;
 
 use parking_lot::Mutex;
 
+use crate::host;
+
+/// A node takes so many connections on any host.
+const CONNECTIONS_MIN: usize = 4096;
+/// The host's memory for each connection. A busy one takes about a third of it.
+const CONNECTION_BYTES: u64 = 128 << 10;
+
 /// The limits; `docs/reference/limits.md` states the defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionLimits {
@@ -23,6 +30,26 @@ pub struct AdmissionLimits {
 impl Default for AdmissionLimits {
     fn default() -> Self {
         Self { handshakes_max: 2048, peer_handshakes_max: 256, connections_max: 4096, peer_connections_max: 2048 }
+    }
+}
+
+impl AdmissionLimits {
+    /// The limits of a node's port on this host.
+    #[must_use]
+    pub fn of_host() -> Self {
+        Self::within(host::memory_bytes().unwrap_or(u64::MAX), host::descriptors_max())
+    }
+
+    /// Connections and handshakes leave half of the descriptors to files. One address may be a gateway, or a host of many containers.
+    fn within(memory_bytes: u64, descriptors_max: u64) -> Self {
+        let count = (memory_bytes / CONNECTION_BYTES).min(descriptors_max / 5 * 2);
+        let count = usize::try_from(count).unwrap_or(usize::MAX).max(CONNECTIONS_MIN);
+        Self {
+            handshakes_max: count / 4,
+            peer_handshakes_max: count / 8,
+            connections_max: count,
+            peer_connections_max: count / 4 * 3,
+        }
     }
 }
 
@@ -111,6 +138,13 @@ impl Drop for Place {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_takes_as_many_connections_as_its_memory_and_descriptors_allow() {
+        let hosts = [(16 << 30, 1 << 20), (16 << 30, 20_000), (1 << 30, 1 << 20), (64 << 20, 1024)];
+        let counts = hosts.map(|(memory, descriptors)| AdmissionLimits::within(memory, descriptors).connections_max);
+        assert_eq!(counts, [131_072, 8000, 8192, 4096]);
+    }
 
     #[test]
     fn each_limit_refuses_and_one_address_cannot_take_all_places() {

@@ -6,6 +6,7 @@
 mod acceptor;
 mod address;
 mod admission;
+pub mod host;
 pub mod http;
 mod listener;
 pub mod metrics;

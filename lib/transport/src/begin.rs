@@ -2,7 +2,7 @@
 //!
 //! A task given to the runtime by a thread that is not the runtime's wakes a worker, which often wakes a second one to look
 //! for more. So the caller polls once itself, and what then waits stays where it is until the first wake. That one mostly
-//! comes from a worker, which has the task next and wakes nobody.
+//! comes from a [burst](crate::burst), which polls the work itself.
 
 use parking_lot::Mutex;
 use std::future::Future;
@@ -12,49 +12,64 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake};
 use tokio::runtime::Handle;
 
+use crate::burst;
+
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Polls `work` once in this thread, and leaves the rest to the runtime. Returns without waiting.
 ///
 /// `work` must name a deadline. What waits belongs to its wakers, and those may be kept by the work itself: the deadline, or
-/// the end of the runtime, wakes it at the latest. Work that nothing can wake any more is dropped. A panic of the first poll
+/// the end of the runtime, wakes it at the latest. Work that nothing can wake any more is dropped. A panic outside a task
 /// is logged as one of `operation`, and drops the work.
 pub fn begin(runtime: &Handle, operation: &'static str, work: impl Future<Output = ()> + Send + 'static) {
     let _entered = runtime.enter();
-    begin_within(runtime, operation, work);
+    burst::gather(|| begin_within(runtime, operation, work));
 }
 
 /// [`begin`], for a thread that runs a task of `runtime`.
 pub(crate) fn begin_within(runtime: &Handle, operation: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-    let mut work: Work = Box::pin(work);
-    let begun = Arc::new(Begun { runtime: runtime.clone(), state: Mutex::new(State::Polled) });
-    let waker = Arc::clone(&begun).into();
-    let first = || work.as_mut().poll(&mut Context::from_waker(&waker));
-    match catch_unwind(AssertUnwindSafe(first)) {
-        Ok(Poll::Ready(())) => {}
-        Ok(Poll::Pending) => begun.wait(work),
-        // The rest of the work is dropped, not polled: the panic must not end the caller's thread.
-        Err(_) => tracing::error!(operation, "an operation panicked"),
+    Arc::new(Begun { runtime: runtime.clone(), operation, state: Mutex::new(State::Polled) }).poll(Box::pin(work));
+}
+
+/// Work that has waited, and can go on.
+pub(crate) struct Woken(Arc<Begun>, Work);
+
+impl Woken {
+    pub(crate) fn resume(self) {
+        let Self(begun, work) = self;
+        *begun.state.lock() = State::Polled;
+        let _entered = begun.runtime.enter();
+        begun.poll(work);
     }
 }
 
 struct Begun {
     runtime: Handle,
+    operation: &'static str,
     state: Mutex<State>,
 }
 
 enum State {
-    /// The first poll runs.
+    /// A poll runs.
     Polled,
-    /// Woken before the first poll had ended.
+    /// Woken before that poll had ended.
     Woken,
     Waiting(Work),
-    /// A task of the runtime.
+    /// A task of the runtime, or about to be resumed.
     Gone,
 }
 
 impl Begun {
-    /// After the first poll.
+    fn poll(self: &Arc<Self>, mut work: Work) {
+        let waker = Arc::clone(self).into();
+        match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(&mut Context::from_waker(&waker)))) {
+            Ok(Poll::Ready(())) => {}
+            Ok(Poll::Pending) => self.wait(work),
+            // The rest of the work is dropped, not polled: the panic must not end the caller's thread.
+            Err(_) => tracing::error!(operation = self.operation, "an operation panicked"),
+        }
+    }
+
     fn wait(&self, work: Work) {
         let mut state = self.state.lock();
         match *state {
@@ -79,7 +94,9 @@ impl Wake for Begun {
             State::Polled | State::Woken => *state = State::Woken,
             State::Waiting(work) => {
                 drop(state);
-                self.runtime.spawn(work);
+                if let Some(Woken(_, work)) = burst::resume_later(Woken(Arc::clone(self), work)) {
+                    self.runtime.spawn(work);
+                }
             }
             State::Gone => {}
         }

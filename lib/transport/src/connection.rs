@@ -52,6 +52,11 @@ impl Incoming {
         Self { reader, decoder: Decoder::new(HELLO_BYTES_MAX, 0), life: Arc::default() }
     }
 
+    /// The next frame, if it has been read already.
+    pub(crate) fn buffered(&mut self) -> Result<Option<Frame>, Ended> {
+        Ok(self.decoder.next_frame()?)
+    }
+
     /// The next frame. Safe to drop at any await: bytes that were read stay in the decoder.
     pub(crate) async fn next(&mut self) -> Result<Frame, Ended> {
         loop {
@@ -162,7 +167,7 @@ async fn send(writer: &Writer, kind: Kind, method: u16, header: &[u8]) -> io::Re
 
 /// Pings a peer that is silent for an interval; returns when it stays so. A peer that keeps acknowledging a backlog is not
 /// silent: the ping waits behind that backlog.
-pub(crate) async fn watch<T>(life: &Life, outbox: &Outbox<T>, interval: Duration) -> Ended {
+pub(crate) async fn watch<T: 'static>(life: &Life, outbox: &Arc<Outbox<T>>, interval: Duration) -> Ended {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;

@@ -188,6 +188,10 @@ pub struct Frame {
 }
 
 impl Frame {
+    pub(crate) fn is_small(&self) -> bool {
+        self.header.len() + self.body.len() <= crate::limits::SMALL_BYTES_MAX
+    }
+
     /// `header` ends with the checksum if the head says so.
     fn verified(head: Head, mut header: Bytes, body: Bytes) -> Result<Self, FrameError> {
         if head.has_checksum {

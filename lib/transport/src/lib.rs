@@ -8,6 +8,7 @@
 //! This crate is internal: its API may change in any release, except for what `holdfast-client` exposes.
 
 mod begin;
+mod burst;
 mod cancellation;
 mod client;
 mod connection;
@@ -26,6 +27,7 @@ mod window;
 mod wire;
 
 pub use begin::begin;
+pub use burst::burst;
 pub use cancellation::Cancellation;
 pub use client::{Answer, Client};
 pub use error::{Refusal, RpcError};

@@ -23,6 +23,8 @@ pub(crate) const QUEUED_FRAMES_MAX: usize = 4096;
 pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 30;
 /// Body length from which a call counts as bulk.
 pub(crate) const BULK_BYTES_MIN: usize = 64 << 10;
+/// A longer frame is left to a task: verifying or writing it would hold up the frames behind it.
+pub(crate) const SMALL_BYTES_MAX: usize = 65 << 10;
 /// Longest wait for a connection and its handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Peers that a client remembers; beyond, those without a connection are forgotten. Above any cluster we know of.
@@ -47,6 +49,8 @@ pub struct ClientLimits {
     pub connections_per_peer: usize,
     /// Silence after which the peer is pinged; three times this and the connection is given up.
     pub ping_interval: Duration,
+    /// A connection without calls is closed after one to two times this, unless it has carried one-way frames.
+    pub idle_timeout: Duration,
     /// Largest packet in either direction. Without it, the kernels choose.
     pub mtu_max: Option<u32>,
     /// Lowest protocol level of a server. Only upgrade tests lower it.
@@ -61,6 +65,7 @@ impl Default for ClientLimits {
             one_way_bytes_max: ONE_WAY_BYTES_MAX,
             connections_per_peer: 1,
             ping_interval: Duration::from_secs(5),
+            idle_timeout: Duration::from_secs(30),
             mtu_max: None,
         }
     }
@@ -86,6 +91,12 @@ pub struct ServerLimits {
 }
 
 impl ServerLimits {
+    /// The limits of a node on this host.
+    #[must_use]
+    pub fn of_host() -> Self {
+        Self { admission: AdmissionLimits::of_host(), ..Self::default() }
+    }
+
     /// The defaults, with another number of connections.
     #[must_use]
     pub fn with_connections(connections_max: usize) -> Self {

@@ -1,8 +1,8 @@
 //! Frames on their way out of one connection: queued by anybody, written by one at a time.
 //!
 //! A frame that is alone (nobody else waits on the connection) is written by whoever queues it, which saves two task
-//! switches; otherwise the connection's writing task gathers what is ready into few system calls. Who may write is
-//! said by `busy`: set by who takes the role, cleared under the lock by who finds the queue empty.
+//! switches. Small frames of a [burst](crate::burst) are written at its end. Otherwise the connection's writing task gathers what
+//! is ready into few system calls. Who may write is said by `busy`: set by who takes the role, cleared under the lock by who finds the queue empty.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -14,9 +14,10 @@ use holdfast_proto::Wire;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::burst::{Flush, flush_later};
 use crate::error::RpcError;
 use crate::frame::{CHECKSUM_BYTES, FIXED_BYTES, Head, Kind};
-use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, QUEUED_FRAMES_MAX, WRITE_SLICES_MAX};
+use crate::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, QUEUED_FRAMES_MAX, SMALL_BYTES_MAX, WRITE_SLICES_MAX};
 use crate::tcp_info::TcpInfo;
 use crate::wire::Writer;
 
@@ -192,8 +193,18 @@ enum Piece<T> {
     End(Option<T>),
 }
 
-impl<T> Outbox<T> {
-    pub(crate) fn new(writer: Writer, with_checksums: bool) -> Self {
+impl<T: 'static> Flush for Outbox<T> {
+    fn flush(&self) {
+        let mut queue = self.queue.lock();
+        let Some(writer) = queue.writer.clone() else { return };
+        let pieces = queue.take_pieces();
+        drop(queue);
+        self.write_now(pieces, &writer);
+    }
+}
+
+impl<T: 'static> Outbox<T> {
+    pub(crate) fn new(writer: Writer, with_checksums: bool) -> Arc<Self> {
         let queue = Queue {
             pieces: VecDeque::new(),
             spare: VecDeque::new(),
@@ -202,7 +213,8 @@ impl<T> Outbox<T> {
             busy: false,
             writer: Some(Arc::new(writer)),
         };
-        Self { queue: Mutex::new(queue), hand_over: Notify::new(), with_checksums, pushed_bytes: AtomicU64::new(0) }
+        let pushed_bytes = AtomicU64::new(0);
+        Arc::new(Self { queue: Mutex::new(queue), hand_over: Notify::new(), with_checksums, pushed_bytes })
     }
 
     /// Bytes of all frames that were ever queued.
@@ -217,11 +229,12 @@ impl<T> Outbox<T> {
     }
 
     /// Queues a frame unless as much as `max` is waiting. `alone` says that no other frame is expected soon.
-    pub(crate) fn push(&self, mut frame: Outgoing<T>, max: QueueMax, alone: bool) -> Result<(), PushError> {
+    pub(crate) fn push(self: &Arc<Self>, mut frame: Outgoing<T>, max: QueueMax, alone: bool) -> Result<(), PushError> {
         frame.seal(self.with_checksums);
         let mut queue = self.queue.lock();
-        let Some(writer) = &queue.writer else { return Err(PushError::Closed) };
-        let writer = (alone && !queue.busy).then(|| Arc::clone(writer));
+        if queue.writer.is_none() {
+            return Err(PushError::Closed);
+        }
         let bytes = queue.bytes.saturating_add(frame.bytes);
         if queue.frames >= max.frames || (queue.bytes > 0 && bytes > max.bytes) {
             return Err(PushError::Full);
@@ -235,16 +248,11 @@ impl<T> Outbox<T> {
         if std::mem::replace(&mut queue.busy, true) {
             return Ok(());
         }
-        match writer {
-            Some(writer) => {
-                let pieces = queue.take_pieces();
-                drop(queue);
-                self.write_now(pieces, &writer);
-            }
-            None => {
-                drop(queue);
-                self.hand_over.notify_one();
-            }
+        drop(queue);
+        if alone {
+            self.flush();
+        } else if frame.bytes > SMALL_BYTES_MAX || !flush_later(|| Arc::clone(self) as _) {
+            self.hand_over.notify_one();
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::begin::begin_within;
+use crate::burst::gather;
 use crate::cancellation::Cancellations;
 use crate::connection::{self, Agreed, Ended, Incoming};
 use crate::error::{DENIED_CODE, Refusal};
@@ -29,9 +30,6 @@ use crate::service::{Call, Reply, Service};
 
 /// Deadline of a request that names none.
 const DEADLINE_DEFAULT: Duration = Duration::from_millis(holdfast_common::limits::REQUEST_DEADLINE_MS as u64);
-/// A request that is alone on its connection and carries no more than this is begun by the task that reads the connection: most
-/// need not wait, and need no task then. Verifying a longer body would hold up the requests behind it.
-const BEGUN_HERE_BYTES_MAX: usize = 64 << 10;
 
 /// A listening server. Dropping it stops it without waiting for running requests.
 #[derive(Debug)]
@@ -144,6 +142,7 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
     let link = Arc::new(Link {
         outbox: Outbox::new(writer, terms.has(CHECKSUMS)),
         requests: AtomicUsize::new(0),
+        has_more: AtomicBool::new(false),
         cancellations: Arc::default(),
         peer_level: terms.peer_level,
         response_bytes_max: terms.response_bytes_max(),
@@ -175,8 +174,10 @@ async fn serve<S: Service>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
 
 /// Outgoing side and count of requests of one connection.
 struct Link {
-    outbox: Outbox<Ticket>,
+    outbox: Arc<Outbox<Ticket>>,
     requests: AtomicUsize,
+    /// Frames have been read behind the one that is being handled.
+    has_more: AtomicBool,
     cancellations: Arc<Cancellations>,
     peer_level: u32,
     response_bytes_max: u32,
@@ -196,10 +197,24 @@ impl Drop for CloseOnDrop {
 
 async fn read<S: Service>(mut incoming: Incoming, shared: &Arc<Shared<S>>, link: &Arc<Link>) -> Ended {
     loop {
-        let frame = match incoming.next().await {
-            Ok(frame) => frame,
-            Err(why) => return why,
-        };
+        let first = incoming.next().await;
+        if let Err(why) = first.and_then(|first| gather(|| handle_all(first, &mut incoming, shared, link))) {
+            return why;
+        }
+    }
+}
+
+/// Handles a frame and those that were read with it.
+fn handle_all<S: Service>(
+    first: Frame,
+    incoming: &mut Incoming,
+    shared: &Arc<Shared<S>>,
+    link: &Arc<Link>,
+) -> Result<(), Ended> {
+    let mut next = Ok(Some(first));
+    while let Some(frame) = next? {
+        next = incoming.buffered();
+        link.has_more.store(matches!(next, Ok(Some(_))), Ordering::Relaxed);
         let pushed = match frame.head.kind {
             Kind::Request => start(frame, shared, link),
             Kind::OneWay => {
@@ -213,19 +228,21 @@ async fn read<S: Service>(mut incoming: Incoming, shared: &Arc<Shared<S>>, link:
                 Ok(())
             }
             unexpected @ (Kind::Hello | Kind::Response | Kind::Refusal | Kind::Push) => {
-                return FrameError::Unexpected(unexpected).into();
+                return Err(FrameError::Unexpected(unexpected).into());
             }
         };
         match pushed {
             Ok(()) => {}
-            Err(PushError::Full) => return Ended::NotReading,
-            Err(PushError::Closed) => return Ended::Closed,
+            Err(PushError::Full) => return Err(Ended::NotReading),
+            Err(PushError::Closed) => return Err(Ended::Closed),
         }
     }
+    Ok(())
 }
 
 /// Begins a request, or refuses it if a limit is reached.
 fn start<S: Service>(frame: Frame, shared: &Arc<Shared<S>>, link: &Arc<Link>) -> Result<(), PushError> {
+    let is_small = frame.is_small();
     let Frame { head, header, body } = frame;
     let timeout = match head.time {
         0 => DEADLINE_DEFAULT,
@@ -239,7 +256,8 @@ fn start<S: Service>(frame: Frame, shared: &Arc<Shared<S>>, link: &Arc<Link>) ->
     let call = Call { method: head.method, header, body, deadline, cancellation, peer_level, caller };
     let answering = Answering { link: Arc::clone(link), head, arrived, ticket: Some(ticket) };
     let service = Arc::clone(&shared.service);
-    let here = call.body.len() <= BEGUN_HERE_BYTES_MAX && answering.is_alone();
+    // Most requests need not wait, and then need no task.
+    let here = is_small && (S::IS_BRIEF || answering.is_alone());
     let work = async move {
         let deadline = call.deadline;
         let result = match Instant::now() < deadline {
@@ -308,7 +326,7 @@ impl Answering {
 
     fn send(&self, frame: Outgoing<Ticket>, ticket: Ticket) {
         // Answers are bounded by the tickets, so no other limit applies. A closed connection has nobody to tell.
-        let alone = self.is_alone();
+        let alone = self.is_alone() && !self.link.has_more.load(Ordering::Relaxed);
         let _ = self.link.outbox.push(frame.with_ticket(ticket), QueueMax::NONE, alone);
     }
 

@@ -93,6 +93,10 @@ impl Reply {
 
 /// Work of a server with requests.
 pub trait Service: Send + Sync + 'static {
+    /// The first poll of every small request is brief, so none needs a task for it. Otherwise only a connection's sole request is
+    /// begun where it was read.
+    const IS_BRIEF: bool = false;
+
     /// Answers one request; is not dropped when the caller goes away. The first poll may run where the connection is read, and
     /// holds up what comes after: it must not block. The rest is a task of its own. A future that nothing can wake any more is
     /// dropped, and its request refused.

@@ -18,10 +18,12 @@ use crate::namespace::{self, is_mounted};
 use crate::processes::{self, ProcessId};
 use crate::variables;
 use crate::wait::{self, seconds};
+use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::Signal;
 use ready::parse_ready;
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -81,6 +83,7 @@ pub struct Cluster {
     clock: Option<FakeClock>,
     forgetful: bool,
     short_timers: bool,
+    descriptors_max: Option<u64>,
     faulty: Option<FaultyDisk>,
     part: String,
     arguments: Vec<OsString>,
@@ -134,12 +137,18 @@ impl Cluster {
             clock: None,
             forgetful: false,
             short_timers: false,
+            descriptors_max: None,
             faulty: None,
             part,
             arguments,
             up: None,
             ready: None,
         }
+    }
+
+    /// Limits the open files of each process, from the next start on.
+    pub fn set_descriptors_max(&mut self, count: u64) {
+        self.descriptors_max = Some(count);
     }
 
     /// Other arguments of `up`, from the next start on.
@@ -268,6 +277,10 @@ impl Cluster {
         }
         command.envs(self.short_timers.then_some(("HOLDFAST_SHORT_TIMERS", "1")));
         command.envs(self.faulty.iter().flat_map(FaultyDisk::environment));
+        if let Some(count) = self.descriptors_max {
+            // SAFETY: the closure makes one system call, and allocates nothing.
+            unsafe { command.pre_exec(move || Ok(setrlimit(Resource::RLIMIT_NOFILE, count, count)?)) };
+        }
         command
     }
 

@@ -22,7 +22,6 @@ const CLOSE_GRACE: Duration = Duration::from_secs(2);
 const STREAMS_MAX: u32 = 1024;
 const UNIDENTIFIED_STREAMS_MAX: u32 = 2;
 const PEER_REQUESTS_MAX: usize = 4096;
-const CONNECTIONS_MAX: usize = 16 << 10;
 /// Interval at which a silent connection is pinged, so that those of lost hosts do not pile up.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -45,7 +44,7 @@ pub(super) fn caller_of<T>(request: &tonic::Request<T>) -> Result<Caller, Status
 }
 
 pub(super) fn serve(listener: TcpListener, keyring: Keyring, handler: impl Handler) -> Acceptor {
-    let limits = AdmissionLimits { connections_max: CONNECTIONS_MAX, ..AdmissionLimits::default() };
+    let limits = AdmissionLimits::of_host();
     Acceptor::for_node(listener, limits, keyring.clone(), CLOSE_GRACE, move |socket, _, place, stopping| {
         Box::pin(connection(socket, place, keyring.clone(), handler.clone(), stopping))
     })

@@ -1,8 +1,9 @@
 //! Connection to a peer over time: down, being made (by one attempt that all callers share), up, and down again.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use holdfast_common::Backoff;
 use holdfast_proto::security::Mode;
@@ -177,7 +178,10 @@ impl Lane {
         }
         let told = result.as_ref().map(|(link, _)| Arc::clone(link)).map_err(Clone::clone);
         *state = match result {
-            Ok((link, dialed)) => State::Up(link, dialed),
+            Ok((link, dialed)) => {
+                tokio::spawn(close_when_idle(Arc::downgrade(&self), Arc::downgrade(&link), self.limits.idle_timeout));
+                State::Up(link, dialed)
+            }
             Err(error) => {
                 self.has_failed.store(true, Ordering::Relaxed);
                 let retry_at = Instant::now() + pauses.next_pause();
@@ -199,5 +203,29 @@ impl Lane {
 
     fn error(&self, kind: std::io::ErrorKind, detail: &str) -> RpcError {
         RpcError::Connect { to: self.to, kind, detail: detail.to_owned() }
+    }
+}
+
+/// Frees the connection's place in the server. Callers take it under the same lock, so none sees it close.
+async fn close_when_idle(lane: Weak<Lane>, watched: Weak<Link>, timeout: Duration) {
+    let mut idle_count = None;
+    loop {
+        let Some(lane) = lane.upgrade() else { return };
+        {
+            let mut state = lane.state.lock();
+            let State::Up(link, _) = &*state else { return };
+            let Some(count) = link.calls_count().filter(|_| link.is_open() && Arc::as_ptr(link) == watched.as_ptr())
+            else {
+                return;
+            };
+            let is_held = Arc::strong_count(link) > 1;
+            if !is_held && idle_count == Some(count) {
+                *state = State::Down;
+                return;
+            }
+            idle_count = (!is_held).then_some(count);
+        }
+        drop(lane);
+        tokio::time::sleep(timeout).await;
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Answer;
 use super::deadline::{Deadline, LOOK_INTERVAL_MAX, Progress};
+use crate::burst::burst;
 use crate::connection::{self, Agreed, Ended, Incoming};
 use crate::error::{DENIED_CODE, Refusal, RpcError, denial_in};
 use crate::frame::{Frame, FrameError, Kind};
@@ -39,12 +40,13 @@ pub(super) struct Link {
     to: SocketAddr,
     /// The role in the server's certificate.
     role: Option<Role>,
+    has_one_way: AtomicBool,
     shared: Arc<Shared>,
     tasks: [AbortHandle; 3],
 }
 
 struct Shared {
-    outbox: Outbox<NoTicket>,
+    outbox: Arc<Outbox<NoTicket>>,
     calls: Mutex<Calls>,
     /// A call ends sooner than the next look at the deadlines.
     sooner: Notify,
@@ -127,7 +129,8 @@ impl Link {
                 }
             }),
         ];
-        Arc::new(Self { places: Semaphore::new(limits.in_flight_max), to, role, shared, tasks })
+        let has_one_way = AtomicBool::new(false);
+        Arc::new(Self { places: Semaphore::new(limits.in_flight_max), to, role, has_one_way, shared, tasks })
     }
 
     /// Nothing is sent to a server whose certificate is for another role. That is no denial: addresses are reused.
@@ -151,6 +154,11 @@ impl Link {
     pub(super) fn is_receiving(&self) -> bool {
         let life = &self.shared.life;
         life.is_within_frame() && life.received_part_at().is_some_and(|at| at.elapsed() < STALLED_AFTER)
+    }
+
+    /// Changes with each call. `None` if closing it would cost a sender of one-way frames time when that matters, as in an election.
+    pub(super) fn calls_count(&self) -> Option<u64> {
+        (!self.has_one_way.load(Ordering::Relaxed)).then(|| self.shared.next_stream.load(Ordering::Relaxed))
     }
 
     pub(super) fn next_stream(&self) -> u64 {
@@ -187,6 +195,7 @@ impl Link {
 
     pub(super) fn send_one_way(&self, frame: Outgoing<NoTicket>, limits: &ClientLimits) {
         let max = QueueMax::bytes(limits.one_way_bytes_max);
+        self.has_one_way.store(true, Ordering::Relaxed);
         // Lossy by contract.
         if self.check_role(frame.method()).is_ok() {
             let _ = self.shared.outbox.push(frame, max, true);
@@ -273,36 +282,51 @@ impl Shared {
     async fn read(&self, mut incoming: Incoming, to: SocketAddr) -> Ended {
         let mut round_trip = (self.outbox.tcp_info().round_trip_min, Instant::now());
         loop {
-            let Frame { head, header, body } = match incoming.next().await {
+            let first = match incoming.next().await {
                 Ok(frame) => frame,
                 Err(why) => return why,
             };
-            match head.kind {
-                Kind::Response => {
-                    if round_trip.1.elapsed() >= ROUND_TRIP_INTERVAL {
-                        round_trip = (self.outbox.tcp_info().round_trip_min, Instant::now());
-                    }
-                    let server_time = (head.time > 0).then(|| Duration::from_micros(head.time.into()));
-                    let base_latency = server_time.map(|time| time + round_trip.0);
-                    self.complete(head.stream, Ok(Answer { header, body, server_time, base_latency }));
+            if round_trip.1.elapsed() >= ROUND_TRIP_INTERVAL {
+                round_trip = (self.outbox.tcp_info().round_trip_min, Instant::now());
+            }
+            let (is_small, mut next) = (first.is_small(), Some(first));
+            let mut take_all = || {
+                while let Some(frame) = next.take() {
+                    self.take(frame, to, round_trip.0)?;
+                    next = incoming.buffered()?;
                 }
-                Kind::Refusal if head.method == DENIED_CODE => {
-                    self.complete(head.stream, Err(RpcError::denied(to, &denial_in(&header))))
-                }
-                Kind::Refusal => self.complete(head.stream, Err(Refusal::from_code(head.method).into())),
-                Kind::Ping => {
-                    let pong = Outgoing::bare(Kind::Pong, 0, 0);
-                    if self.outbox.push(pong, QueueMax::FRAMES, false) == Err(PushError::Closed) {
-                        return Ended::Closed;
-                    }
-                }
-                // Pushes have no receiver before leases do; a server sends none without an agreed feature.
-                Kind::Pong | Kind::Push => {}
-                unexpected @ (Kind::Hello | Kind::Request | Kind::OneWay | Kind::Cancel) => {
-                    return FrameError::Unexpected(unexpected).into();
-                }
+                Ok(())
+            };
+            if let Err(why) = if is_small { burst(take_all) } else { take_all() } {
+                return why;
             }
         }
+    }
+
+    fn take(&self, Frame { head, header, body }: Frame, to: SocketAddr, round_trip: Duration) -> Result<(), Ended> {
+        match head.kind {
+            Kind::Response => {
+                let server_time = (head.time > 0).then(|| Duration::from_micros(head.time.into()));
+                let base_latency = server_time.map(|time| time + round_trip);
+                self.complete(head.stream, Ok(Answer { header, body, server_time, base_latency }));
+            }
+            Kind::Refusal if head.method == DENIED_CODE => {
+                self.complete(head.stream, Err(RpcError::denied(to, &denial_in(&header))))
+            }
+            Kind::Refusal => self.complete(head.stream, Err(Refusal::from_code(head.method).into())),
+            Kind::Ping => {
+                let pong = Outgoing::bare(Kind::Pong, 0, 0);
+                if self.outbox.push(pong, QueueMax::FRAMES, false) == Err(PushError::Closed) {
+                    return Err(Ended::Closed);
+                }
+            }
+            // Pushes have no receiver before leases do; a server sends none without an agreed feature.
+            Kind::Pong | Kind::Push => {}
+            unexpected @ (Kind::Hello | Kind::Request | Kind::OneWay | Kind::Cancel) => {
+                return Err(FrameError::Unexpected(unexpected).into());
+            }
+        }
+        Ok(())
     }
 
     /// An answer whose call was forgotten is dropped.

@@ -206,6 +206,24 @@ async fn one_connection_too_many_is_refused_with_the_reason() {
 }
 
 #[tokio::test]
+async fn an_idle_connection_frees_its_place_and_is_no_failure() {
+    let (server, _) = server(ServerLimits::with_connections(1)).await;
+    let limits = ClientLimits { idle_timeout: Duration::from_millis(20), ..ClientLimits::default() };
+    let (clients, to) = ([(); 2].map(|()| Client::new(IDENTITY, limits)), server.local_addr());
+    let deadline = Instant::now() + LONG;
+    echo(&clients[0], to, 1, Bytes::new()).await.unwrap();
+    while echo(&clients[1], to, 2, Bytes::new()).await.is_err() {
+        assert!(Instant::now() < deadline, "the first connection stays open");
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    assert_eq!(clients[0].take_failed(), []);
+    while echo(&clients[0], to, 3, Bytes::new()).await.is_err() {
+        assert!(Instant::now() < deadline, "the first client does not connect again");
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+}
+
+#[tokio::test]
 async fn a_peer_of_another_cluster_is_refused_on_both_ends() {
     let (server, probe) = server(ServerLimits::default()).await;
     let to = server.local_addr();

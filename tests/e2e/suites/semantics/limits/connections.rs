@@ -46,15 +46,26 @@ impl Ports {
     fn new() -> Self {
         let (_, descriptors_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         setrlimit(Resource::RLIMIT_NOFILE, descriptors_max, descriptors_max).unwrap();
-        let cluster =
-            Cluster::start(&["--open", "--metanodes", "1", "--datanodes", "2", "--code", "1+1", "--metrics", METRICS]);
+        let mut cluster = Cluster::prepare(&[
+            "--open",
+            "--metanodes",
+            "1",
+            "--datanodes",
+            "2",
+            "--code",
+            "1+1",
+            "--metrics",
+            METRICS,
+        ]);
+        cluster.set_descriptors_max(11_000);
+        cluster.up();
         let runtime = Runtime::new().unwrap();
         let hello = hello_of(&cluster, &runtime);
-        let node = |role, connections_max, greeting: &[u8], welcome: &[u8]| Port {
+        let node = |role, greeting: &[u8], welcome: &[u8]| Port {
             role,
             address: cluster.ready().processes.iter().find(|it| it.role == role).unwrap().address.parse().unwrap(),
-            handshakes: (256, 2048),
-            connections: (2048, connections_max),
+            handshakes: (550, 1100),
+            connections: (3300, 4400),
             greeting: greeting.to_vec(),
             welcome: welcome.to_vec(),
         };
@@ -68,9 +79,9 @@ impl Ports {
         };
         // Both sides of a connection say the same hello.
         let all = [
-            node("volmgr", 16_384, HTTP2_GREETING, HTTP2_STREAMS),
-            node("metanode", 8192, &hello, &hello),
-            node("datanode", 4096, &hello, &hello),
+            node("volmgr", HTTP2_GREETING, HTTP2_STREAMS),
+            node("metanode", &hello, &hello),
+            node("datanode", &hello, &hello),
             metrics,
         ];
         Self { cluster, runtime, all }

@@ -1,14 +1,19 @@
-//! The default memory limit, from the host's memory and the limits of this process's control groups.
+//! The resources of the host that this process may use.
 
 use std::fs::read_to_string;
 use std::path::Path;
 
+use nix::sys::resource::{Resource, getrlimit};
 use procfs_core::{FromRead as _, ProcessCGroup, ProcessCGroups};
 
-/// Half of what the process may use. The rest is for the Raft log, leases, and the leaves that change while a snapshot is written.
-/// There is no limit if `/proc` cannot be read.
-pub(crate) fn default_limit_bytes() -> u64 {
-    usable_bytes(Path::new("/")).map_or(u64::MAX, |bytes| bytes / 2)
+/// The host's memory, or the limit of a control group if that is lower. `None` if `/proc` cannot be read.
+#[must_use]
+pub fn memory_bytes() -> Option<u64> {
+    usable_bytes(Path::new("/"))
+}
+
+pub(crate) fn descriptors_max() -> u64 {
+    getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft)
 }
 
 fn usable_bytes(root: &Path) -> Option<u64> {

@@ -8,7 +8,7 @@ use crate::lease::ByteRange;
 use crate::meta::mutation::Op;
 use crate::meta::{Access, CreateNode, FallocateMode, FileCommit, Rename, SetAttr, Transact};
 use crate::volume::manage::Change;
-use crate::volume::{Manage, Policy, Removal, Restore};
+use crate::volume::{Manage, NameCopies, Policy, Removal, Restore};
 use crate::{RECORD_XATTR, bookkeeping};
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
@@ -49,6 +49,8 @@ pub enum Effect<'a> {
     Transaction(&'a Transact),
     /// Removes names, each of which is checked as an unlink.
     Removal(&'a Removal),
+    /// Copies names out of a snapshot, each of which is checked as a create.
+    Copies(&'a NameCopies),
     /// Applies a mount's deferred changes, each of which is checked as an operation of its own.
     Batch,
 }
@@ -179,6 +181,7 @@ impl Manage {
     fn effects(&self) -> Effects<'_> {
         let mut effects: Effects<'_> = match &self.change {
             Some(Change::RemoveNames(op)) => return smallvec![Effect::Removal(op)],
+            Some(Change::CopyNames(op)) => return smallvec![Effect::Copies(op)],
             Some(Change::Restore(op)) => smallvec![Effect::Restore(op)],
             Some(Change::TakeSnapshot(it)) => smallvec![Effect::TakeSnapshot, Effect::SnapshotIndex(it.directory)],
             Some(Change::SetSchedule(it)) => smallvec![Effect::SnapshotIndex(it.directory)],

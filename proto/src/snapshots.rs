@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use holdfast_common::InodeId;
 
 use crate::origin::Origin;
-use crate::volume::{Schedule, Snapshot};
+use crate::volume::{NameCopies, Schedule, Snapshot};
 
 /// The unlisted entry of a directory that leads to its snapshots.
 pub const DIRECTORY_NAME: &[u8] = b".snapshots";
@@ -71,6 +71,11 @@ impl Snapshot {
     pub fn root(&self) -> InodeId {
         tagged(self.id, InodeId(self.directory))
     }
+}
+
+impl NameCopies {
+    /// Bounds the time for which one entry keeps the table busy.
+    pub const NAMES_MAX: usize = 128;
 }
 
 impl Schedule {

@@ -29,7 +29,7 @@ pub fn frees(op: &Op) -> bool {
         | Op::Refuse(_) => true,
         Op::Manage(op) | Op::Maintain(op) => match &op.change {
             Some(Change::Dedupe(op)) => op.redirects().is_empty(),
-            other => !matches!(other, Some(Change::TakeSnapshot(_))),
+            other => !matches!(other, Some(Change::TakeSnapshot(_) | Change::CopyNames(_))),
         },
         Op::Rename(op) => op.whiteout.is_none(),
         Op::Transact(op) => op.ops().all(|op| frees(&op)),

@@ -104,6 +104,8 @@ const KEPT_CHUNKS_MAX: usize = 1024;
 pub(crate) const EVENT_ORIGIN_LEVEL: u32 = 25;
 /// Files age from their last use and write, which the table records.
 pub(crate) const AGES_LEVEL: u32 = 25;
+/// Names are copied out of a snapshot in batches.
+pub(crate) const CLONING_LEVEL: u32 = 25;
 
 pub(crate) fn kept_chunks_max(level: u32) -> usize {
     if level >= KEPT_CHUNKS_LEVEL { KEPT_CHUNKS_MAX } else { 0 }
@@ -202,6 +204,7 @@ impl Table {
             Op::Manage(op) if matches!(op.change, Some(Change::Tick(_))) => CLOCK_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::RemoveNames(_))) => SUBTREES_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::NoteUses(_))) => AGES_LEVEL,
+            Op::Manage(op) if matches!(op.change, Some(Change::CopyNames(_))) => CLONING_LEVEL,
             Op::Manage(_) => RULES_LEVEL,
             Op::SetStorage(_) => STORAGE_LEVEL,
             Op::Commit(op) if op.chunks.iter().any(|chunk| chunk.encoding.is_some()) => STORAGE_LEVEL,

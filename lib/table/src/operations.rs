@@ -5,6 +5,7 @@ pub(crate) mod actors;
 pub(crate) mod allocate;
 pub(crate) mod attributes;
 pub(crate) mod batch;
+pub(crate) mod cloning;
 pub(crate) mod commit;
 pub(crate) mod copy;
 pub(crate) mod extents;

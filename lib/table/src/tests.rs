@@ -8,6 +8,7 @@ mod batch;
 mod bounds;
 mod check;
 mod claims;
+mod cloning;
 mod commits;
 mod digest;
 mod frees;

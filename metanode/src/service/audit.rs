@@ -74,7 +74,7 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
         }
         SetSchedule(it) => Some(format!("keep {} snapshots in schedule {:?}", it.keep_count, it.name)),
         Purge(it) => Some(format!("purge {} entries from the trash", it.ids.len())),
-        ChargePurged(_) | RemoveNames(_) => None,
+        ChargePurged(_) | RemoveNames(_) | CopyNames(_) => None,
         Dedupe(it) => match it.step.as_ref()? {
             Step::Schedule(it) if it.interval_s == 0 => Some("remove the deduplication schedule".to_owned()),
             Step::Schedule(it) => Some(format!("schedule every {} s the deduplication", it.interval_s)),

@@ -3,6 +3,7 @@
 //! The passes: lift chattr(1) flags; remove, which frees quota; update, create and move; set the attributes of directories; set the flags.
 
 mod attributes;
+mod batches;
 mod content;
 mod create;
 mod frontier;
@@ -32,6 +33,7 @@ use holdfast_proto::volume::{Bookmark, Snapshot};
 use holdfast_spill::{Map, PAGE_RECORDS, Store};
 use holdfast_volume::each;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 /// The first number of a position in a plan.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,6 +78,7 @@ pub(crate) struct Applier<'a> {
     /// Locked while it is stored. `None` once the journal is closed.
     bookmark: futures::lock::Mutex<Option<Bookmark>>,
     sent: Mutex<sent::Sent>,
+    batched_names: Semaphore,
     /// The objects that it creates get version IDs of their own, because the originals may be older versions of the same keys.
     makes_versions: bool,
 }
@@ -101,6 +104,7 @@ impl<'a> Applier<'a> {
             journal: None,
             bookmark: futures::lock::Mutex::new(None),
             sent: Mutex::default(),
+            batched_names: Semaphore::new(batches::NAMES_IN_FLIGHT_MAX),
             makes_versions: false,
         }
     }
@@ -136,7 +140,8 @@ impl<'a> Applier<'a> {
                     self.create_all(std::mem::take(&mut batch)).await?;
                 }
                 position.insert(0, Pass::Additions as u64);
-                batch.push(Creation::name(plan.target.id(node.inode), self.place_of(parent)?, path, position));
+                let task = Creation::name(plan.target.id(node.inode), self.place_of(parent)?, path, position);
+                batch.push(task.listed_in((!node.is_directory).then(|| plan.target.id(parent))));
             }
             self.create_all(batch).await?;
         }

@@ -109,6 +109,11 @@ pub async fn stat(fs: &FileSystem, inode: InodeId) -> Result<Inode> {
     require(fs, inode, b"").await
 }
 
+/// An inode that this session has just created, and given no record. Its lease usually answers.
+pub async fn stat_new(fs: &FileSystem, inode: InodeId) -> Result<Inode> {
+    Ok(Inode { id: inode, attr: fs.raw_attributes(inode).await?, record: None, store_bytes: 0 })
+}
+
 /// From the volume's root, or from the directory of the inode's snapshot.
 pub async fn paths_of(fs: &FileSystem, inode: InodeId) -> Result<Vec<Bytes>> {
     Ok(fs.query_all(Subject::Paths(inode.0), |page| page.paths).await?)

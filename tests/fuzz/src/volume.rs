@@ -82,6 +82,12 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
             requester: requester(input),
             remover: None,
         }),
+        _ if input.is_set() => Change::CopyNames(holdfast_proto::volume::NameCopies {
+            from: holdfast_proto::snapshots::tagged(input.number(), input.inode().into()).0,
+            to: input.inode(),
+            names: input.list(3, name),
+            copies_records: input.is_set(),
+        }),
         _ => return Manage::default(),
     };
     change.into()

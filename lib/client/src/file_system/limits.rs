@@ -16,6 +16,7 @@ fn is_free(call: &Call) -> bool {
 fn operations_count(call: &Call) -> u64 {
     match call {
         Call::Mutate(mutation::Op::Manage(Manage { change: Some(Change::RemoveNames(op)) })) => op.names.len() as u64,
+        Call::Mutate(mutation::Op::Manage(Manage { change: Some(Change::CopyNames(op)) })) => op.names.len() as u64,
         _ => 1,
     }
 }

@@ -8,13 +8,19 @@ use holdfast_proto::meta::{Code, FsStat, StatFs, mutation, read_request};
 use holdfast_proto::snapshots::check_name;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{Policy, Query, Report, Snapshot, SnapshotHold, Summary};
+use holdfast_proto::volume::{NameCopies, Policy, Query, Report, Snapshot, SnapshotHold, Summary};
 
 #[doc(hidden)]
 impl FileSystem {
     /// Returns the barrier number, or the id of a new snapshot.
     pub async fn manage(&self, change: Change) -> Result<u64, Error> {
         Ok(self.mutate(mutation::Op::Manage(change.into())).await?.number)
+    }
+
+    /// Returns the indexes of the names that were not copied, and the bytes that the copies share.
+    pub async fn copy_names(&self, copies: NameCopies) -> Result<(Vec<usize>, u64), Error> {
+        let response = self.mutate(mutation::Op::Manage(Change::CopyNames(copies).into())).await?;
+        Ok((response.refusals.iter().map(|it| it.index as usize).collect(), response.covered_bytes))
     }
 
     /// Waits until every mount heeds the rules of this number, and has committed what it accepted before.

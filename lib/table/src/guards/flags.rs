@@ -33,7 +33,7 @@ pub(super) fn check(view: View<'_>, effects: &[Effect<'_>]) -> Result<(), Code> 
         // These change no name, content or permission of a live file.
         Effect::Purge(_) | Effect::AccessTimes(_) | Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) => true,
         Effect::TakeSnapshot | Effect::SetPolicy(_) | Effect::Administer => true,
-        Effect::Transaction(_) | Effect::Removal(_) | Effect::Batch => true,
+        Effect::Transaction(_) | Effect::Removal(_) | Effect::Copies(_) | Effect::Batch => true,
     };
     if effects.iter().all(is_allowed) { Ok(()) } else { Err(Code::NotPermitted) }
 }

@@ -61,7 +61,7 @@ pub(super) fn check(
         Effect::AccessTimes(_) | Effect::Transaction(_) => add_to(0),
         Effect::TakeSnapshot if mode == Mode::Replica => check_replica_snapshot(view, session),
         Effect::TakeSnapshot | Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) | Effect::Purge(_) => Ok(()),
-        Effect::SetPolicy(_) | Effect::Administer | Effect::Removal(_) | Effect::Batch => Ok(()),
+        Effect::SetPolicy(_) | Effect::Administer | Effect::Removal(_) | Effect::Copies(_) | Effect::Batch => Ok(()),
     })
 }
 

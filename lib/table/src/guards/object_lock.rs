@@ -81,7 +81,7 @@ fn check_client(guard: LockGuard<'_>, effect: Effect<'_>, session: SessionId) ->
         Effect::Purge(_) => Ok(()),
         Effect::Create(_) | Effect::AddName(..) | Effect::AccessTimes(_) => Ok(()),
         Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) | Effect::TakeSnapshot | Effect::SetPolicy(_) => Ok(()),
-        Effect::Administer | Effect::Transaction(_) | Effect::Removal(_) | Effect::Batch => Ok(()),
+        Effect::Administer | Effect::Transaction(_) | Effect::Removal(_) | Effect::Copies(_) | Effect::Batch => Ok(()),
     }
 }
 
@@ -104,7 +104,7 @@ fn check_receiver(guard: LockGuard<'_>, effect: Effect<'_>, session: SessionId) 
             Ok(())
         }
         Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) | Effect::TakeSnapshot | Effect::SetPolicy(_) => Ok(()),
-        Effect::Administer | Effect::Transaction(_) | Effect::Removal(_) | Effect::Batch => Ok(()),
+        Effect::Administer | Effect::Transaction(_) | Effect::Removal(_) | Effect::Copies(_) | Effect::Batch => Ok(()),
     }
 }
 

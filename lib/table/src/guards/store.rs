@@ -43,7 +43,7 @@ pub(super) fn check(view: View<'_>, store: InodeId, effects: &[Effect<'_>]) -> C
         Effect::Restore(op) => is_free(op.parent, &op.name),
         Effect::Purge(_) | Effect::AccessTimes(_) | Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) => true,
         Effect::TakeSnapshot | Effect::SetPolicy(_) | Effect::Administer => true,
-        Effect::Transaction(_) | Effect::Removal(_) | Effect::Batch => true,
+        Effect::Transaction(_) | Effect::Removal(_) | Effect::Copies(_) | Effect::Batch => true,
     };
     Denial::unless(effects.iter().all(is_allowed), Code::NotPermitted, "the directory .s3 belongs to the S3 gateway")
 }

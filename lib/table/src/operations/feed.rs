@@ -87,7 +87,7 @@ fn changes_of(view: View<'_>, effects: &[Effect<'_>], response: &MutateResponse,
             }
             Effect::Rename(op) => changes.extend(renamed(view, op, response).into_iter().flatten()),
             // Each step has had its own event.
-            Effect::Transaction(_) | Effect::Removal(_) | Effect::Batch => {}
+            Effect::Transaction(_) | Effect::Removal(_) | Effect::Copies(_) | Effect::Batch => {}
             Effect::Purge(_) | Effect::AccessTimes(_) | Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) => {}
             Effect::TakeSnapshot | Effect::SetPolicy(_) | Effect::Administer => {}
         }

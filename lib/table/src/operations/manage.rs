@@ -70,6 +70,7 @@ impl Table {
             Change::SetSchedule(schedule) => self.set_schedule(schedule, now_ns)?,
             Change::Restore(op) => return self.restore_name(op, now_ns),
             Change::RemoveNames(op) => return self.remove_names(op, session, now_ns),
+            Change::CopyNames(op) => return self.copy_names(op, session, now_ns),
             Change::Purge(op) => self.purge(op)?,
             Change::ChargePurged(op) => self.charge_purged(op)?,
             Change::Dedupe(op) => return self.dedupe(op, session, now_ns),

@@ -55,7 +55,7 @@ impl Table {
                 Use::Record(_) | Use::Lock | Use::Flags(_) | Use::Storage => false,
             },
             Effect::Create(_) | Effect::AddName(..) | Effect::Rename(_) | Effect::Restore(_) => true,
-            Effect::Transaction(_) | Effect::Administer => true,
+            Effect::Transaction(_) | Effect::Copies(_) | Effect::Administer => true,
             Effect::Batch => self.volume.unsettled_barrier().is_none(),
             Effect::RemoveName(..) | Effect::Removal(_) | Effect::Purge(_) | Effect::AccessTimes(_) => false,
             Effect::SnapshotIndex(_) | Effect::UnlistSnapshot(_) | Effect::TakeSnapshot | Effect::SetPolicy(_) => false,

@@ -9,7 +9,7 @@ use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::lease::ByteRange;
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::snapshots::{DIRECTORY_NAME, live};
-use holdfast_proto::volume::{Removal, RemovedName};
+use holdfast_proto::volume::{NameCopies, Removal, RemovedName};
 use std::collections::BTreeSet;
 
 /// Use that an operation makes of an inode.
@@ -106,6 +106,11 @@ fn add_needs(effect: Effect<'_>, view: View<'_>, trash: &Trash, needs: &mut Vec<
             }
         }
         Effect::Removal(op) => needs.extend(needs_of_removal(ancestry, op)),
+        Effect::Copies(op) => {
+            let valid =
+                op.names.iter().take(NameCopies::NAMES_MAX).filter(|it| dentry_probe(InodeId(op.to), it).is_ok());
+            needs.extend(valid.map(|it| name(op.to, it)));
+        }
         Effect::TakeSnapshot | Effect::SetPolicy(_) | Effect::Administer | Effect::Batch => {}
     }
 }

@@ -12,7 +12,9 @@ use holdfast_proto::meta::*;
 use holdfast_proto::snapshots::{DIRECTORY_NAME, live, tagged};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{Account, AccountKind, Diff, Policy, Purge, Query, Quota, Report, Requester, Restore};
+use holdfast_proto::volume::{
+    Account, AccountKind, Diff, NameCopies, Policy, Purge, Query, Quota, Report, Requester, Restore,
+};
 use std::collections::BTreeMap;
 
 const NAMES: [&[u8]; 5] = [b"a", b"a.", b"b", b"c", b"\xc3\xa4"];
@@ -227,6 +229,23 @@ impl Run {
         assert_eq!(self.picture(InodeId::ROOT), live_tree);
     }
 
+    /// Each copy equals its original in the snapshot.
+    fn copy_names(&mut self, to: u64) {
+        let id = self.pick(self.snapshots.keys().copied().collect());
+        let (top, (pictured, _)) = self.snapshots[&id].clone();
+        let (from, names) =
+            (tagged(id, top.into()).0, Vec::from_iter(pictured[&top].names.iter().map(|it| it.0.clone())));
+        let op = Change::CopyNames(NameCopies { from, to, names, copies_records: true });
+        let response = self.fixture.run(Op::Manage(op.into()));
+        let shown = |it: &Seen| (it.attr.mode, it.attr.uid, it.attr.mtime_ns, it.xattrs.clone(), it.content.clone());
+        for (index, (name, inode)) in (0..).zip(&pictured[&top].names).filter(|_| response.code() == Code::Ok) {
+            if response.refusals.iter().all(|it| it.index != index) {
+                let copy = self.fixture.table.lookup(to.into(), name).unwrap().inode;
+                assert_eq!(shown(&self.picture(to.into()).0[&copy]), shown(&pictured[inode]));
+            }
+        }
+    }
+
     fn step(&mut self) {
         let (directory, flip) = (self.inode(Kind::Directory), self.random.one_in(2));
         let trashed = self.pick(self.fixture.table.trash.entries_from(0).map(|it| it.id).collect());
@@ -268,6 +287,7 @@ impl Run {
             ),
             23 => Op::Manage(Change::Purge(Purge { ids: vec![trashed] }).into()),
             24 => return self.remap(),
+            25 | 26 if !self.snapshots.is_empty() => return self.copy_names(directory),
             _ => self.change(),
         };
         let before = self.fixture.table.clone();

@@ -4,7 +4,7 @@ use super::Applier;
 use crate::attributes::{self, UNFINISHED_MODE, Wanted, xattrs_of};
 use crate::error::Result;
 use crate::gateways::{DELIVERY, STORE};
-use crate::names::{Inode, permissions, stat};
+use crate::names::{Inode, permissions, stat, stat_new};
 use holdfast_client::SetAttributes;
 use holdfast_common::InodeId;
 use holdfast_proto::classes::Preference;
@@ -31,7 +31,8 @@ impl Applier<'_> {
 
     /// A new inode has no extended attributes except inherited ACLs.
     pub(super) async fn set_attributes(&self, wanted: &Inode, copy: InodeId, path: &[u8], is_new: bool) -> Result<()> {
-        let (wanted, present) = (&self.with_kept_record(wanted, path), stat(self.to, copy).await?);
+        let wanted = &self.with_kept_record(wanted, path);
+        let present = if is_new { stat_new(self.to, copy).await? } else { stat(self.to, copy).await? };
         self.set_storage(wanted, copy, present.attr.flags).await?;
         let all = Wanted {
             attr: wanted.attr,

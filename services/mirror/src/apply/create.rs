@@ -12,11 +12,16 @@ use holdfast_client::Owner;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, Kind};
 use holdfast_proto::snapshots::live;
-use holdfast_volume::{Pages, Rest, unless, walk_by};
+use holdfast_proto::volume::NameCopies;
+use holdfast_volume::{Rest, unless, walk_by};
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 enum Stage {
     Name,
+    /// A name that is not a directory's, in this directory of the source. It can join a batch.
+    Listed(InodeId),
+    /// Such names, from and to one directory.
+    Batch(InodeId, Vec<Creation>),
     /// From this cookie on.
     Entries(u64),
     Attributes,
@@ -38,9 +43,13 @@ impl Creation {
         Self { stage: Stage::Name, source, directory: parent, path, origin }
     }
 
+    pub(super) fn listed_in(self, directory: Option<InodeId>) -> Self {
+        Self { stage: directory.map_or(Stage::Name, Stage::Listed), ..self }
+    }
+
     fn position(&self) -> Position {
         match self.stage {
-            Stage::Name => self.origin.clone(),
+            Stage::Name | Stage::Listed(_) | Stage::Batch(..) => self.origin.clone(),
             Stage::Entries(cookie) => below(&self.origin, cookie),
             Stage::Attributes => below(&self.origin, LAST),
         }
@@ -56,35 +65,79 @@ impl Applier<'_> {
     }
 
     pub(super) async fn create_all(&self, mut first: Vec<Creation>) -> Result<()> {
-        first.retain(|task| self.admit(task.position()));
+        first.retain(|task| !self.frontier.lock().is_done(&task.position()));
+        let first = self.in_batches(first)?;
+        first.iter().for_each(|task| self.frontier.lock().open(task.position()));
         walk_by(first, Creation::position, |task| self.track(task).boxed()).await
     }
 
+    /// Joins the tasks that the table can do itself. They must ascend, because a batch has the position of its first.
+    fn in_batches(&self, tasks: Vec<Creation>) -> Result<Vec<Creation>> {
+        let (mut others, mut batches) = (Vec::new(), Vec::<Creation>::new());
+        for task in tasks {
+            let from = match task.stage {
+                Stage::Listed(from) if self.is_plain_copy(&task)? => from,
+                _ => {
+                    others.push(task);
+                    continue;
+                }
+            };
+            match batches.last_mut() {
+                Some(Creation { stage: Stage::Batch(source, names), directory, .. })
+                    if (*source, *directory) == (from, task.directory) && names.len() < NameCopies::NAMES_MAX =>
+                {
+                    names.push(task)
+                }
+                _ => batches.push(Creation { stage: Stage::Batch(from, vec![task.clone()]), ..task }),
+            }
+        }
+        others.append(&mut batches);
+        Ok(others)
+    }
+
+    fn is_plain_copy(&self, task: &Creation) -> Result<bool> {
+        let Some(plan) = self.plan.filter(|_| self.remote.is_none()) else { return Ok(self.remote.is_none()) };
+        Ok(!plan.moves.contains(&live(task.source))? && !plan.kept.has_path(&task.path))
+    }
+
     async fn track(&self, task: Creation) -> Result<Rest<Creation>> {
-        let rest = self.advance(&task).await.map_err(|error| error.at(&task.path))?;
+        let rest = match &task.stage {
+            Stage::Batch(from, names) => self.create_batch(*from, task.directory, names).await,
+            Stage::Entries(cookie) => self.list(&task, *cookie).await,
+            Stage::Name | Stage::Listed(_) | Stage::Attributes => self.advance(&task).await,
+        };
+        let rest = rest.map_err(|error| error.at(&task.path))?;
         let mut frontier = self.frontier.lock();
         rest.children.iter().chain(&rest.then).for_each(|it| frontier.open(it.position()));
         frontier.close(task.position());
         Ok(rest)
     }
 
+    async fn create_batch(&self, from: InodeId, to: InodeId, tasks: &[Creation]) -> Result<Rest<Creation>> {
+        let left = self.copy_batch(from, to, tasks.iter().map(|it| split(&it.path).1).collect()).await?;
+        Ok(Rest { children: left.into_iter().filter_map(|index| tasks.get(index).cloned()).collect(), then: None })
+    }
+
     async fn list(&self, task: &Creation, cookie: u64) -> Result<Rest<Creation>> {
-        let (entries, next) = Pages { after: Some(cookie - 1), ..Pages::of(task.source) }.read(self.from).await?;
-        let children = (entries.iter())
-            .map(|it| {
-                Creation::name(it.inode, task.directory, join(&task.path, &it.name), below(&task.origin, it.cookie))
-            })
-            .collect();
-        let stage = next.and_then(|it| it.after).map_or(Stage::Attributes, |last| Stage::Entries(last + 1));
+        let (entries, has_more) = self.entries_after(task.source, cookie - 1).await?;
+        let children = entries.iter().map(|it| {
+            Creation::name(
+                InodeId(it.inode),
+                task.directory,
+                join(&task.path, &it.name),
+                below(&task.origin, it.cookie),
+            )
+            .listed_in((!it.is_directory).then_some(task.source))
+        });
+        let children = self.in_batches(children.collect())?;
+        let stage =
+            entries.last().filter(|_| has_more).map_or(Stage::Attributes, |last| Stage::Entries(last.cookie + 1));
         Ok(Rest { children, then: Some(Creation { stage, ..task.clone() }) })
     }
 
     async fn advance(&self, task: &Creation) -> Result<Rest<Creation>> {
-        let Creation { stage, source, directory, ref path, ref origin } = *task;
-        if let Stage::Entries(cookie) = stage {
-            return self.list(task, cookie).await;
-        }
-        if let (Stage::Name, Some(plan)) = (stage, self.plan) {
+        let Creation { ref stage, source, directory, ref path, ref origin } = *task;
+        if let (Stage::Name | Stage::Listed(_), Some(plan)) = (stage, self.plan) {
             match plan.moves.get(&live(source))? {
                 Some(pair) if pair.new.path == *path => {
                     return self.bring(plan, &pair, directory).await.map(|()| Rest::NONE);

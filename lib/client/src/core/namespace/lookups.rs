@@ -99,6 +99,7 @@ impl Cache {
                     inodes.extend([named(op.parent, &op.name), named(op.new_parent, &op.new_name)]);
                 }
                 Effect::Removal(op) => inodes.extend(op.names.iter().flat_map(|it| [it.parent, it.inode])),
+                Effect::Copies(op) => inodes.push(op.to),
                 // The leader recalls what these change from the sender too.
                 Effect::Purge(_) | Effect::SetPolicy(_) => {}
                 Effect::AccessTimes(_) | Effect::UnlistSnapshot(_) | Effect::TakeSnapshot => {}

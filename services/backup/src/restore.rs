@@ -35,7 +35,7 @@ use std::time::UNIX_EPOCH;
 
 /// The target of a restore.
 pub struct Restore<'a> {
-    /// Its volume.
+    /// Its volume. The session may defer changes.
     pub fs: &'a FileSystem,
     /// A live directory.
     pub top: InodeId,
@@ -99,6 +99,7 @@ impl<'a> Restore<'a> {
                 last = start;
             }
             let (locks, is_locked) = run.finish(&last).boxed_local().await?;
+            run.target.fs.sync_all().await?;
             Ok(Restored { last, applied_count: run.applied_count, warnings: run.warnings, locks, is_locked })
         })
     }

@@ -99,6 +99,7 @@ pub(super) async fn verify(input: InputArgs, json: bool) -> Result<()> {
 
 pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> Result<()> {
     let (done, job) = (paced(args.rate), job::unlimited());
+    sessions.defer_changes();
     let selection = match &args.only {
         Some(path) => {
             let place = sessions.locate(&args.at.path).await?;

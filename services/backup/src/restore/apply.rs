@@ -73,6 +73,7 @@ pub(super) async fn run(tree: &Arc<Tree>, archives: &mut Archives) -> Result<Box
         }
     };
     tasks.wait(0).await?;
+    tree.fs.sync_all().await?;
     while let Some(link) = links.pop()? {
         let tree = Arc::clone(tree);
         tasks.start(link.place.path(), async move { tree.link(&link).await }.boxed()).await?;
@@ -146,6 +147,7 @@ struct File {
     fs: FileSystem,
     node: Box<Node>,
     inode: InodeId,
+    is_new: bool,
     /// If the record has ranges.
     handle: Option<FileHandle>,
 }
@@ -154,18 +156,19 @@ impl File {
     /// `None` if an earlier attempt has completed it. Otherwise all ranges are written again, because they may have been damaged.
     async fn open(tree: &Tree, node: Box<Node>) -> Result<Option<Self>> {
         let ((inode, present), fs) = (tree.obtain(&node).await?, tree.fs.clone());
+        let is_new = present.is_none();
         let present = present.map(|it| (it.attr.atime_ns, it.attr.mtime_ns, it.attr.size_bytes, it.attr.mode));
         if node.place.is_new() && present == Some((node.mtime_ns, node.mtime_ns, node.size_bytes, node.mode)) {
             return Ok(None);
         }
         if node.data.is_empty() && node.holes.is_empty() {
-            return Ok(Some(Self { fs, node, inode, handle: None }));
+            return Ok(Some(Self { fs, node, inode, is_new, handle: None }));
         }
         let handle = fs.open(inode, OpenMode { write: true, ..OpenMode::default() }).await?;
         for hole in &node.holes {
             fs.fallocate(handle, hole.start, hole.end - hole.start, FallocateMode::PunchHole, false).await?;
         }
-        Ok(Some(Self { fs, node, inode, handle: Some(handle) }))
+        Ok(Some(Self { fs, node, inode, is_new, handle: Some(handle) }))
     }
 
     async fn write(&self, offset: u64, bytes: Bytes) -> Result<()> {
@@ -174,10 +177,20 @@ impl File {
 
     /// Its data must be verified.
     async fn finish(self) -> Result<()> {
-        if let Some(handle) = self.handle {
-            self.fs.fsync(handle).await?;
-            self.fs.release(handle).await?;
+        let Self { fs, node, inode, is_new, handle } = self;
+        // The data of a new file may follow its times: it is committed in order, so only a complete file has the size too.
+        // A later commit would outdate a record, and remove capabilities.
+        if let Some(handle) = handle.filter(|_| !is_new || node.object.is_some() || !node.xattrs.is_empty()) {
+            fs.fsync(handle).await?;
         }
-        if self.node.is_partial { Ok(()) } else { attributes::set(&self.fs, self.inode, &self.node).await }
+        match (node.is_partial, is_new) {
+            (true, _) => {}
+            (false, true) => attributes::set_new(&fs, inode, &node).await?,
+            (false, false) => attributes::set(&fs, inode, &node).await?,
+        }
+        if let Some(handle) = handle {
+            fs.release_unflushed(handle).await?;
+        }
+        Ok(())
     }
 }

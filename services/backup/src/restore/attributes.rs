@@ -5,19 +5,29 @@ use crate::error::Result;
 use holdfast_client::FileSystem;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_mirror::attributes::{self, Wanted};
-use holdfast_mirror::names::stat;
+use holdfast_mirror::names::{Inode, stat, stat_new};
 use holdfast_proto::meta::Attr;
 
 /// Everything but the storage settings and the chattr(1) flags. An archive has no access times.
 pub(super) async fn set(fs: &FileSystem, inode: InodeId, node: &Node) -> Result<()> {
+    change(fs, stat(fs, inode).await?, node, false).await
+}
+
+/// The same for an inode that this session has just created.
+pub(super) async fn set_new(fs: &FileSystem, inode: InodeId, node: &Node) -> Result<()> {
+    change(fs, stat_new(fs, inode).await?, node, true).await
+}
+
+async fn change(fs: &FileSystem, present: Inode, node: &Node, is_new: bool) -> Result<()> {
     let Node { kind, size_bytes, mode, uid, gid, mtime_ns, .. } = *node;
     let wanted = Wanted {
         attr: Attr { kind, size_bytes, mode, uid, gid, atime_ns: mtime_ns, mtime_ns, ..Attr::default() },
         record: node.object.clone().map(|record| (record, node.is_modified)),
         xattrs: node.xattrs.iter().map(|it| (it.name.clone(), it.value.clone())).collect(),
+        is_new,
         ..Wanted::default()
     };
-    Ok(attributes::set(fs, stat(fs, inode).await?, wanted).await?)
+    Ok(attributes::set(fs, present, wanted).await?)
 }
 
 pub(super) async fn protect(fs: &FileSystem, inode: InodeId, node: &Node) -> Result<()> {

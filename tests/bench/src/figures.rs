@@ -16,6 +16,9 @@ pub(crate) enum Unit {
     /// Seconds; less is better.
     #[serde(rename = "s")]
     Seconds,
+    /// Microseconds of CPU time for each request; less is better.
+    #[serde(rename = "us")]
+    Microseconds,
 }
 
 impl Unit {
@@ -24,6 +27,7 @@ impl Unit {
             Self::MegabytesPerSecond => "MB/s",
             Self::OperationsPerSecond => "ops/s",
             Self::Seconds => "s",
+            Self::Microseconds => "µs",
         }
     }
 }
@@ -36,7 +40,19 @@ pub(crate) struct Figure {
     /// 99th percentile of the single operations' latency, where they were timed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) p99_us: Option<f64>,
+    /// The whole machine's CPU time for each request, where that was measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cpu_us: Option<f64>,
 }
+
+impl Figure {
+    pub(crate) fn new(value: f64, unit: Unit) -> Self {
+        Self { value, unit, p99_us: None, cpu_us: None }
+    }
+}
+
+/// Ends the name of the figure that shows another's CPU time.
+pub(crate) const CPU_SUFFIX: &str = "+cpu";
 
 /// A value or why there is none.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -126,7 +142,7 @@ fn median_outcome<'a>(outcomes: impl Iterator<Item = &'a Outcome>) -> Outcome {
 fn ratio(first: &Outcome, second: &Outcome) -> Option<f64> {
     let (Outcome::Measured(first), Outcome::Measured(second)) = (first, second) else { return None };
     let ratio = match first.unit {
-        Unit::Seconds => second.value / first.value,
+        Unit::Seconds | Unit::Microseconds => second.value / first.value,
         Unit::MegabytesPerSecond | Unit::OperationsPerSecond => first.value / second.value,
     };
     ratio.is_finite().then_some(ratio)
@@ -172,6 +188,7 @@ fn heading(system: &str) -> &str {
     match system {
         "holdfast" => "Holdfast",
         "asyncdirs" => "With `asyncdirs`",
+        "secure" => "With TLS",
         "ceph" => "CephFS",
         "gluster" => "GlusterFS",
         "moose" => "MooseFS",
@@ -205,7 +222,8 @@ pub(crate) fn tabulate(reports: &[Report], peers: &[&str], title: fn(&str) -> &s
             Some(Outcome::Measured(figure)) => Some(figure.unit.shown()),
             Some(Outcome::Failed { .. }) | None => None,
         });
-        let first = [title(name).to_owned(), unit.unwrap_or("-").to_owned(), shown(outcomes[0])];
+        let label = if name.ends_with(CPU_SUFFIX) { "... its CPU time" } else { title(name) };
+        let first = [label.to_owned(), unit.unwrap_or("-").to_owned(), shown(outcomes[0])];
         let others = outcomes[1..].iter().map(|other| compared(outcomes[0], *other));
         let ratios = rated.iter().map(|own| compared_with_best(name, own, &peers));
         table.row(first.into_iter().chain(others).chain(ratios));
@@ -227,7 +245,7 @@ mod tests {
     }
 
     fn measured(value: f64, unit: Unit) -> Outcome {
-        Outcome::Measured(Figure { value, unit, p99_us: None })
+        Outcome::Measured(Figure::new(value, unit))
     }
 
     #[test]

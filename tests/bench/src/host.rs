@@ -5,6 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use procfs_core::{ExplicitSystemInfo, FromReadSI as _, KernelStats};
+
+/// Of these, times depend only on the length of a tick, which is the same on all supported machines.
+const SYSTEM: ExplicitSystemInfo =
+    ExplicitSystemInfo { boot_time_secs: 0, ticks_per_second: 100, page_size: 4096, is_little_endian: true };
 
 /// Longest wait for a mount to appear or to become free.
 pub(crate) const MOUNT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -111,7 +116,23 @@ pub(crate) fn processor_time(pid: u32) -> anyhow::Result<Duration> {
     after_name.split(' ').skip(11).take(2).map(|ticks| Ok(Duration::from_millis(10) * ticks.parse::<u32>()?)).sum()
 }
 
-/// The same for all running processes that this one has started, directly or not.
+/// Measures the CPU time of the whole machine, including the kernel's threads, from proc_stat(5).
+pub(crate) struct CpuClock(u64);
+
+impl CpuClock {
+    pub(crate) fn start() -> anyhow::Result<Self> {
+        let stat = KernelStats::from_file("/proc/stat", &SYSTEM)?.total;
+        let interrupts_ms = stat.irq_ms().unwrap_or(0) + stat.softirq_ms().unwrap_or(0);
+        Ok(Self(stat.user_ms() + stat.nice_ms() + stat.system_ms() + interrupts_ms))
+    }
+
+    /// Microseconds since the start, for each of so many requests.
+    pub(crate) fn each_us(&self, count: usize) -> anyhow::Result<f64> {
+        Ok(Self::start()?.0.saturating_sub(self.0) as f64 * 1e3 / count as f64)
+    }
+}
+
+/// User and system time of all running processes that this one has started, directly or not.
 pub(crate) fn processor_time_of_descendants() -> anyhow::Result<Duration> {
     let with_parent = |entry: fs::DirEntry| -> Option<(u32, u32)> {
         let pid = entry.file_name().to_str()?.parse().ok()?;

@@ -17,16 +17,28 @@ use futures::future::try_join_all;
 
 use crate::command::utf8;
 use crate::figures::baseline_heading;
-use crate::host::{self, WorkDirectory};
+use crate::host::{self, CpuClock, WorkDirectory};
 use crate::systems::peer;
 use crate::table::Table;
 use client::{Connection, Endpoint};
 pub(crate) use servers::Store;
 
 const SMALL_CONNECTIONS: u32 = 32;
-const LARGE_CONNECTIONS: u32 = 4;
-const LARGE_COUNT: u32 = 32;
-const LARGE_MIB: u32 = 64;
+
+/// Objects of one size.
+struct Shape {
+    title: &'static str,
+    bytes: usize,
+    connections: u32,
+    /// `None` stands for the option `--keys`.
+    count: Option<u32>,
+}
+
+const SHAPES: [Shape; 3] = [
+    Shape { title: "4 KiB", bytes: 4 << 10, connections: SMALL_CONNECTIONS, count: None },
+    Shape { title: "256 KiB", bytes: 256 << 10, connections: 16, count: Some(3000) },
+    Shape { title: "16 MiB", bytes: 16 << 20, connections: 4, count: Some(96) },
+];
 const DIRECTORIES_COUNT: u32 = 100;
 /// A prime, so its multiples visit every key once.
 const STRIDE: u64 = 2_654_435_761;
@@ -34,7 +46,7 @@ const STRIDE: u64 = 2_654_435_761;
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// The systems to measure.
-    #[arg(long, value_delimiter = ',', default_value = "holdfast,minio,seaweed")]
+    #[arg(long, value_delimiter = ',', default_value = "holdfast,secure,minio,seaweed")]
     stores: Vec<Store>,
     /// Number of small objects.
     #[arg(long, default_value_t = 100_000)]
@@ -50,7 +62,7 @@ pub(crate) fn run(
     Options { stores, keys, baseline }: &Options,
     table: &mut Table,
 ) -> Result<()> {
-    let (_awake, mut columns) = (host::keep_cores_awake(), Vec::<[f64; 5]>::new());
+    let (_awake, mut columns) = (host::keep_cores_awake(), Vec::<Vec<[f64; 2]>>::new());
     let mut systems: Vec<_> = stores.iter().map(|store| (store.title().to_owned(), *store, binary)).collect();
     systems.extend(baseline.as_deref().map(|binary| (baseline_heading(binary), Store::Holdfast, binary)));
     for (heading, store, binary) in &systems {
@@ -61,16 +73,14 @@ pub(crate) fn run(
             ["inside-s3", &name, &keys.to_string(), "--holdfast", utf8(binary)?, "--dir", utf8(work.path())?];
         columns.push(peer::in_namespaces(heading, &arguments.map(str::to_owned))?);
     }
-    let titles = [
-        format!("PUT, 4 KiB, {SMALL_CONNECTIONS} connections (objects/s)"),
-        format!("GET, 4 KiB, {SMALL_CONNECTIONS} connections (objects/s)"),
-        format!("List {keys} keys (keys/s)"),
-        format!("PUT, {LARGE_MIB} MiB, {LARGE_CONNECTIONS} connections (MiB/s)"),
-        format!("GET, {LARGE_MIB} MiB, {LARGE_CONNECTIONS} connections (MiB/s)"),
-    ];
+    let transfers = SHAPES.iter().flat_map(|Shape { title, connections, .. }| {
+        ["PUT", "GET"].map(|method| format!("{method}, {title}, {connections} connections (objects/s)"))
+    });
     table.row(std::iter::once("Workload").chain(systems.iter().map(|(heading, ..)| heading.as_str())));
-    for (index, title) in titles.into_iter().enumerate() {
-        table.row(std::iter::once(title).chain(columns.iter().map(|rates| format!("{:.0}", rates[index]))));
+    for (index, title) in transfers.chain([format!("List {keys} keys (keys/s)")]).enumerate() {
+        let cells =
+            columns.iter().map(|rates| rates[index]).map(|[rate, cpu_us]| format!("{rate:.0} ({cpu_us:.0} µs)"));
+        table.row(std::iter::once(title).chain(cells));
     }
     Ok(())
 }
@@ -81,40 +91,41 @@ pub(crate) async fn run_inside(store: Store, keys: u32, binary: &Path, work: &Pa
     crate::network::configure_servers()?;
     let servers = store.start(binary, work)?;
     let (writer, reader) = (&servers.writer, &servers.reader);
-    let mut data = vec![0; (LARGE_MIB as usize) << 20];
+    let mut data = vec![0; 17 << 20];
     blake3::Hasher::new().finalize_xof().fill(&mut data);
-    let (large, mib) = (Bytes::from(data), f64::from(LARGE_MIB));
-    let small = |index: u32| {
-        (
-            format!("{:02}/{index:08}", index % DIRECTORIES_COUNT),
-            large.slice(index as usize % (1 << 20)..).slice(..4096),
-        )
+    let data = Bytes::from(data);
+    let object = |bytes: usize, index: u32| {
+        let key = format!("{:02}/{bytes}-{index:08}", index % DIRECTORIES_COUNT);
+        (key, data.slice(index as usize % (1 << 20)..).slice(..bytes))
     };
-    let shuffled = |index: u32| small(u32::try_from(u64::from(index) * STRIDE % u64::from(keys)).unwrap_or(0));
-    let large = |index: u32| (format!("large{index}"), large.clone());
-    Connection::prepare(writer, small(0)).await?;
-    Connection::prepare(reader, small(0)).await?;
-    let rates = [
-        rate(writer, SMALL_CONNECTIONS, keys, async |to, index| to.put(small(index)).await).await?,
-        rate(reader, SMALL_CONNECTIONS, keys / 2, async |to, index| to.verify(shuffled(index)).await).await?,
-        f64::from(keys) * rate(reader, 1, 1, async |to, _| list(to, keys).await).await?,
-        mib * rate(writer, LARGE_CONNECTIONS, LARGE_COUNT, async |to, index| to.put(large(index)).await).await?,
-        mib * rate(reader, LARGE_CONNECTIONS, LARGE_COUNT, async |to, index| to.verify(large(index)).await).await?,
-    ];
+    Connection::prepare(writer, object(SHAPES[0].bytes, 0)).await?;
+    Connection::prepare(reader, object(SHAPES[0].bytes, 0)).await?;
+    let (mut rates, mut listing) = (Vec::new(), None);
+    for Shape { bytes, connections, count, .. } in SHAPES {
+        let count = count.unwrap_or(keys);
+        let shuffled = |index| object(bytes, u32::try_from(u64::from(index) * STRIDE % u64::from(count)).unwrap_or(0));
+        rates.push(rate(writer, connections, count, async |to, index| to.put(object(bytes, index)).await).await?);
+        rates.push(rate(reader, connections, count, async |to, index| to.verify(shuffled(index)).await).await?);
+        if listing.is_none() {
+            let [rate, cpu_us] = rate(reader, 1, 1, async |to, _| list(to, keys).await).await?;
+            listing = Some([rate * f64::from(keys), cpu_us / f64::from(keys)]);
+        }
+    }
+    rates.extend(listing);
     println!("{rates:?}");
     Ok(())
 }
 
-/// Operations per second.
+/// Operations per second, and the machine's CPU time for each in microseconds.
 async fn rate(
     endpoint: &Endpoint,
     connections: u32,
     count: u32,
     operation: impl AsyncFn(&mut Connection, u32) -> Result<()>,
-) -> Result<f64> {
+) -> Result<[f64; 2]> {
     // Dirty pages of the previous workload are not charged to this one.
     nix::unistd::sync();
-    let (next, begun) = (AtomicU32::new(0), Instant::now());
+    let (next, clock, begun) = (AtomicU32::new(0), CpuClock::start()?, Instant::now());
     let work = async |_| {
         let mut connection = Connection::open(endpoint).await?;
         while let Some(index) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < count) {
@@ -124,7 +135,7 @@ async fn rate(
     };
     try_join_all((0..connections).map(work)).await?;
     eprintln!("{count} operations in {:.2?}", begun.elapsed());
-    Ok(f64::from(count) / begun.elapsed().as_secs_f64())
+    Ok([f64::from(count) / begun.elapsed().as_secs_f64(), clock.each_us(count as usize)?])
 }
 
 async fn list(connection: &mut Connection, keys: u32) -> Result<()> {

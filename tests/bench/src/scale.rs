@@ -3,6 +3,7 @@
 mod catch_up;
 mod ceilings;
 mod checkpoints;
+mod connections;
 mod dead_host;
 mod disk;
 mod fsck;
@@ -38,6 +39,7 @@ const PARTS: &[(&str, Measure)] = &[
     ("checkpoints", checkpoints::measure),
     ("large-volume", large_volume::measure),
     ("sessions", sessions::measure),
+    ("connections", connections::measure),
     ("snapshots", snapshots::measure),
     ("maps", maps::measure),
     ("image", image::measure),

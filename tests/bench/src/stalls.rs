@@ -74,7 +74,7 @@ pub(crate) fn run(
     for (name, cases) in chosen {
         interrupt::check()?;
         let outcome = match worst(&holdfast, cases) {
-            Ok(stall) => Outcome::Measured(Figure { value: stall.as_secs_f64(), unit: Unit::Seconds, p99_us: None }),
+            Ok(stall) => Outcome::Measured(Figure::new(stall.as_secs_f64(), Unit::Seconds)),
             Err(error) => Outcome::Failed { error: format!("{error:#}") },
         };
         eprintln!("  holdfast   {name:<24} {}", serde_json::to_string(&outcome)?);

@@ -26,7 +26,8 @@ use anyhow::Context;
 use holdfast_common::Random;
 
 use crate::command::{conda_program, install};
-use crate::figures::{Figure, Outcome, Report, Unit};
+use crate::figures::{CPU_SUFFIX, Figure, Outcome, Report, Unit};
+use crate::host::CpuClock;
 use crate::interrupt;
 use sharing::{Ancestor, Layout, Mounts, Reader};
 
@@ -79,6 +80,9 @@ pub(crate) struct Options {
     /// Run only tar, git, uv, SQLite, pgbench, NBD and a data loader. With `run`, it implies --asyncdirs.
     #[arg(long)]
     pub(crate) applications: bool,
+    /// Also show the machine's CPU time for each request, for the workloads that measure it.
+    #[arg(long)]
+    pub(crate) cpu_time: bool,
 }
 
 impl Options {
@@ -96,6 +100,7 @@ impl Options {
         arguments.extend(self.tar.iter().map(|tar| format!("--tar={}", tar.display())));
         arguments.extend(self.programs.then(|| "--programs".to_owned()));
         arguments.extend(self.applications.then(|| "--applications".to_owned()));
+        arguments.extend(self.cpu_time.then(|| "--cpu-time".to_owned()));
         arguments
     }
 
@@ -289,6 +294,7 @@ const WORKLOADS: &[Workload] = workloads![
     Tree "find_again" "`find`, repeated" find::again;
     Tree "du_cold" "`du -s`, cold" |bench| walks::count(bench, walks::Tool::Coreutils);
     Tree "du_command" "`holdfast du -s`, or else `du -s`, cold" |bench| walks::count(bench, walks::Tool::Own);
+    Tree "clone_command" "`holdfast clone`, or else `cp -al`" walks::clone;
     Tree "rm_command" "`holdfast rm -r`, or else `rm -r`, cold" |bench| walks::remove(bench, walks::Tool::Own);
     Tree "rm_cold" "`rm -r`, cold" |bench| walks::remove(bench, walks::Tool::Coreutils);
     Programs "git_status_again" "`git status`, repeated" programs::git_status;
@@ -343,7 +349,12 @@ pub(crate) fn run(directory: &Path, options: &Options, system: &mut dyn System) 
         };
         hangs.progress();
         eprintln!("  {:<10} {:<24} {}", bench.system.name(), workload.name, serde_json::to_string(&outcome)?);
+        let cpu_us = if let Outcome::Measured(figure) = &outcome { figure.cpu_us } else { None };
         figures.push((workload.name.to_owned(), outcome));
+        if let Some(value) = cpu_us.filter(|_| options.cpu_time) {
+            let figure = Figure::new(value, Unit::Microseconds);
+            figures.push((workload.name.to_owned() + CPU_SUFFIX, Outcome::Measured(figure)));
+        }
     }
     fs::remove_dir_all(&bench.root).with_context(|| format!("cannot remove {}", bench.root.display()))?;
     let (system, cold_by) = (bench.system.name().to_owned(), bench.system.cold_by().to_owned());
@@ -394,6 +405,17 @@ fn timed(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Duration> 
     Ok(began.elapsed())
 }
 
+/// The figure of so many requests, with their CPU time.
+fn costed(
+    count: usize,
+    figure: fn(usize, Duration) -> Figure,
+    work: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<Figure> {
+    let clock = CpuClock::start()?;
+    let time = timed(work)?;
+    Ok(Figure { cpu_us: Some(clock.each_us(count)?), ..figure(count, time) })
+}
+
 /// Repeats an operation for a time; how long each took, in us.
 fn repeat(time: Duration, mut operation: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<Vec<f64>> {
     let mut latencies = Vec::new();
@@ -410,15 +432,15 @@ fn repeat(time: Duration, mut operation: impl FnMut() -> anyhow::Result<()>) -> 
 
 fn megabytes_per_s(megabytes_2: usize, time: Duration) -> Figure {
     let value = megabytes_2 as f64 * 1.048_576 / time.as_secs_f64();
-    Figure { value, unit: Unit::MegabytesPerSecond, p99_us: None }
+    Figure::new(value, Unit::MegabytesPerSecond)
 }
 
 fn operations_per_s(count: usize, time: Duration) -> Figure {
-    Figure { value: count as f64 / time.as_secs_f64(), unit: Unit::OperationsPerSecond, p99_us: None }
+    Figure::new(count as f64 / time.as_secs_f64(), Unit::OperationsPerSecond)
 }
 
 fn seconds(time: Duration) -> Figure {
-    Figure { value: time.as_secs_f64(), unit: Unit::Seconds, p99_us: None }
+    Figure::new(time.as_secs_f64(), Unit::Seconds)
 }
 
 /// Runs one closure per job at once; the first error, if any.

@@ -81,7 +81,7 @@ fn gets(cluster: &Holdfast) -> Result<Vec<[f64; 2]>> {
     runtime.block_on(Connection::prepare(&key, object(0)))?;
     runtime.block_on(rate(&key, SMALL_CONNECTIONS, OBJECTS, async |to, index| to.put(object(index)).await))?;
     let (session, get) = (assume_role(&key)?, async |to: &mut Connection, index| to.verify(object(index)).await);
-    pairs(|_, side| runtime.block_on(rate([&key, &session][side], SMALL_CONNECTIONS, GETS, &get)))
+    pairs(|_, side| runtime.block_on(rate([&key, &session][side], SMALL_CONNECTIONS, GETS, &get)).map(|[rate, _]| rate))
 }
 
 /// A run ends when its files are durable. The sender's work during a run competes for the same cores and disk.

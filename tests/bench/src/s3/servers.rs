@@ -21,6 +21,8 @@ const KEY: &str = "benchmark";
 pub(crate) enum Store {
     /// Code 4+2, each role a process.
     Holdfast,
+    /// The same with TLS within the cluster.
+    Secure,
     /// One process on six directories, with two parity shards.
     Minio,
     /// Three copies. It never syncs.
@@ -43,6 +45,7 @@ impl Store {
     pub(super) fn title(self) -> &'static str {
         match self {
             Self::Holdfast => "Holdfast",
+            Self::Secure => "With TLS",
             Self::Minio => "MinIO",
             Self::Seaweed => "SeaweedFS",
         }
@@ -50,7 +53,7 @@ impl Store {
 
     pub(super) fn install(self) -> Result<()> {
         match self {
-            Self::Holdfast => Ok(()),
+            Self::Holdfast | Self::Secure => Ok(()),
             Self::Minio => conda_program("minio-server", "minio").map(drop),
             Self::Seaweed => seaweed::install(),
         }
@@ -60,7 +63,8 @@ impl Store {
         let endpoint =
             Endpoint { address: format!("127.0.0.1:{PORT}"), key: KEY.into(), secret: KEY.into(), token: None };
         match self {
-            Self::Holdfast => return start_holdfast(binary, work),
+            Self::Holdfast => return start_holdfast(binary, work, None),
+            Self::Secure => return start_holdfast(binary, work, Some("--secure")),
             Self::Minio => {
                 let mut minio = Command::new(conda_program("minio-server", "minio")?);
                 minio
@@ -90,12 +94,13 @@ impl Store {
     }
 }
 
-fn start_holdfast(binary: &Path, work: &Path) -> Result<Servers> {
-    let cluster = Holdfast::start(binary, work, &["--separate-processes".to_owned()])?;
+fn start_holdfast(binary: &Path, work: &Path, flag: Option<&str>) -> Result<Servers> {
+    let arguments = Vec::from_iter(["--separate-processes"].into_iter().chain(flag).map(str::to_owned));
+    let cluster = Holdfast::start(binary, work, &arguments)?;
     let created = cluster.ask(&["s3", "key", "create", "bench", "--buckets", "bench"])?;
     let gateway = |port: u16| {
         let address = format!("127.0.0.1:{port}");
-        spawn(Command::new(binary).args(["s3", "serve", "--volmgr", cluster.volmgr(), "--listen", &address]), work)?;
+        spawn(cluster.command().args(["s3", "serve", "--volmgr", cluster.volmgr(), "--listen", &address]), work)?;
         Endpoint::of_key(address, &created)
     };
     Ok(Servers { writer: gateway(PORT)?, reader: gateway(PORT + 1)?, _cluster: Some(cluster) })

@@ -20,9 +20,7 @@ const KILL_AFTER: Duration = Duration::from_millis(10);
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let count = context.size(20, 1000);
-    // Each session has its own connections.
-    let (_, descriptors_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, descriptors_max, descriptors_max)?;
+    raise_descriptor_limit()?;
     let holdfast = Holdfast::start(&context.binary, &context.dir, &[SEPARATE.to_owned()])?;
     let [before, during, after] = tokio::runtime::Runtime::new()?.block_on(run(&holdfast, count))?;
     holdfast.stop()?;
@@ -35,9 +33,18 @@ pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     )])
 }
 
+/// Each session has its own connections.
+pub(super) fn raise_descriptor_limit() -> Result<()> {
+    let (_, descriptors_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    Ok(setrlimit(Resource::RLIMIT_NOFILE, descriptors_max, descriptors_max)?)
+}
+
+pub(super) async fn open_all(count: usize, open: impl AsyncFn(usize) -> Result<Tree>) -> Result<Vec<Tree>> {
+    stream::iter(0..count).map(|number| open(number)).buffered(OPENING_AT_ONCE).try_collect().await
+}
+
 async fn run(holdfast: &Holdfast, count: usize) -> Result<[Duration; 3]> {
-    let opening = stream::iter(0..count).map(|number| open(holdfast.volmgr(), number));
-    let sessions: Vec<Tree> = opening.buffered(OPENING_AT_ONCE).try_collect().await?;
+    let sessions = open_all(count, async |number| open(holdfast.volmgr(), number).await).await?;
     let before = round(&sessions, "before").await?;
     let victim = leader(holdfast, "metanode")?;
     let kill = async {
@@ -55,8 +62,6 @@ async fn open(volmgr: &str, number: usize) -> Result<Tree> {
     let tree = FileSystem::builder(config).tree().await?;
     tree.file_system().stop_on_loss();
     tree.create_dir_all(number.to_string()).await?;
-    // Connects to datanodes. Thousands of simultaneous handshakes would exceed their limit for one address.
-    tree.write(format!("{number}/first"), number.to_string()).await?;
     Ok(tree)
 }
 

@@ -47,7 +47,7 @@ fn measure(point: &Path, options: &Options) -> io::Result<Vec<(String, Outcome)>
         let began = Instant::now();
         (0..count).try_for_each(change)?;
         let value = count as f64 / began.elapsed().as_secs_f64();
-        Ok(Outcome::Measured(Figure { value, unit: Unit::OperationsPerSecond, p99_us: None }))
+        Ok(Outcome::Measured(Figure::new(value, Unit::OperationsPerSecond)))
     };
     paths[..count].iter().try_for_each(|path| fs::File::create_new(path).map(drop))?;
     let figures = [

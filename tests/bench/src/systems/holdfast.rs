@@ -188,6 +188,11 @@ impl Holdfast {
         })
     }
 
+    /// All that its processes have logged.
+    pub(crate) fn log(&self) -> anyhow::Result<String> {
+        Ok(std::fs::read_to_string(&self.log)?)
+    }
+
     /// Address of the volume manager.
     pub(crate) fn volmgr(&self) -> &str {
         &self.ready.volmgr

@@ -1,6 +1,7 @@
 //! `find` with a test that needs the attributes of every file.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::PathBuf;
 
 use super::{Bench, at_once, operations_per_s, timed};
@@ -15,7 +16,7 @@ const JOBS: usize = 8;
 /// Creates the tree if it is missing, and empties the caches.
 pub(super) fn cold_tree(bench: &mut Bench<'_>) -> anyhow::Result<PathBuf> {
     if !bench.path(TREE).exists() {
-        create(bench)?;
+        create(bench, TREE, &[])?;
     }
     bench.make_cold()?;
     Ok(bench.path(TREE))
@@ -47,14 +48,15 @@ fn search(bench: &Bench<'_>) -> anyhow::Result<Figure> {
     Ok(operations_per_s(count, time))
 }
 
-fn create(bench: &Bench<'_>) -> anyhow::Result<()> {
-    let (tree, count) = (bench.fresh_directory(TREE)?, files_count(bench));
+/// Creates a tree whose files all have this content.
+pub(super) fn create(bench: &Bench<'_>, name: &str, content: &[u8]) -> anyhow::Result<()> {
+    let (tree, count) = (bench.fresh_directory(name)?, files_count(bench));
     at_once(JOBS, |job| {
         for first in (0..count).step_by(FILES_IN_DIRECTORY).skip(job).step_by(JOBS) {
             let directory = tree.join(format!("d{first}"));
             fs::create_dir(&directory)?;
             for index in first..count.min(first + FILES_IN_DIRECTORY) {
-                File::create_new(directory.join(format!("f{index}")))?;
+                File::create_new(directory.join(format!("f{index}")))?.write_all(content)?;
             }
         }
         Ok(())

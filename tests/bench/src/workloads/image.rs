@@ -30,5 +30,5 @@ fn measure(bench: &mut Bench<'_>, direction: &str) -> anyhow::Result<Figure> {
     let (size_mb, runtime_ms) = (bench.options.size_mb, bench.runtime().as_millis().max(1));
     let job = format!("--size={size_mb}M --runtime={runtime_ms}ms --rw=rand{direction} --bs=4k --iodepth=8");
     let value = fio(&socket, &job)?[direction]["iops"].as_f64().context("fio reported no rate")?;
-    Ok(Figure { value, unit: Unit::OperationsPerSecond, p99_us: None })
+    Ok(Figure::new(value, Unit::OperationsPerSecond))
 }

@@ -45,7 +45,7 @@ pub(super) fn pgbench(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     );
     let printed = shell(&bench.fresh_directory("database")?, &script)?;
     let value = printed.trim().parse().with_context(|| format!("pgbench printed {printed:?}"))?;
-    Ok(Figure { value, unit: Unit::OperationsPerSecond, p99_us: None })
+    Ok(Figure::new(value, Unit::OperationsPerSecond))
 }
 
 /// Median time of a command that has just been run before, and has nothing to say.

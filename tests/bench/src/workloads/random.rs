@@ -11,6 +11,7 @@ use holdfast_common::Random;
 use super::sequential::require_large_file;
 use super::{Aligned, Bench, at_once, repeat};
 use crate::figures::{Figure, Unit, percentile};
+use crate::host::CpuClock;
 
 const PAGE_BYTES: usize = 4096;
 /// Writes between two looks at the clock where the clock would be a cost.
@@ -30,7 +31,7 @@ fn read(bench: &mut Bench<'_>, jobs: usize) -> anyhow::Result<Figure> {
     let path = bench.path("big");
     let (pages, time) = (pages(bench), Duration::from_secs_f64(bench.options.runtime));
     let all = Mutex::new(Vec::new());
-    let began = Instant::now();
+    let (clock, began) = (CpuClock::start()?, Instant::now());
     at_once(jobs, |job| {
         let file = open(&path, libc::O_DIRECT)?;
         let mut page = Aligned::new(PAGE_BYTES);
@@ -44,8 +45,8 @@ fn read(bench: &mut Bench<'_>, jobs: usize) -> anyhow::Result<Figure> {
         }
         Ok(())
     })?;
-    let elapsed = began.elapsed();
-    Ok(figure(all.into_inner().unwrap_or_default(), elapsed))
+    let (elapsed, latencies) = (began.elapsed(), all.into_inner().unwrap_or_default());
+    Ok(Figure { cpu_us: Some(clock.each_us(latencies.len())?), ..figure(latencies, elapsed) })
 }
 
 pub(super) fn write_direct(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
@@ -100,5 +101,5 @@ fn open(path: &Path, flags: i32) -> anyhow::Result<File> {
 fn figure(mut latencies: Vec<f64>, elapsed: Duration) -> Figure {
     let p99_us = percentile(&mut latencies, 99);
     let value = latencies.len() as f64 / elapsed.as_secs_f64();
-    Figure { value, unit: Unit::OperationsPerSecond, p99_us }
+    Figure { p99_us, ..Figure::new(value, Unit::OperationsPerSecond) }
 }

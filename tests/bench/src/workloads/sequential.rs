@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Instant;
 
-use super::{Aligned, Bench, at_once, megabytes_per_s, repeat, seconds, timed};
+use super::{Aligned, Bench, at_once, costed, megabytes_per_s, repeat, seconds, timed};
 use crate::figures::Figure;
 use crate::host::{processor_time, processor_time_of_descendants};
 
@@ -126,7 +126,7 @@ pub(super) fn require_large_file(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
 fn read_once(bench: &Bench<'_>, flags: i32) -> anyhow::Result<Figure> {
     let (path, blocks) = (bench.path("big"), bench.options.size_mb);
-    Ok(megabytes_per_s(blocks, timed(|| read_file(&path, blocks, flags))?))
+    costed(blocks, megabytes_per_s, || read_file(&path, blocks, flags))
 }
 
 /// Writes a file of as many blocks, anew if it is there, and syncs it.

@@ -118,7 +118,7 @@ pub(super) fn write(bench: &mut Bench<'_>, mounts: Mounts, layout: Layout) -> an
         Ok(files[job].sync_all()?)
     })?;
     let value = written_bytes.into_inner() as f64 / 1e6 / began.elapsed().as_secs_f64();
-    Ok(Figure { value, unit: Unit::MegabytesPerSecond, p99_us: None })
+    Ok(Figure::new(value, Unit::MegabytesPerSecond))
 }
 
 /// Calls stat(2) on files that the other mount has installed five levels down, as an interpreter does for its imports.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::{Aligned, Bench, at_once, operations_per_s, timed};
+use super::{Aligned, Bench, at_once, costed, operations_per_s, timed};
 use crate::figures::Figure;
 
 const FILE_BYTES: usize = 4096;
@@ -60,11 +60,10 @@ pub(super) fn list(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
     Command::new("ls").args(["-l", "/dev/null"]).output()?;
     let mut ls = Command::new("ls");
     ls.arg("-lR").arg(&bench.root).stdout(Stdio::null());
-    let time = timed(|| {
+    costed(bench.options.files, operations_per_s, || {
         anyhow::ensure!(ls.status()?.success(), "ls failed");
         Ok(())
-    })?;
-    Ok(operations_per_s(bench.options.files, time))
+    })
 }
 
 pub(super) fn create_eight(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
@@ -103,13 +102,12 @@ pub(super) fn rename_directories(bench: &mut Bench<'_>) -> anyhow::Result<Figure
     // Made anew, because a run before this one may have renamed them.
     make_directories(bench)?;
     let (parent, count) = (bench.path("directories"), bench.options.files / 2);
-    let time = timed(|| {
+    costed(count, operations_per_s, || {
         for index in 0..count {
             fs::rename(parent.join(format!("d{index}")), parent.join(format!("e{index}")))?;
         }
         Ok(())
-    })?;
-    Ok(operations_per_s(count, time))
+    })
 }
 
 type Work = fn(&Path, usize) -> anyhow::Result<()>;
@@ -120,7 +118,7 @@ fn one(bench: &mut Bench<'_>, cold: bool, work: Work) -> anyhow::Result<Figure> 
         bench.make_cold()?;
     }
     let (directory, count) = (bench.path(ONE), bench.options.files);
-    Ok(operations_per_s(count, timed(|| work(&directory, count))?))
+    costed(count, operations_per_s, || work(&directory, count))
 }
 
 fn require_one(bench: &mut Bench<'_>) -> anyhow::Result<()> {

@@ -33,5 +33,5 @@ fn rate(bench: &Bench<'_>, statement: &str) -> anyhow::Result<Figure> {
     let database = bench.fresh_directory("sqlite")?.join("database");
     let printed = run(PYTHON, &["-c", PROGRAM, utf8(&database)?, statement, &bench.options.runtime.to_string()])?;
     let value = printed.trim().parse().with_context(|| format!("Python printed {printed:?}"))?;
-    Ok(Figure { value, unit: Unit::OperationsPerSecond, p99_us: None })
+    Ok(Figure::new(value, Unit::OperationsPerSecond))
 }

@@ -43,6 +43,7 @@ fn options(only: &[&str]) -> Options {
         runtime: 0.01,
         pgbench_runtime: 1,
         only,
+        cpu_time: false,
         hang_timeout: 60,
         tar: None,
         programs: true,

@@ -1,7 +1,7 @@
-//! `du` and `rm -r` of the tree that `find` searches.
+//! `du`, `rm -r` and clones of trees like the one that `find` searches.
 
-use super::find::{FILES_IN_DIRECTORY, cold_tree, files_count};
-use super::{Bench, operations_per_s, timed};
+use super::find::{FILES_IN_DIRECTORY, cold_tree, create, files_count};
+use super::{Aligned, Bench, costed, operations_per_s, timed};
 use crate::command::{run, utf8};
 use crate::figures::Figure;
 
@@ -29,6 +29,18 @@ pub(super) fn count(bench: &mut Bench<'_>, tool: Tool) -> anyhow::Result<Figure>
         Ok(())
     })?;
     Ok(operations_per_s(count, time))
+}
+
+pub(super) fn clone(bench: &mut Bench<'_>) -> anyhow::Result<Figure> {
+    let (original, copy, count) = (bench.path("original"), bench.path("copy"), files_count(bench));
+    create(bench, "original", Aligned::new(4096).bytes())?;
+    bench.sync()?;
+    let own = bench.system.program().map(utf8).transpose()?;
+    let (program, first) = own.map_or(("cp", "-al"), |program| (program, "clone"));
+    let figure = costed(count, operations_per_s, || run(program, &[first, utf8(&original)?, utf8(&copy)?]).map(drop))?;
+    let found = run("find", &[utf8(&copy)?, "-type", "f", "-size", "4096c", "-printf", "."])?.len();
+    anyhow::ensure!(found == count, "the clone has {found} of {count} files");
+    Ok(figure)
 }
 
 pub(super) fn remove(bench: &mut Bench<'_>, tool: Tool) -> anyhow::Result<Figure> {

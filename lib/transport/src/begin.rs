@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake};
 use tokio::runtime::Handle;
 
-use crate::burst;
+use crate::burst::{self, Resume};
 
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -31,18 +31,6 @@ pub(crate) fn begin_within(runtime: &Handle, operation: &'static str, work: impl
     Arc::new(Begun { runtime: runtime.clone(), operation, state: Mutex::new(State::Polled) }).poll(Box::pin(work));
 }
 
-/// Work that has waited, and can go on.
-pub(crate) struct Woken(Arc<Begun>, Work);
-
-impl Woken {
-    pub(crate) fn resume(self) {
-        let Self(begun, work) = self;
-        *begun.state.lock() = State::Polled;
-        let _entered = begun.runtime.enter();
-        begun.poll(work);
-    }
-}
-
 struct Begun {
     runtime: Handle,
     operation: &'static str,
@@ -55,7 +43,9 @@ enum State {
     /// Woken before that poll had ended.
     Woken,
     Waiting(Work),
-    /// A task of the runtime, or about to be resumed.
+    /// In a burst.
+    Due(Work),
+    /// A task of the runtime.
     Gone,
 }
 
@@ -78,8 +68,18 @@ impl Begun {
                 drop(state);
                 self.runtime.spawn(work);
             }
-            State::Polled | State::Waiting(_) | State::Gone => *state = State::Waiting(work),
+            State::Polled | State::Waiting(_) | State::Due(_) | State::Gone => *state = State::Waiting(work),
         }
+    }
+}
+
+impl Resume for Begun {
+    fn resume(self: Arc<Self>) {
+        let State::Due(work) = std::mem::replace(&mut *self.state.lock(), State::Polled) else {
+            unreachable!("only its burst ends this state");
+        };
+        let _entered = self.runtime.enter();
+        self.poll(work);
     }
 }
 
@@ -92,12 +92,12 @@ impl Wake for Begun {
         let mut state = self.state.lock();
         match std::mem::replace(&mut *state, State::Gone) {
             State::Polled | State::Woken => *state = State::Woken,
+            State::Waiting(work) if burst::resume_later(|| self.clone()) => *state = State::Due(work),
             State::Waiting(work) => {
                 drop(state);
-                if let Some(Woken(_, work)) = burst::resume_later(Woken(Arc::clone(self), work)) {
-                    self.runtime.spawn(work);
-                }
+                self.runtime.spawn(work);
             }
+            due @ State::Due(_) => *state = due,
             State::Gone => {}
         }
     }

@@ -7,10 +7,13 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::begin::Woken;
-
 /// Work that one burst polls. More goes to the runtime, whose other threads can help.
 const RESUMED_MAX: usize = 16;
+
+/// Work that has waited, and can go on.
+pub(crate) trait Resume {
+    fn resume(self: Arc<Self>);
+}
 
 /// A connection whose waiting frames this thread has to write.
 pub(crate) trait Flush {
@@ -21,7 +24,7 @@ pub(crate) trait Flush {
 struct Burst {
     is_open: bool,
     resumable_count: usize,
-    woken: VecDeque<Woken>,
+    woken: VecDeque<Arc<dyn Resume>>,
     unflushed: Vec<Arc<dyn Flush>>,
 }
 
@@ -66,18 +69,15 @@ impl Drop for Ending {
     }
 }
 
-/// Takes the work into this thread's burst, or returns it.
-pub(crate) fn resume_later(woken: Woken) -> Option<Woken> {
-    let mut woken = Some(woken);
+/// False if this thread is in no burst, or that has enough work.
+pub(crate) fn resume_later(work: impl FnOnce() -> Arc<dyn Resume>) -> bool {
+    let add = |burst: &mut Burst| {
+        burst.resumable_count = burst.resumable_count.checked_sub(1)?;
+        burst.woken.push_back(work());
+        Some(())
+    };
     // A thread that is ending has no burst.
-    let _ = BURST.try_with(|burst| {
-        let mut burst = burst.borrow_mut();
-        if burst.resumable_count > 0 {
-            burst.resumable_count -= 1;
-            burst.woken.extend(woken.take());
-        }
-    });
-    woken
+    BURST.try_with(|burst| add(&mut burst.borrow_mut()).is_some()).unwrap_or(false)
 }
 
 /// False if this thread is in no burst.

@@ -131,7 +131,7 @@ impl Table {
         // An S3 record names the data version that it describes.
         (inode.size_bytes, inode.data_version) = (wanted.size_bytes, wanted.data_version);
         drop(inode);
-        let shared_bytes = runs.iter().map(|(_, run)| u64::from(run.length_bytes)).sum();
+        let shared_bytes = wanted.size_bytes.min(wanted.mapped_pages * PAGE);
         if !runs.is_empty() {
             self.share_runs(id, copy, runs)?;
         }

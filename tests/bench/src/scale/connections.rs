@@ -1,4 +1,4 @@
-//! Many busy library sessions share one datanode.
+//! Many busy library sessions share a datanode. With the smallest code, each of the two gets every write.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ const SESSION_MEMORY_BYTES: usize = 16 << 20;
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let count = context.size(20, 1000);
     raise_descriptor_limit()?;
-    let arguments = [SEPARATE, "--datanodes=1", "--code=1+0"].map(str::to_owned);
+    let arguments = [SEPARATE, "--datanodes=2", "--code=1+1"].map(str::to_owned);
     let holdfast = Holdfast::start(&context.binary, &context.dir, &arguments)?;
     let (time, sockets_count) = tokio::runtime::Runtime::new()?.block_on(run(&holdfast, count))?;
     let refused_count = holdfast.log()?.matches("refused a connection").count();

@@ -11,7 +11,7 @@ use crate::host;
 
 /// A node takes so many connections on any host.
 const CONNECTIONS_MIN: usize = 4096;
-/// The host's memory for each connection. A busy one takes about a third of it.
+/// The host's memory for each connection.
 const CONNECTION_BYTES: u64 = 128 << 10;
 
 /// The limits; `docs/reference/limits.md` states the defaults.

@@ -125,6 +125,8 @@ impl Sender {
             self.config.destination_credential.as_deref(),
         );
         let (id, mut abandoned) = (destination_of(settings).map(|(_, id)| id), None::<String>);
+        // A round syncs before it stores a bookmark, and before it shows its result.
+        sessions.defer_changes();
         loop {
             let destination = end.open_renamed(sessions, id).await?;
             let outcome = Box::pin(replicate(job, source, &destination, abandoned.as_deref())).await;

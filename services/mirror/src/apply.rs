@@ -27,11 +27,11 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_client::FileSystem;
 use holdfast_common::InodeId;
-use holdfast_proto::meta::Kind;
-use holdfast_proto::snapshots::live;
+use holdfast_proto::meta::{Code, Kind};
+use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::{Bookmark, Snapshot};
 use holdfast_spill::{Map, PAGE_RECORDS, Store};
-use holdfast_volume::each;
+use holdfast_volume::{each, unless};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -217,17 +217,17 @@ impl<'a> Applier<'a> {
         Ok(self.to.sync_all().await?)
     }
 
-    /// The lowest inode of the destination that an earlier attempt can have created.
-    fn first_resumed(&self) -> Option<u64> {
-        match self.journal {
-            // Nobody else can enter its directory.
-            Some(Journal::Clone { .. }) => Some(0),
-            _ => self.remote.filter(|it| it.progress.is_some()).map(|it| it.base.next_inode),
-        }
+    fn may_be_resumed(&self) -> bool {
+        matches!(self.journal, Some(Journal::Clone { .. })) || self.remote.is_some_and(|it| it.progress.is_some())
     }
 
-    fn is_resumed(&self, inode: InodeId) -> bool {
-        self.first_resumed().is_some_and(|first| inode.0 >= first)
+    /// Whether an earlier attempt has created this inode of the destination. Nobody else can enter a clone's directory.
+    async fn is_resumed(&self, inode: InodeId) -> Result<bool> {
+        match self.remote.filter(|it| it.progress.is_some() && inode.0 < it.base.next_inode) {
+            // Its number may have been reserved before the base was taken.
+            Some(it) => Ok(unless(Code::Stale, self.to.raw_attributes(tagged(it.base.id, inode)).await)?.is_none()),
+            None => Ok(self.may_be_resumed()),
+        }
     }
 
     /// The destination's inodes for the parent and the inode of an entry of the base, wherever they are now.

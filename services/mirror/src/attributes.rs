@@ -1,4 +1,4 @@
-//! Gives a copied or restored inode its attributes.
+//! Creates a copied or restored inode, and gives it its attributes.
 //!
 //! The order matters. Setting the size outdates the S3 record and the times, and setting the size or the owner removes capabilities.
 //! The mode follows the ACL, or it would grant access for a moment that the ACL denies. The modification time comes last,
@@ -8,15 +8,18 @@ use crate::error::Result;
 use crate::gateways::is_gateway_xattr;
 use crate::names::{Inode, stat};
 use bytes::Bytes;
-use holdfast_client::{FileSystem, NewNode, SetAttributes, SetTime, XattrMode};
+use holdfast_client::{FileHandle, FileSystem, NewNode, OpenMode, Owner, SetAttributes, SetTime, XattrMode};
 use holdfast_common::{AclKind, InodeFlags, InodeId};
 use holdfast_proto::RECORD_XATTR;
 use holdfast_proto::meta::step::Change;
-use holdfast_proto::meta::{Attr, Kind, SetRecord, Step, Transact};
+use holdfast_proto::meta::{Attr, Code, Kind, SetRecord, Step, Transact};
+use holdfast_volume::unless;
 use std::collections::BTreeMap;
 
 /// Only its owner can open an inode until it is complete.
 pub const UNFINISHED_MODE: u32 = 0o700;
+
+const WRITING: OpenMode = OpenMode { read: false, write: true, append: false, sync: false };
 
 /// Extended attributes by name.
 pub type Xattrs = BTreeMap<Bytes, Bytes>;
@@ -38,8 +41,47 @@ pub struct Wanted {
     pub is_new: bool,
 }
 
-/// The request to create an inode of this [`Kind`]. Only devices use `rdev`, and only symbolic links `target`.
-pub fn new_node(kind: i32, rdev: u32, target: Bytes) -> Result<NewNode> {
+/// An inode that [`create`] has made.
+pub struct Created {
+    /// Its number.
+    pub inode: InodeId,
+    /// The flags that it has inherited.
+    pub flags: u32,
+    /// A file that is not to stay empty is open for writing, which saves a request.
+    pub writer: Option<FileHandle>,
+}
+
+/// Creates an unfinished inode of the wanted kind and owner. Only symbolic links use `target`. `None` if the name exists.
+pub async fn create(
+    fs: &FileSystem,
+    (parent, name): (InodeId, &[u8]),
+    wanted: &Attr,
+    target: Bytes,
+) -> Result<Option<Created>> {
+    let owner = Owner { uid: wanted.uid, gid: wanted.gid };
+    let made = if wanted.kind() == Kind::File && wanted.size_bytes > 0 {
+        let made = fs.create(parent, name, UNFINISHED_MODE, owner, true, WRITING).await;
+        made.map(|(made, writer)| (made, Some(writer)))
+    } else {
+        let node = new_node(wanted.kind, wanted.rdev, target)?;
+        fs.create_node(parent, name, node, UNFINISHED_MODE, owner).await.map(|made| (made, None))
+    };
+    Ok(unless(Code::Exists, made)?.map(|(made, writer)| Created {
+        inode: made.inode,
+        flags: made.flags.bits(),
+        writer,
+    }))
+}
+
+/// The given handle, or else a new one for writing.
+pub async fn writer_of(fs: &FileSystem, inode: InodeId, writer: Option<FileHandle>) -> Result<FileHandle> {
+    match writer {
+        Some(writer) => Ok(writer),
+        None => Ok(fs.open(inode, WRITING).await?),
+    }
+}
+
+fn new_node(kind: i32, rdev: u32, target: Bytes) -> Result<NewNode> {
     Ok(match Kind::try_from(kind).unwrap_or(Kind::Unknown) {
         Kind::File => NewNode::File,
         Kind::Directory => NewNode::Directory,

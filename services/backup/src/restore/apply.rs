@@ -3,7 +3,7 @@
 //! The passes: detach names; create and update inodes; link and move; set the attributes of directories, and the chattr(1) flags.
 
 use super::attributes;
-use super::tree::Tree;
+use super::tree::{Obtained, Tree};
 use crate::archive::{Link, Node, Record};
 use crate::error::Result;
 use crate::inspect::STORE;
@@ -11,9 +11,9 @@ use crate::reading::Archives;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use holdfast_client::{FallocateMode, FileHandle, FileSystem, OpenMode};
+use holdfast_client::{FallocateMode, FileHandle, FileSystem};
 use holdfast_common::InodeId;
-use holdfast_mirror::attributes::set_record;
+use holdfast_mirror::attributes::{set_record, writer_of};
 use holdfast_proto::meta::Kind;
 use holdfast_spill::Store;
 use std::sync::Arc;
@@ -148,23 +148,26 @@ struct File {
     node: Box<Node>,
     inode: InodeId,
     is_new: bool,
-    /// If the record has ranges.
+    /// At least if the record has ranges.
     handle: Option<FileHandle>,
 }
 
 impl File {
     /// `None` if an earlier attempt has completed it. Otherwise all ranges are written again, because they may have been damaged.
     async fn open(tree: &Tree, node: Box<Node>) -> Result<Option<Self>> {
-        let ((inode, present), fs) = (tree.obtain(&node).await?, tree.fs.clone());
+        let ((inode, obtained), fs) = (tree.obtain(&node).await?, tree.fs.clone());
+        let (writer, present) = match obtained {
+            Obtained::New(writer) => (writer, None),
+            Obtained::Found(it) => (None, Some((it.atime_ns, it.mtime_ns, it.size_bytes, it.mode))),
+        };
         let is_new = present.is_none();
-        let present = present.map(|it| (it.attr.atime_ns, it.attr.mtime_ns, it.attr.size_bytes, it.attr.mode));
         if node.place.is_new() && present == Some((node.mtime_ns, node.mtime_ns, node.size_bytes, node.mode)) {
             return Ok(None);
         }
         if node.data.is_empty() && node.holes.is_empty() {
-            return Ok(Some(Self { fs, node, inode, is_new, handle: None }));
+            return Ok(Some(Self { fs, node, inode, is_new, handle: writer }));
         }
-        let handle = fs.open(inode, OpenMode { write: true, ..OpenMode::default() }).await?;
+        let handle = writer_of(&fs, inode, writer).await?;
         for hole in &node.holes {
             fs.fallocate(handle, hole.start, hole.end - hole.start, FallocateMode::PunchHole, false).await?;
         }
@@ -179,8 +182,9 @@ impl File {
     async fn finish(self) -> Result<()> {
         let Self { fs, node, inode, is_new, handle } = self;
         // The data of a new file may follow its times: it is committed in order, so only a complete file has the size too.
-        // A later commit would outdate a record, and remove capabilities.
-        if let Some(handle) = handle.filter(|_| !is_new || node.object.is_some() || !node.xattrs.is_empty()) {
+        // A later commit would outdate a record, remove capabilities, and hide the size from the file's next node.
+        let may_follow = is_new && !node.is_partial && node.object.is_none() && node.xattrs.is_empty();
+        if let Some(handle) = handle.filter(|_| !may_follow) {
             fs.fsync(handle).await?;
         }
         match (node.is_partial, is_new) {

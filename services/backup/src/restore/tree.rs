@@ -6,20 +6,25 @@
 use crate::archive::{Detach, Link, Node, Place, STAGING};
 use crate::error::{Error, Result};
 use bytes::Bytes;
-use holdfast_client::{FileSystem, Owner, RenameMode};
+use holdfast_client::{FileHandle, FileSystem, RenameMode};
 use holdfast_common::InodeId;
-use holdfast_mirror::attributes::{UNFINISHED_MODE, new_node};
+use holdfast_mirror::attributes::{Created, create};
 use holdfast_mirror::names::{Inode, find, link, remove, split, trail, unprotect};
 use holdfast_proto::classes::Preference;
-use holdfast_proto::meta::{Code, Kind};
+use holdfast_proto::meta::{Attr, Code, Kind};
 use holdfast_proto::snapshots::live;
 use holdfast_proto::storage::Storage;
 use holdfast_proto::volume::Snapshot;
-use holdfast_volume::unless;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 
 const CACHED_DIRECTORIES_MAX: usize = 4096;
+
+pub(super) enum Obtained {
+    /// With the handle of [`Created::writer`].
+    New(Option<FileHandle>),
+    Found(Attr),
+}
 
 pub(super) struct Tree {
     pub(super) fs: FileSystem,
@@ -129,18 +134,20 @@ impl Tree {
     }
 
     /// Creates a node's inode, or finds it, and then also returns its state.
-    pub(super) async fn obtain(&self, node: &Node) -> Result<(InodeId, Option<Inode>)> {
+    pub(super) async fn obtain(&self, node: &Node) -> Result<(InodeId, Obtained)> {
         let (directory, name) = node.place.split();
         while node.place.is_new() {
-            let (parent, owner) = (self.directory(&directory).await?, Owner { uid: node.uid, gid: node.gid });
-            let new = new_node(node.kind, node.rdev, node.target.clone())?;
-            let made = self.fs.create_node(parent, &name, new, UNFINISHED_MODE, owner).await;
-            if let Some(made) = unless(Code::Exists, made)? {
+            let (parent, Node { kind, rdev, uid, gid, size_bytes, .. }) = (self.directory(&directory).await?, node);
+            let wanted =
+                Attr { kind: *kind, rdev: *rdev, uid: *uid, gid: *gid, size_bytes: *size_bytes, ..Attr::default() };
+            if let Some(Created { inode, flags, writer }) =
+                create(&self.fs, (parent, &name), &wanted, node.target.clone()).await?
+            {
                 if node.kind() == Kind::Directory {
-                    self.remember(&node.place, made.inode);
+                    self.remember(&node.place, inode);
                 }
-                self.set_storage(node, made.inode, made.flags.bits()).await?;
-                return Ok((made.inode, None));
+                self.set_storage(node, inode, flags).await?;
+                return Ok((inode, Obtained::New(writer)));
             }
             if self.find(&node.place).await?.attr.kind == node.kind {
                 break;
@@ -152,7 +159,7 @@ impl Tree {
             return Err(Error::Missing);
         }
         self.set_storage(node, found.id, found.attr.flags).await?;
-        Ok((found.id, Some(found)))
+        Ok((found.id, Obtained::Found(found.attr)))
     }
 
     /// It precedes the data, which is then not rewritten.

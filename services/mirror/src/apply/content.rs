@@ -1,12 +1,14 @@
 //! Decides which ranges of a file are shared, sent or left alone.
 
 use super::Applier;
+use super::create::Start;
 use super::transfer::Transfer;
 use crate::contents::{next_data, open_to_read};
 use crate::diff::{Cursor, Diff};
 use crate::error::Result;
 use crate::names::{Inode, paths_of, require};
 use futures::FutureExt as _;
+use holdfast_client::FileHandle;
 use holdfast_common::InodeId;
 use holdfast_proto::snapshots::tagged;
 use holdfast_proto::volume::{Difference, Span};
@@ -29,17 +31,21 @@ impl Applier<'_> {
                 done = ranges_of(&next);
                 ranges = subtract(ranges, &done);
             }
-            self.write(wanted, present.id, ranges).await?;
+            self.write(wanted, (present.id, None), ranges).await?;
         }
         Ok(())
     }
 
     /// A new file is written in order, and commits are in order, so an adopted one is complete up to its size.
-    pub(super) async fn create_content(&self, wanted: &Inode, copy: InodeId, present_bytes: u64) -> Result<()> {
+    pub(super) async fn create_content(&self, wanted: &Inode, copy: InodeId, start: Start) -> Result<()> {
+        let (created, present_bytes) = match start {
+            Start::New(writer) => (writer, 0),
+            Start::Adopted(bytes) => (None, bytes),
+        };
         if present_bytes > 0 && self.remote.is_some() {
             self.note_present(wanted.id, copy, present_bytes).boxed().await?;
         }
-        self.write(wanted, copy, Vec::from_iter(Some(present_bytes..u64::MAX))).await
+        self.write(wanted, (copy, created), Vec::from_iter(Some(present_bytes..u64::MAX))).await
     }
 
     /// Finds the files that were cloned or deduplicated since the base, so that new files share the destination's copies of them.
@@ -72,13 +78,19 @@ impl Applier<'_> {
         Ok(self.from.release(reader).await?)
     }
 
-    async fn write(&self, wanted: &Inode, copy: InodeId, mut ranges: Vec<Range<u64>>) -> Result<()> {
+    /// `created` is the handle from the creation of a new copy.
+    async fn write(
+        &self,
+        wanted: &Inode,
+        (copy, created): (InodeId, Option<FileHandle>),
+        mut ranges: Vec<Range<u64>>,
+    ) -> Result<()> {
         ranges.iter_mut().for_each(|range| range.end = range.end.min(wanted.attr.size_bytes));
         ranges.retain(|range| !range.is_empty());
         if ranges.is_empty() {
             return Ok(());
         }
-        let transfer = Transfer::open(self.job, (self.from, wanted.id), (self.to, copy)).await?;
+        let transfer = Transfer::open(self.job, (self.from, wanted.id), (self.to, copy), created).await?;
         match self.remote {
             Some(_) => transfer.send(ranges, &self.sent).boxed().await?,
             // Sharing what lies between them changes nothing, but would count as a change in later snapshots.
@@ -88,7 +100,8 @@ impl Applier<'_> {
                 }
             }
         }
-        transfer.close().await
+        // The data of a new file may follow its attributes, and share a chunk with others. It would outdate a record, though.
+        transfer.close(created.is_none() || wanted.record.is_some()).await
     }
 }
 

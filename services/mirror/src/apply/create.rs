@@ -2,18 +2,18 @@
 
 use super::frontier::{LAST, Position, below};
 use super::{Applier, Journal};
-use crate::attributes::{UNFINISHED_MODE, new_node, protect, set_record};
+use crate::attributes::{Created, create, protect, set_record};
 use crate::bucket::new_version;
 use crate::error::{Error, Result};
 use crate::names::{Inode, find, join, link, paths_of, remove, split, stat, unprotect};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use holdfast_client::Owner;
+use holdfast_client::FileHandle;
 use holdfast_common::InodeId;
-use holdfast_proto::meta::{Code, Kind};
+use holdfast_proto::meta::Kind;
 use holdfast_proto::snapshots::live;
 use holdfast_proto::volume::NameCopies;
-use holdfast_volume::{Rest, unless, walk_by};
+use holdfast_volume::{Rest, walk_by};
 
 #[derive(Clone)]
 enum Stage {
@@ -36,6 +36,15 @@ pub(super) struct Creation {
     path: Bytes,
     /// The position of its name.
     origin: Position,
+}
+
+/// The state of a copy that has just been created or adopted.
+#[derive(Clone, Copy)]
+pub(super) enum Start {
+    /// With the handle of [`Created::writer`].
+    New(Option<FileHandle>),
+    /// With its size.
+    Adopted(u64),
 }
 
 impl Creation {
@@ -176,29 +185,25 @@ impl Applier<'_> {
         is_in_clone && wanted.is_directory() && wanted.object().settings.is_some()
     }
 
-    /// Returns the inode, and its size if it was adopted.
-    async fn create_node(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<(InodeId, Option<u64>)> {
+    async fn create_node(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<(InodeId, Start)> {
         let is_symlink = wanted.attr.kind() == Kind::Symlink;
         let target = if is_symlink { self.from.read_link(wanted.id).await? } else { Bytes::new() };
-        let node = new_node(wanted.attr.kind, wanted.attr.rdev, target)?;
-        let (name, owner) = (split(path).1, Owner { uid: wanted.attr.uid, gid: wanted.attr.gid });
-        if let Some(made) =
-            unless(Code::Exists, self.to.create_node(parent, &name, node, UNFINISHED_MODE, owner).await)?
-        {
+        let name = split(path).1;
+        if let Some(Created { inode, flags, writer }) = create(self.to, (parent, &name), &wanted.attr, target).await? {
             // Before its content, so that shared data is not rewritten, and the children inherit.
-            self.set_storage(wanted, made.inode, made.flags.bits()).await?;
-            return Ok((made.inode, None));
+            self.set_storage(wanted, inode, flags).await?;
+            return Ok((inode, Start::New(writer)));
         }
         self.adopt(wanted, find(self.to, parent, &name).await?.ok_or(Error::Interfered)?).await
     }
 
-    async fn adopt(&self, wanted: &Inode, present: Inode) -> Result<(InodeId, Option<u64>)> {
-        if !self.is_resumed(present.id) || present.attr.kind != wanted.attr.kind {
+    async fn adopt(&self, wanted: &Inode, present: Inode) -> Result<(InodeId, Start)> {
+        if !self.is_resumed(present.id).await? || present.attr.kind != wanted.attr.kind {
             return Err(Error::Interfered);
         }
         unprotect(self.to, &present).await?;
         self.set_storage(wanted, present.id, present.attr.flags).await?;
-        Ok((present.id, Some(present.attr.size_bytes)))
+        Ok((present.id, Start::Adopted(present.attr.size_bytes)))
     }
 
     /// Creates anything but a directory.
@@ -206,21 +211,17 @@ impl Applier<'_> {
         self.complete_file(wanted, self.create_node(wanted, parent, path).await?, path).boxed().await
     }
 
-    async fn complete_file(
-        &self,
-        wanted: &Inode,
-        (copy, adopted_bytes): (InodeId, Option<u64>),
-        path: &Bytes,
-    ) -> Result<InodeId> {
+    async fn complete_file(&self, wanted: &Inode, (copy, start): (InodeId, Start), path: &Bytes) -> Result<InodeId> {
+        let is_new = matches!(start, Start::New(_));
         if wanted.attr.kind() == Kind::File && wanted.attr.size_bytes > 0 {
-            self.create_content(wanted, copy, adopted_bytes.unwrap_or(0)).await?;
+            self.create_content(wanted, copy, start).await?;
         }
         if self.makes_versions && wanted.was_put() {
             // The record comes last, so that a repeated rollback does not keep an unfinished copy as a version.
-            self.set_attributes(&Inode { record: None, ..wanted.clone() }, copy, path, adopted_bytes.is_none()).await?;
+            self.set_attributes(&Inode { record: None, ..wanted.clone() }, copy, path, is_new).await?;
             set_record(self.to, copy, wanted.as_version(new_version()).record.map(|it| it.0)).await?;
         } else {
-            self.set_attributes(wanted, copy, path, adopted_bytes.is_none()).await?;
+            self.set_attributes(wanted, copy, path, is_new).await?;
         }
         protect(self.to, copy, wanted.protection()).await?;
         Ok(copy)
@@ -236,7 +237,7 @@ impl Applier<'_> {
         {
             return Ok(Some(self.counterparts(&stable).await?.1));
         }
-        if self.first_resumed().is_none() {
+        if !self.may_be_resumed() {
             return Ok(None);
         }
         // Its other names may be before the bookmark.
@@ -268,7 +269,7 @@ impl Applier<'_> {
         match find(self.to, parent, &name).await?.map(|it| it.id) {
             Some(present) if present == copy => return Ok(()),
             // Attempts by an earlier release began with different names.
-            Some(present) if self.is_resumed(present) => remove(self.to, vec![(parent, name.clone())]).await?,
+            Some(present) if self.is_resumed(present).await? => remove(self.to, vec![(parent, name.clone())]).await?,
             _ => {}
         }
         link(self.to, copy, parent, name).await

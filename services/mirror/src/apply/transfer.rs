@@ -1,6 +1,7 @@
 //! Copies ranges between two open files, at equal offsets and with their holes.
 
 use super::sent::{Place, Sent, Written};
+use crate::attributes::writer_of;
 use crate::contents::{WINDOW_BYTES, length_of, next_data, open_to_read};
 use crate::error::{Error, Result};
 use crate::job::Job;
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::channel::oneshot;
 use futures::future::try_join_all;
-use holdfast_client::{FallocateMode, FileHandle, FileSystem, OpenMode};
+use holdfast_client::{FallocateMode, FileHandle, FileSystem};
 use holdfast_common::InodeId;
 use holdfast_common::limits::{CHUNK_BYTES_MAX, INLINE_BYTES_MAX};
 use holdfast_proto::meta::Extent;
@@ -62,17 +63,20 @@ impl<'a> Transfer<'a> {
         job: &'a Job,
         (from, source): (&'a FileSystem, InodeId),
         (to, copy): (&'a FileSystem, InodeId),
+        writer: Option<FileHandle>,
     ) -> Result<Self> {
         let reader = open_to_read(from, source).await?;
-        let writer = to.open(copy, OpenMode { write: true, ..OpenMode::default() }).await?;
+        let writer = writer_of(to, copy, writer).await?;
         let former_bytes = to.open_file(writer)?.1.size_bytes;
         let uncounted_bytes = Mutex::new(from.open_file(reader)?.1.mapped_bytes);
         Ok(Self { job, from, to, reader, writer, copy, former_bytes, uncounted_bytes })
     }
 
-    pub(super) async fn close(self) -> Result<()> {
-        self.to.fsync(self.writer).await?;
-        self.to.release(self.writer).await?;
+    pub(super) async fn close(self, syncs: bool) -> Result<()> {
+        if syncs {
+            self.to.fsync(self.writer).await?;
+        }
+        self.to.release_unflushed(self.writer).await?;
         Ok(self.from.release(self.reader).await?)
     }
 

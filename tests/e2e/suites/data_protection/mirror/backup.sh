@@ -72,13 +72,16 @@ python3 -c 'import os; [os.pwrite(1, b"x", 2000 * it) for it in range(1500)]' 1<
 bsdtar -xf moved.tar -C extracted
 [ "$(find extracted/holdfast-incremental -name 'large*' -printf %f)" = large.holdfast-ranges ]
 
-# A file that was moved, cut and extended again.
+# A file that was moved, cut and extended again, and one that was emptied.
 truncate -s 1000 $top/inner/large
+truncate -s 0 $top/small
 back_up cut moved
 truncate -s 2M $top/inner/large
 back_up extended cut
 holdfast backup restore demo/file {full,moved,cut,extended}.tar --path /inner/large
 cmp $top/inner/large /mnt/a/file/large
+holdfast backup restore demo/emptied {full,moved,cut}.tar --path small
+cmp /dev/null /mnt/a/emptied/small
 holdfast backup restore demo/directory {full,moved}.tar --path inner/
 rsync -naAXci --delete $top/.snapshots/moved/inner/ /mnt/a/directory/ | diff /dev/null -
 holdfast snapshot rollback $top moved --yes

@@ -14,15 +14,19 @@ populate() {
     (cd "$1/many" && seq "$2" | xargs touch)
 }
 
-# Stops a round that waits for the rate limit in its last file, once it has recorded so many others.
-# The next attempt must not visit those again.
-resume_after() {
-    holdfast replication create demo replica --rate 1K
+# stop_after FILES RATE: stops a round that waits for the rate limit in its last file, once it has recorded so many others.
+stop_after() {
+    holdfast replication create demo replica --rate "$2"
     env holdfast replication run demo --once 2> stopped &
     await query ".[0].round.files >= $1" replication list replica
     kill $!
     wait $! || true
     [ "$(grep -c 'data is lost' stopped)" = 0 ]
+}
+
+# The next attempt must not visit the recorded files again.
+resume_after() {
+    stop_after "$1" 1K
     holdfast replication create demo replica --rate none
     query '.files < 15' replication run demo --once
     query '.[0].round == null' replication list replica
@@ -41,6 +45,17 @@ populate /mnt/a/old/new 10
 scribble /mnt/a/old/new/last/slow 2
 ln /mnt/a/old/new/many/1 /mnt/a/old/new/last/later
 resume_after 164
+
+# A sender finishes one round, and is stopped in the next. It has reserved the numbers of those files before their base was taken.
+populate /mnt/a/one 5
+scribble /mnt/a/one/last/slow 2
+stop_after 5 1K
+populate /mnt/a/two 40
+scribble /mnt/a/two/last/slow 64
+stop_after 40 1M
+holdfast replication create demo replica --rate none
+round
+same /mnt/a /mnt/replica
 
 # A rollback leaves the files that an earlier one has restored, unless they have changed since.
 mkdir /mnt/a/back

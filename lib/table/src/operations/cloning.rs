@@ -1,7 +1,7 @@
 //! Copies a batch of names out of a snapshot, each with its inode (decision 28).
 
 use crate::level::CLONING_LEVEL;
-use crate::records::{Body, Inode, NameProbe, Run};
+use crate::records::{Body, Inode, NameProbe, Part, Run};
 use crate::state::{PAGE, STEPS_MAX, weight};
 use crate::{Denial, Fault, Outcome, Table};
 use bytes::Bytes;
@@ -60,7 +60,7 @@ impl Table {
         let view = self.view();
         let id = view.dentry(from, name).ok_or(Code::NotFound)?.inode;
         let inode = view.inode(id)?;
-        let record = view.get_xattr(id, RECORD_XATTR).ok();
+        let record = view.value(id, Part::Xattr, RECORD_XATTR);
         let is_plain = record.is_none() || (copies_records && view.stored_record(id).lock.is_none());
         if inode.is_directory() || inode.nlink > 1 || !is_plain || *left == 0 {
             return Err(Code::NotSupported.into());

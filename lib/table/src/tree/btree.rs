@@ -4,6 +4,7 @@
 //! nothing but the layout of a checkpoint may depend on it.
 
 use super::page::{Page, Record, record_bytes};
+use smallvec::SmallVec;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -71,12 +72,7 @@ impl ByteTree {
     }
 
     pub(super) fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Cursor<'_> {
-        let beyond = match to {
-            Bound::Included(key) => self.seek(Bound::Excluded(key)).next(),
-            Bound::Excluded(key) => self.seek(Bound::Included(key)).next(),
-            Bound::Unbounded => None,
-        };
-        Cursor { end: beyond.map(|(key, _)| key), ..self.seek(from) }
+        Cursor { end: to.map(SmallVec::from_slice), ..self.seek(from) }
     }
 
     pub(super) fn iter(&self) -> Cursor<'_> {
@@ -90,7 +86,7 @@ impl ByteTree {
             Ok(index) if matches!(from, Bound::Excluded(_)) => index + 1,
             Ok(index) | Err(index) => index,
         });
-        Cursor { tree: self, position, index, end: None }
+        Cursor { tree: self, position, index, end: Bound::Unbounded }
     }
 
     fn locate(&self, key: &[u8]) -> Option<Position<'_>> {
@@ -156,8 +152,7 @@ pub(super) struct Cursor<'a> {
     tree: &'a ByteTree,
     position: Option<Position<'a>>,
     index: usize,
-    /// The tree's first key beyond the range.
-    end: Option<&'a [u8]>,
+    end: Bound<SmallVec<[u8; 24]>>,
 }
 
 impl<'a> Iterator for Cursor<'a> {
@@ -171,7 +166,12 @@ impl<'a> Iterator for Cursor<'a> {
         }
         let record = position.leaf.record(self.index);
         self.index += 1;
-        self.end.is_none_or(|end| record.0 < end).then_some(record)
+        let is_within = match &self.end {
+            Bound::Included(end) => record.0 <= end.as_slice(),
+            Bound::Excluded(end) => record.0 < end.as_slice(),
+            Bound::Unbounded => true,
+        };
+        is_within.then_some(record)
     }
 }
 

@@ -53,7 +53,11 @@ impl<'a> View<'a> {
         if tag_of(id) == INDEX_TAG {
             return self.index_inode(live(id));
         }
-        let mut inode = inode_of(&InodeRecord::decode_shared(&self.value(id, Part::Inode, &[])?).ok()?).ok()?.1;
+        let item = Item::new(live(id), Part::Inode, &[]);
+        let mut inode = match self.snapshots.versions().saved(&item, self.snapshot_with(id)?) {
+            Some(saved) => inode_of(&InodeRecord::decode_shared(&saved?).ok()?).ok()?.1,
+            None => self.namespace.inodes().get(&item.inode).filter(|it| it.nlink > 0)?,
+        };
         // Changes of these two are not saved.
         inode.atime_ns = inode.mtime_ns;
         inode.flags -= InodeFlags::SNAPSHOTS;

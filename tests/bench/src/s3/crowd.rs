@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_common::Random;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::client::{Connection, Endpoint};
 use super::servers::start_gateway;
@@ -137,8 +136,7 @@ impl Load<'_> {
 }
 
 pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mut Table) -> Result<()> {
-    let (_, descriptors_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, descriptors_max, descriptors_max)?;
+    holdfast_storage::descriptors::raise_limit()?;
     let cluster = Holdfast::start(binary, directory, &[])?;
     let (process, endpoint) = start_gateway(&cluster, "crowd-*", &[format!("--memory={}M", options.memory_mb)])?;
     let gateway = Gateway(process);

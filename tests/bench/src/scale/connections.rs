@@ -10,7 +10,7 @@ use holdfast_common::Random;
 use holdfast_tests::processes::open_files;
 
 use super::report::{Context, Method, Row};
-use super::sessions::{open_all, raise_descriptor_limit};
+use super::sessions::open_all;
 use crate::stalls::SEPARATE;
 use crate::systems::holdfast::Holdfast;
 
@@ -21,7 +21,7 @@ const SESSION_MEMORY_BYTES: usize = 16 << 20;
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let count = context.size(20, 1000);
-    raise_descriptor_limit()?;
+    holdfast_storage::descriptors::raise_limit()?;
     let arguments = [SEPARATE, "--datanodes=2", "--code=1+1"].map(str::to_owned);
     let holdfast = Holdfast::start(&context.binary, &context.dir, &arguments)?;
     let (time, sockets_count) = tokio::runtime::Runtime::new()?.block_on(run(&holdfast, count))?;

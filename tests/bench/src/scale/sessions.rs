@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_client::tree::Tree;
 use holdfast_client::{FileSystem, MountConfig};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 
 use super::report::{Context, Method, Row};
@@ -20,7 +19,8 @@ const KILL_AFTER: Duration = Duration::from_millis(10);
 
 pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
     let count = context.size(20, 1000);
-    raise_descriptor_limit()?;
+    // Each session has its own connections.
+    holdfast_storage::descriptors::raise_limit()?;
     let holdfast = Holdfast::start(&context.binary, &context.dir, &[SEPARATE.to_owned()])?;
     let [before, during, after] = tokio::runtime::Runtime::new()?.block_on(run(&holdfast, count))?;
     holdfast.stop()?;
@@ -31,12 +31,6 @@ pub(super) fn measure(context: &Context) -> Result<Vec<Row>> {
         Method::Measured,
         true,
     )])
-}
-
-/// Each session has its own connections.
-pub(super) fn raise_descriptor_limit() -> Result<()> {
-    let (_, descriptors_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    Ok(setrlimit(Resource::RLIMIT_NOFILE, descriptors_max, descriptors_max)?)
 }
 
 pub(super) async fn open_all(count: usize, open: impl AsyncFn(usize) -> Result<Tree>) -> Result<Vec<Tree>> {

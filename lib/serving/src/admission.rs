@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
 
@@ -37,7 +37,14 @@ impl AdmissionLimits {
     /// The limits of a node's port on this host.
     #[must_use]
     pub fn of_host() -> Self {
-        Self::within(host::memory_bytes().unwrap_or(u64::MAX), host::descriptors_max())
+        static WARNING: Once = Once::new();
+        let limit = host::descriptors_max();
+        if limit < CONNECTIONS_MIN as u64 {
+            WARNING.call_once(|| {
+                tracing::warn!(limit, "a few dozen clients can use up this process's open files; raise 'ulimit -Hn'");
+            });
+        }
+        Self::within(host::memory_bytes().unwrap_or(u64::MAX), limit)
     }
 
     /// Connections and handshakes leave half of the descriptors to files. One address may be a gateway, or a host of many containers.

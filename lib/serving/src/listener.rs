@@ -57,7 +57,8 @@ pub async fn accept<L: Listener + ?Sized, T>(listener: &L, mut take: impl FnMut(
             // accept(2) fails for lack of file descriptors, and would fail again at once.
             Err(error) => {
                 if pauses == Backoff::LOCAL {
-                    tracing::warn!(%error, "cannot accept a connection");
+                    let remedy = (error.raw_os_error() == Some(nix::libc::EMFILE)).then_some("raise 'ulimit -Hn'");
+                    tracing::warn!(%error, remedy, "cannot accept a connection");
                 }
                 tokio::time::sleep(pauses.next_pause()).await;
             }

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use holdfast_client::{FileSystem, MountConfig, NewNode, Owner};
 use holdfast_common::{InodeId, Random};
 
-use crate::command::{shell, utf8};
+use crate::command::shell;
 use crate::figures::median;
 use crate::interrupt;
 use crate::snapshots::timed;
@@ -48,11 +48,10 @@ pub(crate) fn run(binary: &Path, directory: &Path, options: &Options, table: &mu
         ("large", "A large file", options.size_mb, "MiB/s"),
         ("small", "Files of 8 KiB", options.small_files, "files/s"),
     ] {
-        let [read_s, backup_s, restore_s] = full(&mut holdfast, name)?;
+        let [read_s, backup_s] = full(&mut holdfast, name)?;
         row(format!("{title}: read through a mount ({unit})"), f64::from(amount) / read_s, "");
         row(format!("{title}: full backup ({unit})"), f64::from(amount) / backup_s, "");
         row(format!("{title}: backup relative to the read"), read_s / backup_s, "0.8");
-        row(format!("{title}: restore ({unit})"), f64::from(amount) / restore_s, "");
     }
     for (files_count, time_s) in options.files.iter().zip(incremental(&mut holdfast, &options.files)?) {
         row(format!("Incremental backup of 100 among {files_count} files (ms)"), time_s * 1e3, "equal");
@@ -92,20 +91,18 @@ async fn create_empty_files(volmgr: &str, volume: &str, files_count: u32) -> Res
     Ok(fs.shutdown().await?)
 }
 
-/// The seconds that a directory takes to be read, backed up and restored. Clients are cold, and servers warm.
-fn full(holdfast: &mut Holdfast, name: &str) -> Result<[f64; 3]> {
-    let (source, archive) = (format!("demo/{name}"), holdfast.work().join(format!("{name}.tar")));
+/// The seconds that a directory takes to be read and to be backed up. Clients are cold, and servers warm.
+fn full(holdfast: &mut Holdfast, name: &str) -> Result<[f64; 2]> {
+    let source = format!("demo/{name}");
     holdfast.ask(&["snapshot", "create", &source, "full"])?;
-    holdfast.ask(&["backup", "create", &source, "full", "--output", utf8(&archive)?])?;
+    holdfast.ask(&["backup", "create", &source, "full", "--output", "/dev/null"])?;
     let (mut reads, mut backups) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         holdfast.forget()?;
         reads.push(timed(|| shell(holdfast.mount(), &format!("find {name} -type f -exec cat {{}} + > /dev/null")))?);
         backups.push(timed(|| holdfast.ask(&["backup", "create", &source, "full", "--output", "/dev/null"]))?);
     }
-    let restore_s = timed(|| holdfast.ask(&["backup", "restore", &format!("{source}-restored"), utf8(&archive)?]))?;
-    fs::remove_file(archive)?;
-    Ok([median(reads).context("no rounds")?, median(backups).context("no rounds")?, restore_s])
+    Ok([median(reads).context("no rounds")?, median(backups).context("no rounds")?])
 }
 
 /// Seconds for each volume. They take turns, so that their times are comparable.

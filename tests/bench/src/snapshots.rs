@@ -222,7 +222,8 @@ impl Bench {
     fn replication(&mut self, other: Holdfast) -> Result<()> {
         self.holdfast.ask(&["replication", "create", "demo", &format!("{}/demo", other.volmgr())])?;
         let round = || self.number(&["replication", "run", "demo", "--once"], "sent_bytes");
-        let (first_s, mut random, mut times, mut sent_bytes) = (timed(round)?, Random::new(1), Vec::new(), 0.0);
+        round()?;
+        let (mut random, mut times, mut sent_bytes) = (Random::new(1), Vec::new(), 0.0);
         for _ in 0..ROUNDS {
             for number in 0..CHANGED_FILES {
                 fs::write(self.path(number * (self.files_count / CHANGED_FILES)), random.bytes(CHANGED_BYTES))?;
@@ -230,7 +231,6 @@ impl Bench {
             self.holdfast.flush()?;
             times.push(timed(|| round().map(|bytes| sent_bytes += bytes))?);
         }
-        self.note("First replication (files/s)", f64::from(self.files_count) / first_s);
         self.note("Replication of 100 changed files (ms)", median(times).context("no rounds")? * 1e3);
         self.note(
             "File data sent for each changed byte, without headers",

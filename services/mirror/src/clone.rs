@@ -48,7 +48,7 @@ impl Cloning<'_> {
         self.check_destination().await?;
         let frozen = self.freeze().await?;
         let (applier, hidden) = (Applier::new(job, fs, parent, None).in_bucket().await?, hidden_name(session(fs)?));
-        applier.copy(frozen, hidden.clone()).await?;
+        applier.copy(frozen, hidden.clone()).await.map_err(|error| error.unhidden(&hidden, name))?;
         self.copy_versions(frozen, false).boxed().await?;
         self.copy_escaped(frozen, &hidden).boxed().await?;
         applier.publish(hidden, Bytes::copy_from_slice(name)).await
@@ -77,7 +77,7 @@ impl Cloning<'_> {
         let applier = Applier::new(job, fs, parent, None).in_bucket().await?.journaled(journal, bookmark);
         // First, because a copy that has lost its bookmark cannot be continued.
         self.copy_versions(source, true).boxed().await?;
-        applier.continue_copy(source, directory, hidden.clone()).await?;
+        applier.continue_copy(source, directory, hidden.clone()).await.map_err(|it| it.unhidden(&hidden, name))?;
         self.copy_escaped(source, &hidden).boxed().await?;
         applier.publish(hidden, Bytes::copy_from_slice(name)).await.map(|()| is_resumed)
     }

@@ -84,4 +84,15 @@ impl Error {
     pub(crate) fn at(self, path: &[u8]) -> Self {
         Self::At { path: String::from_utf8_lossy(if path.is_empty() { b"." } else { path }).into(), cause: self.into() }
     }
+
+    /// Shows a path below the hidden name of a clone as the user would know it.
+    pub(crate) fn unhidden(self, hidden: &[u8], name: &[u8]) -> Self {
+        match self {
+            Self::At { path, cause } => match path.as_bytes().strip_prefix(hidden) {
+                Some(rest) => cause.at(&[name, rest].concat()),
+                None => Self::At { path, cause },
+            },
+            other => other,
+        }
+    }
 }

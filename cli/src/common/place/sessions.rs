@@ -45,6 +45,10 @@ pub(crate) async fn with_sessions<T>(
         outcome = Box::pin(command(&sessions)) => outcome.map_err(explain),
         () = interruption => Err(Interrupted.into()),
     };
+    if outcome.is_err() {
+        // The error names the cause. Ending the sessions would add a warning for each file in progress.
+        crate::logging::hide_session_warnings();
+    }
     if let Some(place) = sessions.working.get_mut().take() {
         tokio::select! {
             cleaned = Box::pin(sessions.clean_up(&place, outcome.is_err())) => if let Err(error) = cleaned {

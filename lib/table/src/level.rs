@@ -106,6 +106,8 @@ pub(crate) const EVENT_ORIGIN_LEVEL: u32 = 25;
 pub(crate) const AGES_LEVEL: u32 = 25;
 /// Names are copied out of a snapshot in batches.
 pub(crate) const CLONING_LEVEL: u32 = 25;
+/// The hold of a restore records changes by other sessions.
+pub(crate) const INTERFERENCE_LEVEL: u32 = 25;
 
 pub(crate) fn kept_chunks_max(level: u32) -> usize {
     if level >= KEPT_CHUNKS_LEVEL { KEPT_CHUNKS_MAX } else { 0 }

@@ -12,6 +12,7 @@ pub(crate) mod extents;
 pub(crate) mod feed;
 pub(crate) mod file_events;
 pub(crate) mod holds;
+mod interference;
 pub(crate) mod journal;
 pub(crate) mod manage;
 pub(crate) mod moves;
@@ -138,6 +139,7 @@ impl Table {
             Op::ExpireHolds(op) => self.expire_holds(op, now_ns),
             Op::Import(_) => Ok(broken("an import has a session")?),
         }?;
+        self.note_interference(effects, session);
         self.feed(op, effects, &response, session, now_ns);
         Ok(response)
     }

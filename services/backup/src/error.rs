@@ -66,6 +66,10 @@ pub enum Error {
     Retained,
     #[error("'{0}' has changed since the last restore; --force saves the changes in a snapshot and undoes them")]
     Changed(String),
+    #[error(
+        "another program has changed the target; repeat the restore, which saves the changes in a snapshot and undoes them"
+    )]
+    Disturbed,
     #[error("the restore of another archive is unfinished; repeat it, or undo it with --force")]
     Unfinished,
     #[error("another restore or rollback of this directory is running")]

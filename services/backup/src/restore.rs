@@ -122,8 +122,7 @@ impl Run<'_> {
         let fs = self.target.fs;
         if step != Step::Resume {
             self.require_unchanged().boxed_local().await?;
-        } else if start.base.is_some() && !self.marks.is_held().await? && self.first_change().await?.is_some() {
-            // Somebody may have rolled the attempt back, after which the inodes are no longer those of its snapshot.
+        } else if start.base.is_some() && self.was_disturbed().boxed_local().await? {
             self.undo().boxed_local().await?;
         }
         let base = self.begin(start.identity).boxed_local().await?;
@@ -134,15 +133,27 @@ impl Run<'_> {
         let seal = seal::close(&tree).boxed_local().await?;
         let applied = apply::run(&tree, archives).boxed_local().await;
         if applied.as_ref().is_err_and(Error::is_of_input) {
-            // Otherwise the end of the session would report the files in progress as lost.
+            // The next attempt can then pass over the files that are complete.
             drop(fs.sync_all().await);
         }
         let directory = applied?;
+        if start.base.is_some() && self.marks.hold().await?.is_some_and(|it| it.is_disturbed) {
+            return Err(Error::Disturbed);
+        }
         self.join_bucket().boxed_local().await?;
         seal.open(&tree, start, &directory, self.configuration.is_some()).boxed_local().await?;
         self.marks.complete(start.identity).await?;
         self.applied_count += 1;
         archives.advance().await
+    }
+
+    /// Whether others have changed an unfinished target. An incremental archive would not repair that.
+    async fn was_disturbed(&self) -> Result<bool> {
+        match self.marks.hold().await? {
+            Some(hold) => Ok(hold.is_disturbed),
+            // Somebody may have rolled the attempt back, after which the inodes are no longer those of its snapshot.
+            None => Ok(self.first_change().await?.is_some()),
+        }
     }
 
     /// A bucket may still have the restored objects as older versions, under the same IDs.

@@ -57,7 +57,8 @@ pub async fn end_work(fs: &FileSystem, snapshot: &Snapshot, name: &str, director
 }
 
 fn lasting(snapshot: &Snapshot, name: &str, directory: InodeId) -> SnapshotHold {
-    SnapshotHold { snapshot: snapshot.id, name: name.into(), session: 0, is_lasting: true, directory: directory.0 }
+    let (snapshot, directory) = (snapshot.id, directory.0);
+    SnapshotHold { snapshot, name: name.into(), is_lasting: true, directory, ..SnapshotHold::default() }
 }
 
 /// Asks first, because a table below the feature level has no holds.

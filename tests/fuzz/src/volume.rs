@@ -100,6 +100,7 @@ fn hold(input: &mut Input<'_>) -> Change {
         session: input.number(),
         is_lasting: input.is_set(),
         directory: input.inode(),
+        is_disturbed: false,
     };
     match (input.is_set(), input.is_set()) {
         (true, false) => Change::HoldSnapshot(hold),

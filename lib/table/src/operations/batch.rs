@@ -128,6 +128,7 @@ impl Table {
             Op::CopyRange(op) => self.deferred_copy(op, time_ns),
             _ => Err(Code::Invalid.into()),
         }?;
+        self.note_interference(&effects, session);
         self.feed(op, &effects, &response, session, time_ns);
         Ok(())
     }

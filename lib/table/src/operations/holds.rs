@@ -32,7 +32,8 @@ impl Table {
         if !self.volume.has_snapshot_holds() {
             return Err(Code::NotSupported.into());
         }
-        let new = SnapshotHold { session: session.0, ..wanted.clone() };
+        let is_disturbed = self.volume.rewrites().any(|it| hold_key(it) == hold_key(wanted) && it.is_disturbed);
+        let new = SnapshotHold { session: session.0, is_disturbed, ..wanted.clone() };
         self.snapshots.get(new.snapshot).ok_or(Code::NotFound)?;
         let is_named = new.name.len() <= NAME_BYTES_MAX && check_name(&new.name).is_ok();
         Denial::unless(is_named, Code::Invalid, "a hold's name must be a file name of up to 100 bytes")?;

@@ -207,8 +207,14 @@ fn a_replica_with_long_settings_and_the_most_holds_is_imported_in_pieces_that_fi
             data: vec![1; SettingsPart::BYTES_MAX].into(),
         }));
     }
-    let hold =
-        SnapshotHold { snapshot, name: "x".repeat(100), session: u64::MAX, is_lasting: true, directory: u64::MAX };
+    let hold = SnapshotHold {
+        snapshot,
+        name: "x".repeat(100),
+        session: u64::MAX,
+        is_lasting: true,
+        directory: u64::MAX,
+        is_disturbed: true,
+    };
     fixture.table.volume.raw().governance.snapshot_holds = vec![hold; 4096];
     fixture.table.volume.raw().governance.policy.as_mut().unwrap().replica.as_mut().unwrap().receiving =
         "x".repeat(64 << 10);

@@ -2,8 +2,8 @@
 
 use super::{Fixture, ROOT, Table, chunk, create, file_commit};
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::meta::{Code, CopyRange, Kind, Rename};
-use holdfast_proto::snapshots::ROLLBACK_HOLD;
+use holdfast_proto::meta::{Code, CopyRange, Kind, Rename, SetAttr, Unlink};
+use holdfast_proto::snapshots::{RESTORE_HOLD, ROLLBACK_HOLD};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{Account, Quota, SnapshotHold};
 
@@ -12,7 +12,7 @@ fn reading(snapshot: u64) -> SnapshotHold {
 }
 
 fn rollback(snapshot: u64, directory: u64) -> SnapshotHold {
-    SnapshotHold { snapshot, name: ROLLBACK_HOLD.into(), is_lasting: true, directory, session: 0 }
+    SnapshotHold { snapshot, name: ROLLBACK_HOLD.into(), is_lasting: true, directory, ..SnapshotHold::default() }
 }
 
 fn hold(hold: SnapshotHold) -> Op {
@@ -100,4 +100,35 @@ fn a_rollback_passes_and_crosses_quotas_whose_usage_stays_right() {
     let (_, quota) = fixture.table.quotas.accounts_from(0).next().unwrap();
     assert_eq!((quota.used_bytes, quota.used_inodes), (8192, 4));
     fixture.refused(create(limited, b"h", Kind::File), Code::Quota);
+}
+
+#[test]
+fn the_hold_of_a_restore_records_changes_that_others_make_below_its_directory() {
+    let mut fixture = Fixture::new();
+    let top = fixture.create(ROOT, b"top", Kind::Directory);
+    let (file, outside) = (fixture.create(top, b"file", Kind::File), fixture.create(ROOT, b"outside", Kind::File));
+    let restore = SnapshotHold { name: RESTORE_HOLD.into(), ..rollback(fixture.take_snapshot(top), top) };
+    let is_disturbed = |fixture: &Fixture| fixture.table.volume.rewrites().any(|it| it.is_disturbed);
+    let chmod = |inode| Op::SetAttr(SetAttr { inode, mode: Some(0o700), ..SetAttr::default() });
+    let rename = |parent, name: &'static str, new_parent| {
+        Op::Rename(Rename { parent, name: name.into(), new_parent, new_name: "moved".into(), ..Rename::default() })
+    };
+    fixture.ok(hold(restore.clone()));
+    fixture.ok(chmod(file));
+    fixture.session = fixture.open_session(b"other");
+    fixture.ok(chmod(top));
+    fixture.ok(chmod(outside));
+    assert!(!is_disturbed(&fixture));
+
+    let unlink = Op::Unlink(Unlink { parent: top, name: "file".into(), ..Unlink::default() });
+    let calm = fixture.table.clone();
+    for change in [chmod(file), unlink, rename(top, "file", ROOT), rename(ROOT, "outside", top)] {
+        fixture.table = calm.clone();
+        fixture.ok(change);
+        assert!(is_disturbed(&fixture));
+    }
+    // The next attempt takes the hold over.
+    fixture.session = fixture.open_session(b"client");
+    fixture.ok(hold(restore));
+    assert!(is_disturbed(&fixture));
 }

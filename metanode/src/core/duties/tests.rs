@@ -65,7 +65,13 @@ fn an_abandoned_rollback_is_a_problem_and_its_snapshot_outlives_the_schedule() {
             Snapshot { directory: 1, name: name.into(), origin: "schedule:often".into(), ..Snapshot::default() };
         rig.apply_own(Op::Maintain(Change::TakeSnapshot(snapshot).into()));
     }
-    let hold = SnapshotHold { snapshot: 1, name: ROLLBACK_HOLD.into(), is_lasting: true, directory: 1, session: 0 };
+    let hold = SnapshotHold {
+        snapshot: 1,
+        name: ROLLBACK_HOLD.into(),
+        is_lasting: true,
+        directory: 1,
+        ..SnapshotHold::default()
+    };
     let session = rig.open_session(b"command");
     assert_eq!(rig.mutate(session, Op::Manage(Change::HoldSnapshot(hold.clone()).into())).code(), Code::Ok);
     schedule(&mut rig, "often", 1);

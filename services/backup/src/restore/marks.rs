@@ -10,7 +10,7 @@ use holdfast_common::InodeId;
 use holdfast_mirror::{begin_work, delete_snapshot, delete_unless_held, end_work, holds, snapshots, take_snapshot};
 use holdfast_proto::Origin;
 use holdfast_proto::snapshots::RESTORE_HOLD;
-use holdfast_proto::volume::Snapshot;
+use holdfast_proto::volume::{Snapshot, SnapshotHold};
 use prost::Message as _;
 
 /// Whether a snapshot shows the state before or after an archive.
@@ -59,10 +59,10 @@ impl<'a> Marks<'a> {
         State { done: self.done.as_ref().map(|it| it.0), begun: self.begun.as_ref().map(|it| it.0) }
     }
 
-    /// Whether the unfinished attempt still has its hold, which a rollback of the target replaces.
-    pub(super) async fn is_held(&self) -> Result<bool> {
+    /// The hold of the unfinished attempt. A rollback of the target replaces it, and other sessions' changes mark it.
+    pub(super) async fn hold(&self) -> Result<Option<SnapshotHold>> {
         let begun = self.begun.as_ref().map(|it| it.1.id);
-        Ok(holds(self.fs).await?.iter().any(|it| Some(it.snapshot) == begun && it.name == RESTORE_HOLD))
+        Ok(holds(self.fs).await?.into_iter().find(|it| Some(it.snapshot) == begun && it.name == RESTORE_HOLD))
     }
 
     /// Oldest first.

@@ -130,6 +130,14 @@ query '.applied == 0' backup restore demo/second full.tar moved.tar
 same $top /mnt/a/second
 rmdir /mnt/a/outside
 
+# Changes of an unfinished target are saved and undone, although the incremental archive does not mention those files.
+holdfast backup restore demo/edited full.tar
+head -c -1500 moved.tar | refused truncated holdfast backup restore demo/edited
+echo edited > /mnt/a/edited/small
+holdfast backup restore demo/edited moved.tar
+same $top /mnt/a/edited
+grep -x edited /mnt/a/edited/.snapshots/before-restore-1/small
+
 # The session of a killed restore delays the next one by ten seconds.
 if [ -v HOLDFAST_TEST_WHOLE ]; then
     env holdfast backup restore demo/third <(cat full.tar; head -c -1500 moved.tar; sleep 60) &

@@ -10,8 +10,9 @@ use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{NameCopies, Query, Requester, TreeEntry, TreePosition};
 use holdfast_volume::{Pages, unless};
 
-/// Bounds the time for which other requests wait behind a job's entries.
-pub(super) const NAMES_IN_FLIGHT_MAX: usize = 2 * NameCopies::NAMES_MAX;
+/// These bound the time for which other requests wait behind a job's entries.
+pub(super) const BATCH_NAMES_MAX: usize = NameCopies::NAMES_MAX / 2;
+pub(super) const NAMES_IN_FLIGHT_MAX: usize = 2 * BATCH_NAMES_MAX;
 
 impl Applier<'_> {
     /// A page of a directory in the source's snapshot, and whether more follow.

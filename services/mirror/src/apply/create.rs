@@ -1,5 +1,6 @@
 //! Creates subtrees, and adopts what an earlier attempt has created.
 
+use super::batches::BATCH_NAMES_MAX;
 use super::frontier::{LAST, Position, below};
 use super::{Applier, Journal};
 use crate::attributes::{Created, create, protect, set_record};
@@ -12,7 +13,6 @@ use holdfast_client::FileHandle;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::snapshots::live;
-use holdfast_proto::volume::NameCopies;
 use holdfast_volume::{Rest, walk_by};
 
 #[derive(Clone)]
@@ -93,7 +93,7 @@ impl Applier<'_> {
             };
             match batches.last_mut() {
                 Some(Creation { stage: Stage::Batch(source, names), directory, .. })
-                    if (*source, *directory) == (from, task.directory) && names.len() < NameCopies::NAMES_MAX =>
+                    if (*source, *directory) == (from, task.directory) && names.len() < BATCH_NAMES_MAX =>
                 {
                     names.push(task)
                 }

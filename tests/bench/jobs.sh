@@ -2,11 +2,12 @@
 # Times the commands that process a whole tree, each beside the tool that does the same on a local file system.
 # usage: jobs.sh HOLDFAST DIRECTORY FILES [GROUP...]
 # FILES is a number of small files, or 1 for one file of 2 GiB. It needs root, minio, restic, rclone, rsync and jq.
+# Keep the default order of the groups: data that a clone shares does not move to a store.
 set -euo pipefail
 if [ "${1:-}" != --inside ]; then exec unshare --net --mount "$0" --inside "$@"; fi
 binary=$(realpath "$2") work=$(mktemp -d "$(realpath "$3")/jobs.XXXXXX") files_count=$4
 groups=("${@:5}")
-[ ${#groups[@]} -gt 0 ] || groups=(backups replication trees import objects store)
+[ ${#groups[@]} -gt 0 ] || groups=(backups store replication import objects trees)
 # rclone cannot use it.
 unset AWS_CA_BUNDLE
 key=benchmark-key
@@ -25,7 +26,7 @@ trap 'umount -l mount 2>/dev/null || true; kill "${servers[@]}"; wait; rm -rf "$
 
 # Prints the seconds of a command and of a final sync, and its peak memory.
 timed() {
-    /usr/bin/time -o time -f '%e s, %M KiB' bash -eo pipefail -c "$1; sync -f ." >output 2>&1 || { cat output >&2; exit 1; }
+    /usr/bin/time -o time -f '%e s, %M KiB' timeout 30m bash -eo pipefail -c "$1; sync -f ." >output 2>&1 || { cat output >&2; exit 1; }
     cat time
 }
 

@@ -340,7 +340,8 @@ async fn read(desk: &mut Desk, held: &mut Held, settled: bool) {
         (file.is_doubtful(), file.seen(&content, settled))
     };
     let Err(why) = seen else { return };
-    if doubtful || !lost {
+    // A file in doubt gets no second chance, except from the rule for a clock that has stood.
+    if !lost || (doubtful && desk.truth().is_coherent()) {
         wrong(desk, held.inode, &why);
     }
     let possible = {

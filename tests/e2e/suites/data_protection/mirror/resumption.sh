@@ -77,7 +77,8 @@ holdfast snapshot create demo frozen
 clone=(clone --resumable demo/.snapshots/frozen/old demo/clones/copy)
 refused 'in a snapshot' holdfast clone --resumable demo/old demo/clones/copy
 holdfast quota set /mnt/a/clones --inodes 100
-refused "'copy/" holdfast "${clone[@]}"
+refused quota holdfast "${clone[@]}"
+grep "^holdfast: .*'copy/" refusal
 rm /mnt/a/clones/.holdfast-clone-*/.holdfast-clone-*
 refused 'cannot be continued' holdfast "${clone[@]}"
 chattr -R -i /mnt/a/clones/.holdfast-clone-*

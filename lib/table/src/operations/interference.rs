@@ -13,13 +13,14 @@ impl Table {
         let is_watched = |hold: &SnapshotHold| {
             hold.directory != 0 && hold.name == RESTORE_HOLD && hold.session != session.0 && !hold.is_disturbed
         };
-        if session.0 == 0 || self.feature_level() < INTERFERENCE_LEVEL || !self.volume.rewrites().any(is_watched) {
+        let is_hit = |hold: &SnapshotHold| {
+            is_watched(hold) && effects.iter().any(|effect| self.changes_below(InodeId(hold.directory), effect))
+        };
+        if session.0 == 0 || self.feature_level() < INTERFERENCE_LEVEL || !self.volume.rewrites().any(is_hit) {
             return;
         }
         let mut all = self.volume.snapshot_holds.clone();
-        for hold in all.iter_mut().filter(|it| is_watched(it)) {
-            hold.is_disturbed = effects.iter().any(|effect| self.changes_below(InodeId(hold.directory), effect));
-        }
+        all.iter_mut().for_each(|hold| hold.is_disturbed |= is_hit(hold));
         self.volume.set_snapshot_holds(all);
     }
 

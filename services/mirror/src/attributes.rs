@@ -51,6 +51,15 @@ pub struct Created {
     pub writer: Option<FileHandle>,
 }
 
+/// Where the inode of a copy came from.
+#[derive(Clone, Copy)]
+pub enum Obtained {
+    /// It was just created, with the handle of [`Created::writer`].
+    New(Option<FileHandle>),
+    /// It existed, with these attributes.
+    Found(Attr),
+}
+
 /// Creates an unfinished inode of the wanted kind and owner. Only symbolic links use `target`. `None` if the name exists.
 pub async fn create(
     fs: &FileSystem,

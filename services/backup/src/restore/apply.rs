@@ -3,7 +3,7 @@
 //! The passes: detach names; create and update inodes; link and move; set the attributes of directories, and the chattr(1) flags.
 
 use super::attributes;
-use super::tree::{Obtained, Tree};
+use super::tree::Tree;
 use crate::archive::{Link, Node, Record};
 use crate::error::Result;
 use crate::inspect::STORE;
@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use holdfast_client::{FallocateMode, FileHandle, FileSystem};
 use holdfast_common::InodeId;
-use holdfast_mirror::attributes::{set_record, writer_of};
+use holdfast_mirror::attributes::{Obtained, set_record, writer_of};
 use holdfast_proto::meta::Kind;
 use holdfast_spill::Store;
 use std::sync::Arc;

@@ -8,7 +8,13 @@ use holdfast_mirror::attributes::{self, Wanted};
 use holdfast_mirror::names::{Inode, stat, stat_new};
 use holdfast_proto::meta::Attr;
 
-/// Everything but the storage settings and the chattr(1) flags. An archive has no access times.
+/// An archive has no access times.
+pub(super) fn attr_of(node: &Node) -> Attr {
+    let Node { kind, rdev, size_bytes, mode, uid, gid, mtime_ns, .. } = *node;
+    Attr { kind, rdev, size_bytes, mode, uid, gid, atime_ns: mtime_ns, mtime_ns, ..Attr::default() }
+}
+
+/// Everything but the storage settings and the chattr(1) flags.
 pub(super) async fn set(fs: &FileSystem, inode: InodeId, node: &Node) -> Result<()> {
     change(fs, stat(fs, inode).await?, node, false).await
 }
@@ -19,9 +25,8 @@ pub(super) async fn set_new(fs: &FileSystem, inode: InodeId, node: &Node) -> Res
 }
 
 async fn change(fs: &FileSystem, present: Inode, node: &Node, is_new: bool) -> Result<()> {
-    let Node { kind, size_bytes, mode, uid, gid, mtime_ns, .. } = *node;
     let wanted = Wanted {
-        attr: Attr { kind, size_bytes, mode, uid, gid, atime_ns: mtime_ns, mtime_ns, ..Attr::default() },
+        attr: attr_of(node),
         record: node.object.clone().map(|record| (record, node.is_modified)),
         xattrs: node.xattrs.iter().map(|it| (it.name.clone(), it.value.clone())).collect(),
         is_new,

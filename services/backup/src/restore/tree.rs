@@ -3,15 +3,16 @@
 //! Paths of the base are looked up in the target's own snapshot from before the archive, which has the live inode numbers.
 //! No lookup follows a symbolic link, so nothing outside the target can be reached.
 
+use super::attributes::attr_of;
 use crate::archive::{Detach, Link, Node, Place, STAGING};
 use crate::error::{Error, Result};
 use bytes::Bytes;
-use holdfast_client::{FileHandle, FileSystem, RenameMode};
+use holdfast_client::{FileSystem, RenameMode};
 use holdfast_common::InodeId;
-use holdfast_mirror::attributes::{Created, create};
+use holdfast_mirror::attributes::{Created, Obtained, create};
 use holdfast_mirror::names::{Inode, find, link, remove, split, trail, unprotect};
 use holdfast_proto::classes::Preference;
-use holdfast_proto::meta::{Attr, Code, Kind};
+use holdfast_proto::meta::{Code, Kind};
 use holdfast_proto::snapshots::live;
 use holdfast_proto::storage::Storage;
 use holdfast_proto::volume::Snapshot;
@@ -19,12 +20,6 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 
 const CACHED_DIRECTORIES_MAX: usize = 4096;
-
-pub(super) enum Obtained {
-    /// With the handle of [`Created::writer`].
-    New(Option<FileHandle>),
-    Found(Attr),
-}
 
 pub(super) struct Tree {
     pub(super) fs: FileSystem,
@@ -137,11 +132,9 @@ impl Tree {
     pub(super) async fn obtain(&self, node: &Node) -> Result<(InodeId, Obtained)> {
         let (directory, name) = node.place.split();
         while node.place.is_new() {
-            let (parent, Node { kind, rdev, uid, gid, size_bytes, .. }) = (self.directory(&directory).await?, node);
-            let wanted =
-                Attr { kind: *kind, rdev: *rdev, uid: *uid, gid: *gid, size_bytes: *size_bytes, ..Attr::default() };
+            let parent = self.directory(&directory).await?;
             if let Some(Created { inode, flags, writer }) =
-                create(&self.fs, (parent, &name), &wanted, node.target.clone()).await?
+                create(&self.fs, (parent, &name), &attr_of(node), node.target.clone()).await?
             {
                 if node.kind() == Kind::Directory {
                     self.remember(&node.place, inode);

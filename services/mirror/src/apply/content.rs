@@ -1,8 +1,8 @@
 //! Decides which ranges of a file are shared, sent or left alone.
 
 use super::Applier;
-use super::create::Start;
 use super::transfer::Transfer;
+use crate::attributes::Obtained;
 use crate::contents::{next_data, open_to_read};
 use crate::diff::{Cursor, Diff};
 use crate::error::Result;
@@ -37,10 +37,10 @@ impl Applier<'_> {
     }
 
     /// A new file is written in order, and commits are in order, so an adopted one is complete up to its size.
-    pub(super) async fn create_content(&self, wanted: &Inode, copy: InodeId, start: Start) -> Result<()> {
+    pub(super) async fn create_content(&self, wanted: &Inode, copy: InodeId, start: Obtained) -> Result<()> {
         let (created, present_bytes) = match start {
-            Start::New(writer) => (writer, 0),
-            Start::Adopted(bytes) => (None, bytes),
+            Obtained::New(writer) => (writer, 0),
+            Obtained::Found(attr) => (None, attr.size_bytes),
         };
         if present_bytes > 0 && self.remote.is_some() {
             self.note_present(wanted.id, copy, present_bytes).boxed().await?;

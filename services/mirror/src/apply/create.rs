@@ -3,13 +3,12 @@
 use super::batches::BATCH_NAMES_MAX;
 use super::frontier::{LAST, Position, below};
 use super::{Applier, Journal};
-use crate::attributes::{Created, create, protect, set_record};
+use crate::attributes::{Created, Obtained, create, protect, set_record};
 use crate::bucket::new_version;
 use crate::error::{Error, Result};
 use crate::names::{Inode, find, join, link, paths_of, remove, split, stat, unprotect};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use holdfast_client::FileHandle;
 use holdfast_common::InodeId;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::snapshots::live;
@@ -36,15 +35,6 @@ pub(super) struct Creation {
     path: Bytes,
     /// The position of its name.
     origin: Position,
-}
-
-/// The state of a copy that has just been created or adopted.
-#[derive(Clone, Copy)]
-pub(super) enum Start {
-    /// With the handle of [`Created::writer`].
-    New(Option<FileHandle>),
-    /// With its size.
-    Adopted(u64),
 }
 
 impl Creation {
@@ -185,25 +175,25 @@ impl Applier<'_> {
         is_in_clone && wanted.is_directory() && wanted.object().settings.is_some()
     }
 
-    async fn create_node(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<(InodeId, Start)> {
+    async fn create_node(&self, wanted: &Inode, parent: InodeId, path: &Bytes) -> Result<(InodeId, Obtained)> {
         let is_symlink = wanted.attr.kind() == Kind::Symlink;
         let target = if is_symlink { self.from.read_link(wanted.id).await? } else { Bytes::new() };
         let name = split(path).1;
         if let Some(Created { inode, flags, writer }) = create(self.to, (parent, &name), &wanted.attr, target).await? {
             // Before its content, so that shared data is not rewritten, and the children inherit.
             self.set_storage(wanted, inode, flags).await?;
-            return Ok((inode, Start::New(writer)));
+            return Ok((inode, Obtained::New(writer)));
         }
         self.adopt(wanted, find(self.to, parent, &name).await?.ok_or(Error::Interfered)?).await
     }
 
-    async fn adopt(&self, wanted: &Inode, present: Inode) -> Result<(InodeId, Start)> {
+    async fn adopt(&self, wanted: &Inode, present: Inode) -> Result<(InodeId, Obtained)> {
         if !self.is_resumed(present.id).await? || present.attr.kind != wanted.attr.kind {
             return Err(Error::Interfered);
         }
         unprotect(self.to, &present).await?;
         self.set_storage(wanted, present.id, present.attr.flags).await?;
-        Ok((present.id, Start::Adopted(present.attr.size_bytes)))
+        Ok((present.id, Obtained::Found(present.attr)))
     }
 
     /// Creates anything but a directory.
@@ -211,8 +201,8 @@ impl Applier<'_> {
         self.complete_file(wanted, self.create_node(wanted, parent, path).await?, path).boxed().await
     }
 
-    async fn complete_file(&self, wanted: &Inode, (copy, start): (InodeId, Start), path: &Bytes) -> Result<InodeId> {
-        let is_new = matches!(start, Start::New(_));
+    async fn complete_file(&self, wanted: &Inode, (copy, start): (InodeId, Obtained), path: &Bytes) -> Result<InodeId> {
+        let is_new = matches!(start, Obtained::New(_));
         if wanted.attr.kind() == Kind::File && wanted.attr.size_bytes > 0 {
             self.create_content(wanted, copy, start).await?;
         }

@@ -68,3 +68,8 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations: { summary: "Requests to the NBD export of {{ $labels.image }} have failed; see the gateway's log" }
+      - alert: HoldfastQuotaNearlyFull
+        expr: max by (volume, quota) (holdfast_quota_used_percent) >= 90
+        for: 15m
+        labels: { severity: warning }
+        annotations: { summary: "A quota of {{ $labels.volume }} is {{ $value }}% used: {{ $labels.quota }}" }

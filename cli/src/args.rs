@@ -126,6 +126,8 @@ pub(crate) enum Command {
     Dedupe(Administer<data::dedupe::DedupeCommand>),
     /// Show the space that directory trees use
     Du(data::du::DuArgs),
+    /// Search directory trees by name, owner, size, age or storage class
+    Find(data::find::FindArgs),
     /// Remove files and directory trees in batches
     Rm(data::rm::RmArgs),
     /// List, restore or purge deleted files

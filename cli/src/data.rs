@@ -6,6 +6,7 @@ pub(crate) mod class;
 pub(crate) mod clone;
 pub(crate) mod dedupe;
 pub(crate) mod du;
+pub(crate) mod find;
 pub(crate) mod quota;
 #[cfg(feature = "replication")]
 pub(crate) mod replication;

@@ -162,6 +162,7 @@ fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
         Command::Replication(args) => block_on(data::replication::run(args)),
         Command::Dedupe(args) => block_on(data::dedupe::run(args)),
         Command::Du(args) => return block_on(data::du::run(args)),
+        Command::Find(args) => return block_on(data::find::run(args)),
         Command::Rm(args) => return block_on(data::rm::run(args)),
         Command::Trash(args) => block_on(data::trash::run(args)),
         Command::Quota(args) => block_on(data::quota::run(args)),

@@ -15,6 +15,7 @@ mod convert;
 mod copy_up;
 mod data;
 mod directory;
+mod entrances;
 mod entries;
 mod handover;
 mod lock_wait;
@@ -136,7 +137,7 @@ impl Adapter {
 
     /// The inode that the kernel means: it calls the root of every mount 1.
     fn inode(&self, node: NodeId) -> InodeId {
-        if node == NodeId::ROOT { self.root } else { InodeId(node.0) }
+        if node == NodeId::ROOT { self.root } else { entrances::unmarked(node) }
     }
 
     /// The file system for a change, with the call's user if the volume records that.
@@ -210,7 +211,7 @@ impl Operations for Adapter {
     async fn lookup(&self, call: &Call, name: Bytes) -> Result<Entry> {
         let parent = self.inode(call.node());
         if name == "." || name == ".." {
-            let entry = self.entry(&self.find_exported(parent, &name).await?);
+            let entry = self.exported_entry(call.node(), &name).await?;
             self.count(call.node(), b"", &entry);
             return Ok(entry);
         }
@@ -219,7 +220,7 @@ impl Operations for Adapter {
         }
         self.check_squashed(call, SEARCH).await?;
         let entry = match self.file_system.lookup(parent, &name).await.map_err(errno) {
-            Ok(found) => self.show(&found).await,
+            Ok(found) => self.found_in(call.node(), &found, self.show(&found).await).await?,
             Err(Errno::ENOENT) => Entry::default(),
             Err(error) => return self.unless_vanished(call, Err(error), Errno::ENOENT).await,
         };
@@ -432,7 +433,11 @@ impl Operations for Adapter {
         let lend = |name: &[u8], inode| {
             // The name first: a recall waits 100 ms for attributes that were lent, but never sent.
             let validity = self.file_system.lend_name(self.inode(call.node()), name, Some(inode));
-            if validity.is_zero() { None } else { Some(Entry { validity, ..self.lend(inode)? }) }
+            if validity.is_zero() {
+                None
+            } else {
+                entrances::listed_in(call.node(), Entry { validity, ..self.lend(inode)? })
+            }
         };
         let count = |name: &[u8], entry: &Entry| self.count(call.node(), name, entry);
         let listed =

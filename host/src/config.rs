@@ -31,6 +31,7 @@ pub use self::replication::{SenderConfig, parse_volume};
 pub use self::s3::S3Config;
 pub use self::s3_setup::S3Setup;
 pub use self::up::{KeySourceArgs, UpArgs, VOLMGR_DEFAULT};
+use crate::alert_target::AlertTarget;
 use crate::roles::{RoleConfig, RoleKind};
 
 /// Roles of a host.
@@ -76,6 +77,7 @@ struct Volmgr {
     backup_dir: Option<PathBuf>,
     backup_interval: Option<String>,
     backup_keep: Option<std::num::NonZero<usize>>,
+    webhook: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -219,6 +221,7 @@ impl Config {
         let volmgrs = volmgrs.or(self.volmgrs);
         let mut roles = Vec::new();
         if let Some(section) = self.volmgr {
+            let alerts = section.webhook.as_deref().map(AlertTarget::new).transpose()?;
             let Volmgr { backup_dir, backup_keep, .. } = section;
             let backup_interval = section
                 .backup_interval
@@ -232,7 +235,7 @@ impl Config {
                 (file, command) => file.map(KeySource::File).or(command.map(KeySource::Command)).unwrap_or_default(),
             };
             let role = RoleConfig::new(RoleKind::Volmgr, section.dir, section.listen.resolve()?, volmgrs);
-            roles.push(RoleConfig { joins, is_open, master_key, backups, ..role });
+            roles.push(RoleConfig { joins, is_open, master_key, backups, alerts, ..role });
         }
         if let Some(Metanode { dir, listen, memory, leases }) = self.metanode {
             let role = RoleConfig::new(RoleKind::Metanode, dir, listen.resolve()?, volmgr.clone());

@@ -29,6 +29,6 @@ pub async fn open(sessions: &Sessions, volmgr: &str, volume: &str, identity: &Mo
 
 /// By volume name, as of the last heartbeats. It wakes no volume.
 pub async fn states(admin: &holdfast_admin::Admin) -> Result<Vec<(String, State)>> {
-    let active = admin.deduplicated_volumes().await?.into_iter().filter(|it| it.state() == VolumeState::Active);
+    let active = admin.volumes_with_jobs().await?.into_iter().filter(|it| it.state() == VolumeState::Active);
     Ok(active.filter_map(|it| Some((it.name, *it.dedupe?))).collect())
 }

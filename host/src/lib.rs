@@ -11,6 +11,8 @@
 #[macro_use]
 extern crate holdfast_process;
 
+mod alert_target;
+mod alerts;
 pub mod audit_trail;
 mod check;
 pub mod config;
@@ -29,6 +31,7 @@ mod metrics;
 pub mod ownership;
 #[cfg(feature = "kubernetes")]
 pub mod pod;
+mod purges;
 pub mod recover;
 #[cfg(feature = "replication")]
 pub mod replication;

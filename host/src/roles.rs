@@ -72,6 +72,8 @@ pub struct RoleConfig {
     pub master_key: KeySource,
     /// The backups of a volume manager.
     pub backups: Option<BackupSchedule>,
+    /// The receiver of a volume manager's alerts.
+    pub alerts: Option<crate::alert_target::AlertTarget>,
     /// The limit of a metanode; `None` for its default.
     pub memory_limit_bytes: Option<u64>,
     /// How a datanode reads its disks.
@@ -127,6 +129,7 @@ impl RoleConfig {
             is_open: false,
             master_key,
             backups: None,
+            alerts: None,
             memory_limit_bytes: None,
             reads: ReadOptions::default(),
             leases_max: None,

@@ -30,6 +30,7 @@ use crate::config::UpArgs;
 use crate::daemon::wait_for_clients;
 use crate::dedupe::Scheduler;
 use crate::metrics;
+use crate::purges::Purger;
 use crate::roles::{RoleConfig, RoleKind};
 use crate::service::Group;
 
@@ -103,8 +104,11 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
     teller.ready(&plan, &ready, &gateways);
     let mut mounted = mounted.map(Box::new);
     // Separate volume managers have their own.
-    let scheduler = (!args.separate_processes).then(|| Scheduler::new(&ready.volmgr, &plan.layout.volmgr(0)));
-    let scheduler = Group::start(scheduler, false);
+    let mut scheduler = Group::default();
+    if !args.separate_processes {
+        scheduler.add(Scheduler::new(&ready.volmgr, &plan.layout.volmgr(0)), false);
+        scheduler.add(Purger::new(&ready.volmgr, &plan.layout.volmgr(0)), false);
+    }
     let finishing = watch(&mut cluster, &mut mounted, &plan, &ready, teller, &mut signals).await;
     drop(scheduler.stop().await);
     logging::hide_routine_events(true);

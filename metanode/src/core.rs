@@ -20,6 +20,7 @@ pub(crate) mod marks;
 pub(crate) mod mutating;
 pub(crate) mod ownership;
 pub(crate) mod patience;
+mod purging;
 pub(crate) mod reading;
 pub(crate) mod rebuild;
 mod reclaiming;

@@ -200,6 +200,7 @@ impl Manage {
                 | Change::ReleaseSnapshot(_)
                 | Change::SetQuota(_)
                 | Change::RemoveQuota(_)
+                | Change::SetPurgeRule(_)
                 | Change::CountQuota(_)
                 | Change::Tick(_)
                 | Change::NoteUses(_)

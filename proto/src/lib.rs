@@ -18,7 +18,7 @@ macro_rules! packages {
 
 packages!(
     clock, cluster, control, data, dedupe, duty, lease, meta, metanode, network, node, object, raft, record, recovery,
-    security, snapshot, storage, store, volume
+    search, security, snapshot, storage, store, volume
 );
 
 pub mod acl;
@@ -36,11 +36,13 @@ mod locks;
 mod master_keys;
 mod operations;
 mod origin;
+mod quotas;
 mod rates;
 mod records;
 mod replication;
 mod requesters;
 mod requests;
+mod searches;
 mod secrets;
 pub mod settings;
 pub mod snapshots;

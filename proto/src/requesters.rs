@@ -11,13 +11,14 @@ impl Subject {
     #[must_use]
     pub fn is_personal(self) -> bool {
         matches!(self, Self::OwnSummary(_) | Self::OwnTrash(_) | Self::OwnQuotas(_) | Self::Inspect(_))
+            || matches!(self, Self::OwnSnapshots(_))
             || self.is_tree()
     }
 
     /// Whether the answer lists directories.
     #[must_use]
     pub fn is_tree(self) -> bool {
-        matches!(self, Self::TreeNames(_) | Self::TreeUsage(_))
+        matches!(self, Self::TreeNames(_) | Self::TreeUsage(_) | Self::TreeSearch(_) | Self::TreeGroups(_))
     }
 }
 

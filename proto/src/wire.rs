@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 pub use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType};
 
-use crate::{control, data, meta, network, object, raft, record, snapshot, storage, volume};
+use crate::{control, data, meta, network, object, raft, record, search, snapshot, storage, volume};
 
 /// A message with non-generic forms of the methods of [`prost::Message`]. Implement it with [`wire!`](crate::wire!).
 pub trait Wire: Sized + Send + Sync {
@@ -138,6 +138,7 @@ wire_of! {
     record: TableCommand,
     snapshot: Governance InodeRecord LockRecord SnapshotRecord,
     storage: Encoding Storage,
+    search: Search,
     volume: Actor Policy Question Quota Report Schedule SettingsPart Snapshot Trashed TrashEntry TreeEntry,
 }
 

@@ -20,6 +20,8 @@ const SILENT_ONE_IN: usize = 3;
 pub(crate) struct Datanode<'a> {
     pub(crate) place: Place<'a>,
     pub(crate) is_silent: bool,
+    /// Its outage is planned, and nothing else has failed.
+    pub(crate) is_excused: bool,
     /// Time since it was heard, or a wider outage explained its silence.
     pub(crate) absent_ms: u64,
     /// A disk of it is a member of a block group.
@@ -93,7 +95,7 @@ pub(crate) fn judge(
         for disk in &node.disks {
             let is_lost = match disk.health {
                 Health::Failed => true,
-                _ if node.is_silent && losses.held_back.is_some() => false,
+                _ if node.is_excused || (node.is_silent && losses.held_back.is_some()) => false,
                 _ if host.is_some_and(Domain::is_shared) => {
                     let is_lost = is_overdue && has_space(disk.disk);
                     if !is_lost {

@@ -52,7 +52,9 @@ use holdfast_common::{
 use holdfast_common::proof::ClusterSecret;
 use holdfast_erasure::CodeMode;
 use holdfast_proto::cluster::cluster_command::Op;
-use holdfast_proto::cluster::{ClusterCommand, ClusterReply, DiskRecord, Initialise, MinimumLevels, RemoveNode};
+use holdfast_proto::cluster::{
+    ClusterCommand, ClusterReply, DiskRecord, Initialise, Maintenance, MinimumLevels, RemoveNode,
+};
 use holdfast_proto::control::{FailureDomain, Role, VolumeState};
 use holdfast_proto::node::DiskLocation;
 use holdfast_proto::storage::Storage;
@@ -111,6 +113,8 @@ pub struct NodeState {
     pub removed: bool,
     /// Of a metanode that is to have no tables, or a volume manager whose host is to lose its admin credential with its removal.
     pub leaving: bool,
+    /// Its latest planned outage, which may be over.
+    pub maintenance: Option<Maintenance>,
     /// Where it stands, as people said.
     pub labels: Labels,
     /// Where its disks were last seen.

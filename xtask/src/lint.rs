@@ -22,6 +22,7 @@ pub(crate) fn sources() -> Result<Tally> {
         "tests/e2e/suites/failures/outages",
         "tests/e2e/suites/data_protection/protection",
         "tests/e2e/suites/load/counts",
+        "tests/e2e/suites/operation/daily",
         "tests/e2e/suites/gateways/s3",
     ];
     let ruff = format!("{}/bin/ruff", crate::install::PYTHON_DIRECTORY);

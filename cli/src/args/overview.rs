@@ -15,6 +15,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
             "replication",
             "dedupe",
             "du",
+            "find",
             "rm",
             "trash",
             "quota",

@@ -42,29 +42,38 @@ pub(crate) fn suggest_mine(error: anyhow::Error) -> anyhow::Error {
         return error;
     }
     anyhow!(
-        "{error:#}\nFor your own files and quotas, use --mine in a directory of the mount; that needs no credential."
+        "{error:#}\nFor your own files, quotas and snapshots, use --mine in a directory of the mount; that needs no credential."
     )
 }
 
 impl OwnPlace {
-    /// With `mine`, and for a user other than root who names a path on a mount, but no cluster, and has no admin credential.
-    /// An open cluster treats every user as an administrator, so there it takes `mine`.
+    /// With `mine`, and for a user other than root who names or works in a directory of a mount, names no cluster, and has no admin
+    /// credential. An open cluster treats every user as an administrator, so there it takes `mine`.
     pub(crate) async fn wanted(args: &AdminArgs, at: Option<&Location>, mine: bool) -> Result<Option<Self>> {
+        let here = OsString::from(".").into();
         if mine {
-            return Self::of(at.unwrap_or(&OsString::from(".").into())).await.map(Some);
+            return Self::of(at.unwrap_or(&here)).await.map(Some);
         }
         let is_administrator = nix::unistd::geteuid().is_root()
             || args.volmgr.is_some()
             || identity::named().or_else(identity::admin_login).is_some()
             || std::fs::File::open(identity::expected_admin_file()).is_ok();
-        let Some(at) = at.filter(|it| !is_administrator && matches!(it.address(), Ok(Address::Local(_)))) else {
-            return Ok(None);
+        let is_on_mount = || match at {
+            Some(at) => matches!(at.address(), Ok(Address::Local(_))),
+            None => std::env::current_dir().is_ok_and(|it| through_mount(&it).is_ok()),
         };
-        let direct = async { anyhow::Ok(at.connect(args, Access::Inspect).await?.0.cluster().await?) };
+        if is_administrator || !is_on_mount() {
+            return Ok(None);
+        }
+        let direct = async {
+            let admin =
+                if let Some(at) = at { at.connect(args, Access::Inspect).await?.0 } else { args.connect().await? };
+            anyhow::Ok(admin.cluster().await?)
+        };
         if matches!(tokio::time::timeout(PROBE_TIMEOUT, Box::pin(direct)).await, Ok(Ok(_))) {
             return Ok(None);
         }
-        Self::of(at).await.map(Some)
+        Self::of(at.unwrap_or(&here)).await.map(Some)
     }
 
     pub(crate) async fn of(at: &Location) -> Result<Self> {

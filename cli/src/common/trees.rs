@@ -1,4 +1,4 @@
-//! The operands, progress and failures of `du` and `rm`.
+//! The operands, progress and failures of `du`, `find` and `rm`.
 
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -6,11 +6,13 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use holdfast_client::NodeKind;
 use holdfast_client_fuse::questions::{Purpose, open_tree};
 use holdfast_proto::bucket::Role;
-use holdfast_volume::explain;
+use holdfast_proto::snapshots::DIRECTORY_NAME;
 use holdfast_volume::trees::{Observer, SessionTree, Tree};
+use holdfast_volume::{as_path, explain};
 
 use super::admin::AdminArgs;
 use super::location::{Location, full_address};
@@ -18,6 +20,7 @@ use super::objects;
 use super::output::show_path;
 use super::place::{Place, Sessions, with_sessions};
 use super::progress::Progress;
+use super::version::Version;
 
 pub(crate) const PATHS: &str = "Paths on a mount, or [HOST]:/VOLUME/PATH";
 
@@ -29,6 +32,14 @@ fn location_of(path: &Path) -> Location {
 fn is_address(path: &Path) -> bool {
     let volume = location_of(path).split_key().filter(|_| path.symlink_metadata().is_err());
     full_address(volume.as_ref().map_or(path, |(volume, _)| volume.text())).is_some()
+}
+
+/// The canonical path, but for a final symbolic link.
+pub(crate) fn resolved(path: &Path) -> io::Result<PathBuf> {
+    match path.file_name().filter(|_| path.is_symlink()) {
+        Some(name) => Ok(path.with_file_name(".").canonicalize()?.join(name)),
+        None => path.canonicalize(),
+    }
 }
 
 pub(crate) struct Walks {
@@ -108,11 +119,45 @@ impl Walks {
 
     async fn open_address(&self, place: &Place) -> Result<Box<dyn Tree>> {
         let top = place.found.ok_or_else(|| io::Error::from(nix::Error::ENOENT))?;
-        let link = if self.purpose == Purpose::Remove { Some(place.parent().await?) } else { None };
+        let needs_link = self.purpose == Purpose::Remove || top.kind != NodeKind::Directory;
+        let link = if needs_link { Some(place.parent().await?) } else { None };
         let link = link.map(|(parent, name)| (parent, name.to_vec().into()));
         let device = BuildHasherDefault::<DefaultHasher>::default().hash_one((&place.volmgr, &place.volume));
         let first_new_inode = place.fs.summary().await?.next_inode;
         Ok(Box::new(SessionTree { fs: place.fs.clone(), device, first_new_inode, top, link }))
+    }
+
+    /// An operand as it was in the nearest snapshot of this name. `None` if it did not exist.
+    pub(crate) async fn open_past(
+        &self,
+        path: &Path,
+        place: Option<&Place>,
+        name: &str,
+    ) -> Result<Option<Box<dyn Tree>>> {
+        let Some(place) = place else { return self.open_local_past(path, name) };
+        let version = Version::nearest(place, name).await?;
+        let top = place.path.ancestors().nth(version.path.iter().count()).unwrap_or(&place.path);
+        let path =
+            top.iter().chain([as_path(DIRECTORY_NAME).as_os_str(), name.as_ref()]).chain(&version.path).collect();
+        let found = holdfast_volume::find(&place.fs, version.snapshot.root(), &version.path).await?;
+        if found.is_none() {
+            return Ok(None);
+        }
+        self.open_address(&Place { path, found, ..place.clone() }).await.map(Some)
+    }
+
+    fn open_local_past(&self, path: &Path, name: &str) -> Result<Option<Box<dyn Tree>>> {
+        let path = resolved(path)?;
+        let in_snapshot = |above: &Path| {
+            let top =
+                Some(above.join(as_path(DIRECTORY_NAME)).join(name)).filter(|it| !above.is_symlink() && it.is_dir())?;
+            Some(top.iter().chain(path.strip_prefix(above).ok()?).collect::<PathBuf>())
+        };
+        let past = path.ancestors().find_map(in_snapshot).with_context(|| format!("there is no snapshot '{name}'"))?;
+        match past.symlink_metadata() {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+            _ => self.open_local(&past).map(Some),
+        }
     }
 
     /// Must precede other output.

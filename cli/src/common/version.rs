@@ -46,7 +46,14 @@ impl Named {
         let rest = place.name().strip_prefix(top.name()).with_context(|| format!("{place} is not in {top}"))?;
         let path =
             holdfast_volume::as_path(if top.name().is_empty() { rest } else { rest.get(1..).unwrap_or_default() });
-        Ok(Version { snapshot: top.snapshot(&self.name).await?, path: path.into() })
+        match top.snapshot(&self.name).await {
+            Ok(snapshot) => Ok(Version { snapshot, path: path.into() }),
+            // A mount also shows the snapshots from above.
+            Err(error) => {
+                let above = Version::nearest(&top, &self.name).await.map_err(|_| error)?;
+                Ok(Version { path: above.path.iter().chain(path).collect(), ..above })
+            }
+        }
     }
 
     /// As [`Self::find`], for a directory. The session then holds the snapshot.

@@ -8,12 +8,10 @@ use clap::{ArgGroup, Args, Subcommand};
 use holdfast_admin::text::show_path;
 use holdfast_admin::volume::{COUNTED, quota_state};
 use holdfast_common::InodeId;
-use holdfast_common::name_service::external_account;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
 use holdfast_volume::as_path;
-use nix::unistd::{Group, User};
 use serde_json::{Value, json};
 
 use crate::common::admin::{Administer, cell, nonzero, print};
@@ -21,6 +19,7 @@ use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::output::{listing, listing_or, parse_quota, row, show_size, with_path};
 use crate::common::own::{OwnPlace, suggest_mine};
+use crate::common::owners::{group_name, parse_group, parse_user, user_name};
 use crate::common::place::{Place, path_of, with_place};
 use crate::common::progress::{Progress, bar, waiting_for_mounts};
 
@@ -31,6 +30,7 @@ Beyond it, writing and creating fail with EDQUOT. A quota without limits only tr
 Examples:
   holdfast quota set /mnt/demo/project --size 100G --inodes 1000000
   holdfast quota set demo --user 1000 --size 10G
+  holdfast quota set demo --default-user --size 5G
   holdfast quota list demo
   holdfast quota list --mine /mnt/demo/project
   holdfast quota remove demo/project";
@@ -45,6 +45,9 @@ pub(crate) struct AccountArgs {
     /// The quota of this group name or ID; PATH must be a volume's root
     #[arg(long, value_parser = parse_group)]
     pub(crate) group: Option<u32>,
+    /// The quota of each user who has no other, except root; PATH must be a volume's root
+    #[arg(long, conflicts_with_all = ["user", "group"])]
+    pub(crate) default_user: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -82,21 +85,7 @@ fn parse_count(text: &str) -> Result<u64> {
     if parse_quota(text) == Ok(0) { Ok(0) } else { text.parse().context("expected a whole number, or 'none'") }
 }
 
-fn parse_user(text: &str) -> Result<u32> {
-    text.parse().or_else(|_| {
-        let id = User::from_name(text)?.map(|user| user.uid.as_raw());
-        id.or_else(|| Some(external_account("passwd", text)?.1)).context("no such user on this host")
-    })
-}
-
-fn parse_group(text: &str) -> Result<u32> {
-    text.parse().or_else(|_| {
-        let id = Group::from_name(text)?.map(|group| group.gid.as_raw());
-        id.or_else(|| Some(external_account("group", text)?.1)).context("no such group on this host")
-    })
-}
-
-const HEAD: [&str; 7] = ["KIND", "NAME", "USED", "LIMIT", "INODES", "INODE LIMIT", "STATE"];
+const HEAD: [&str; 8] = ["KIND", "NAME", "USED", "LIMIT", "INODES", "INODE LIMIT", "USE%", "STATE"];
 
 pub(crate) async fn run(Administer { command, admin }: Administer<QuotaCommand>) -> Result<()> {
     let json = admin.json;
@@ -118,6 +107,7 @@ pub(crate) async fn run(Administer { command, admin }: Administer<QuotaCommand>)
             with_place(&admin, &account.at.path, async |place| {
                 let account = account_of(place, account).await?;
                 let row = Row { quota: existing(place, account).await?, path: place.path.clone() };
+                ensure!(!row.quota.is_default, "the user has only the default quota; see --default-user");
                 place.fs.manage(Change::RemoveQuota(account)).await?;
                 let text = format!("removed the quota of {} {}", row.kind(), row.name(&place.volume));
                 print(json, json!({ "removed": row.json() }), text)
@@ -132,6 +122,7 @@ async fn account_of(place: &Place, args: &AccountArgs) -> Result<Account> {
     let (kind, id) = match (args.user, args.group) {
         (Some(uid), _) => (AccountKind::User, uid.into()),
         (_, Some(gid)) => (AccountKind::Group, gid.into()),
+        _ if args.default_user => (AccountKind::DefaultUser, 0),
         _ => (AccountKind::Directory, directory.0),
     };
     ensure!(
@@ -229,31 +220,26 @@ impl Row {
 
     fn name(&self, volume: &str) -> String {
         let id = u32::try_from(self.account().id).unwrap_or(u32::MAX);
-        let external = |database| Some(external_account(database, &id.to_string())?.0);
-        let known = match self.account().kind() {
-            AccountKind::Directory => {
-                Some(format!("{volume}/{}", show_path(&self.path)).trim_end_matches('/').to_owned())
-            }
-            AccountKind::User => {
-                User::from_uid(id.into()).ok().flatten().map(|it| it.name).or_else(|| external("passwd"))
-            }
-            AccountKind::Group => {
-                Group::from_gid(id.into()).ok().flatten().map(|it| it.name).or_else(|| external("group"))
-            }
-        };
-        known.unwrap_or_else(|| id.to_string())
+        match self.account().kind() {
+            AccountKind::Directory => format!("{volume}/{}", show_path(&self.path)).trim_end_matches('/').to_owned(),
+            AccountKind::User => user_name(id),
+            AccountKind::Group => group_name(id),
+            AccountKind::DefaultUser => volume.to_owned(),
+        }
     }
 
     fn cells(&self, volume: &str) -> Vec<String> {
         let Quota { used_bytes, limit_bytes, used_inodes, limit_inodes, .. } = self.quota;
         let limit = cell((limit_bytes > 0).then(|| show_size(limit_bytes)));
+        let has_usage = self.account().kind() != AccountKind::DefaultUser;
         row![
-            self.kind(),
+            self.kind() + if self.quota.is_default { " (default)" } else { "" },
             self.name(volume),
-            show_size(used_bytes),
+            cell(has_usage.then(|| show_size(used_bytes))),
             limit,
-            used_inodes,
+            cell(has_usage.then_some(used_inodes)),
             nonzero(limit_inodes),
+            cell(self.quota.percent().filter(|_| has_usage).map(|it| format!("{it}%"))),
             quota_state(&self.quota)
         ]
     }
@@ -263,6 +249,7 @@ impl Row {
             "kind": self.kind(), "id": self.account().id, "state": quota_state(&self.quota),
             "used_bytes": self.quota.used_bytes, "limit_bytes": NonZero::new(self.quota.limit_bytes),
             "used_inodes": self.quota.used_inodes, "limit_inodes": NonZero::new(self.quota.limit_inodes),
+            "used_percent": self.quota.percent(), "is_default": self.quota.is_default,
         });
         with_path(value, "path", &self.path)
     }

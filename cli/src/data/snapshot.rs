@@ -1,34 +1,34 @@
 //! `holdfast snapshot`: creates, lists and deletes snapshots.
 
+mod delete;
 mod diff;
 mod holds;
 mod rollback;
 mod schedule;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use holdfast_admin::Table;
-use holdfast_admin::text::counted;
 use holdfast_mirror::snapshots;
 use holdfast_proto::meta::SessionKind;
 use holdfast_proto::snapshots::timestamp;
-use holdfast_proto::volume::manage::Change;
+use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Snapshot, SnapshotHold};
 use holdfast_security::now_s;
 use serde_json::{Value, json};
 
 use crate::common::admin::{Administer, cell, connect, print};
-use crate::common::confirm;
 use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::output::{listing_or, parse_duration, row, show_size, show_time_ns, with_path};
+use crate::common::own::{OwnPlace, suggest_mine};
 use crate::common::place::{Place, path_of_snapshot, with_place, with_sessions};
 use crate::common::progress::waiting_for_mounts;
-use crate::common::version::{Named, SNAPSHOT, Version};
+use crate::common::version::{Named, SNAPSHOT};
 
 const SNAPSHOT_HELP: &str = "\
 A snapshot is a read-only view of a volume or directory at one moment, at PATH/.snapshots/NAME.
@@ -42,7 +42,7 @@ Examples:
 
 const LIST_HELP: &str = "\
 HELD is the data that was overwritten or deleted while the snapshot was the latest one of that data.
-Deleting the snapshot frees the part that no older snapshot or clone shares.
+'holdfast snapshot delete --dry-run' shows the part that no other snapshot or copy keeps.
 HOLDS names what keeps the snapshot from being deleted; see 'holdfast snapshot hold'.";
 
 const HOLD_HELP: &str = "\
@@ -97,22 +97,13 @@ pub(crate) enum SnapshotCommand {
     List {
         #[arg(help = PATH_OR_ALL)]
         path: Option<Location>,
+        /// Only those in the .snapshots of that directory, through the mount; the default on a secure cluster without a credential
+        #[arg(long)]
+        mine: bool,
     },
     /// Delete snapshots of a directory
     #[command(alias = "remove")]
-    Delete {
-        #[command(flatten)]
-        at: PlaceArg,
-        /// Snapshot names; omit them if PATH ends with .snapshots/NAME
-        #[arg(value_name = "NAME")]
-        names: Vec<String>,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
-        /// Proceed even if a snapshot is held, or replication uses it
-        #[arg(long)]
-        force: bool,
-    },
+    Delete(DeleteArgs),
     /// Keep a snapshot from being deleted
     #[command(after_help = HOLD_HELP)]
     Hold(HoldArgs),
@@ -146,6 +137,24 @@ pub(crate) enum SnapshotCommand {
     /// Set, list or remove snapshot schedules
     #[command(after_help = SCHEDULE_HELP)]
     Schedule(ScheduleArgs),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct DeleteArgs {
+    #[command(flatten)]
+    at: PlaceArg,
+    /// Snapshot names; omit them if PATH ends with .snapshots/NAME
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Only show how much data the deletion of all of them would free
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Proceed even if a snapshot is held, or replication uses it
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Args, Debug)]
@@ -187,27 +196,17 @@ fn parse_name(text: &str) -> Result<String, &'static str> {
 pub(crate) async fn run(Administer { command, admin }: Administer<SnapshotCommand>) -> Result<()> {
     let json = admin.json;
     match &command {
-        SnapshotCommand::List { path } => lists::of_place(&admin, path.as_ref(), list).await,
+        SnapshotCommand::List { path, mine } => match OwnPlace::wanted(&admin, path.as_ref(), *mine).await? {
+            Some(own) => list_own(&own, json).await,
+            None => lists::of_place(&admin, path.as_ref(), list).await.map_err(suggest_mine),
+        },
         SnapshotCommand::Create { at, name } => {
             with_place(&admin, &at.path, async |place| create(place, name.clone(), json).await).await
         }
-        SnapshotCommand::Delete { at, names, yes, force } => {
-            let named = Named::of(&at.path, names.first().map(String::as_str))?;
-            let names = if names.is_empty() { std::slice::from_ref(&named.name) } else { names };
+        SnapshotCommand::Delete(args) => {
+            let named = Named::of(&args.at.path, args.names.first().map(String::as_str))?;
             with_sessions(admin.volmgr.clone(), async |sessions| {
-                let place = sessions.locate(&named.at).await?;
-                for name in names {
-                    let found = if *name == named.name {
-                        named.find(sessions, &place).await
-                    } else {
-                        Version::nearest(&place, name).await
-                    };
-                    // Other directories would lose it too.
-                    if let Some(above) = found.ok().filter(|it| !it.path_bytes().is_empty()) {
-                        bail!("'{name}' is a snapshot of {}, and can only be deleted there", above.show_top(&place));
-                    }
-                }
-                delete(&place, &deletable(&place, names, *force).await?, *yes, *force, json).await
+                Box::pin(delete::run(sessions, &named, args, json)).await
             })
             .await
         }
@@ -302,45 +301,17 @@ async fn list(place: &Place) -> Result<List> {
     Ok((shown().map(|(it, path)| json_of(it, path, &all_holds)).collect(), text))
 }
 
-/// Checks all names before any snapshot is deleted.
-async fn deletable(place: &Place, names: &[String], force: bool) -> Result<Vec<Snapshot>> {
-    let (mut all_holds, mut found) = (holdfast_mirror::holds(&place.fs).await?, Vec::new());
-    if all_holds.iter().any(|hold| !hold.is_lasting) {
-        // The listing ends suspended commands, and the deletion other suspended sessions. Not every credential may list them.
-        let sessions = place.fs.sessions().await.unwrap_or_default();
-        all_holds = holdfast_mirror::holds(&place.fs).await?;
-        let is_suspended = |session| sessions.iter().any(|it| it.session == session && it.is_suspended());
-        all_holds.retain(|hold| hold.is_lasting || !is_suspended(hold.session));
+async fn list_own(own: &OwnPlace, json: bool) -> Result<()> {
+    let (mut all, mut next) = (Vec::new(), Some(Default::default()));
+    while let Some(cursor) = next {
+        let page = own.channel.query(Subject::OwnSnapshots(own.directory), cursor).await;
+        let page = page.context("cannot list the snapshots")?;
+        all.extend(page.snapshots);
+        next = page.next;
     }
-    for name in BTreeSet::from_iter(names) {
-        let snapshot = place.snapshot(name).await?;
-        ensure!(
-            force || !snapshot.is_for_replication(),
-            "replication needs snapshot '{name}' for incremental transfers; see 'holdfast replication delete', or use --force"
-        );
-        if let Some(holders) = holds::show(&holds::on(&all_holds, &snapshot)).filter(|_| !force) {
-            bail!("snapshot '{name}' is held by {holders}; wait, run 'holdfast snapshot release', or use --force");
-        }
-        found.push(snapshot);
-    }
-    Ok(found)
-}
-
-async fn delete(place: &Place, snapshots: &[Snapshot], yes: bool, force: bool, json: bool) -> Result<()> {
-    let names: Vec<_> = snapshots.iter().map(|it| it.name.as_str()).collect();
-    let what = format!("{} of {place} ({})", counted(names.len() as u64, "snapshot"), names.join(", "));
-    let held = show_size(snapshots.iter().map(|it| it.held_bytes).sum());
-    confirm::require(yes, format!("This deletes {what}, holding {held} of overwritten or deleted data.")).await?;
-    let broken = if force { holdfast_mirror::holds(&place.fs).await? } else { Vec::new() };
-    for snapshot @ Snapshot { id, name, .. } in snapshots {
-        holds::end(place, holds::on(&broken, snapshot)).await?;
-        place
-            .fs
-            .manage(Change::DeleteSnapshot(*id))
-            .await
-            .with_context(|| format!("cannot delete snapshot '{name}'"))?;
-    }
-    print(json, json!({ "deleted": names }), format!("deleted {what}; space is freed in the background"))
+    let values = all.iter().map(|it| json!({ "id": it.id, "name": it.name, "created_ns": it.created_ns }));
+    let rows = all.iter().map(|it| row![format!(".snapshots/{}", it.name.escape_debug()), show_time_ns(it.created_ns)]);
+    print(json, values.collect::<Value>(), listing_or(["NAME", "CREATED"], rows, "no snapshot has this directory"))
 }
 
 fn origin_of(snapshot: &Snapshot) -> Option<&String> {

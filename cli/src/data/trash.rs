@@ -1,6 +1,7 @@
 //! `holdfast trash`: lists and purges deleted names.
 
 mod restore;
+mod rules;
 mod scope;
 
 use std::collections::BTreeMap;
@@ -68,6 +69,9 @@ pub(crate) enum TrashCommand {
     /// Restore a deleted file or tree
     #[command(after_help = RESTORE_HELP)]
     Restore(RestoreArgs),
+    /// Move unused files to the trash automatically: set, list or remove purge rules
+    #[command(after_help = rules::RULE_HELP)]
+    Rule(rules::RuleArgs),
     /// Permanently delete the entries at or below a path
     Empty {
         #[command(flatten)]
@@ -134,6 +138,7 @@ pub(crate) async fn run(Administer { command, admin }: Administer<TrashCommand>)
             .await
             .map_err(suggest_mine),
         },
+        TrashCommand::Rule(args) => Box::pin(rules::run(&admin, args)).await,
         TrashCommand::Empty { at, before_ns, yes } => {
             with_sessions(admin.volmgr.clone(), async |sessions| {
                 empty(&locate(sessions, &at.path).await?, before_ns.unwrap_or(i64::MAX), *yes, json).await

@@ -99,7 +99,7 @@ pub(crate) async fn run(args: Administer<NodeCommand>) -> Result<()> {
             print(json, value, removal_of(&admin, &name_of(&removed), held_data).await)
         }
         NodeCommand::Label { node, zone, rack, host } => {
-            let node = admin.label_node(LabelNodeRequest { node, zone, rack, host, leaving: None }).await?;
+            let node = admin.label_node(LabelNodeRequest { node, zone, rack, host, ..Default::default() }).await?;
             let value = json!({ "node": node.node, "zone": node.zone, "rack": node.rack, "host": node.host });
             print(json, value, format!("node {}: {}", node.node, location_of(&node)))
         }

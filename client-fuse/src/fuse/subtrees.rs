@@ -47,7 +47,7 @@ impl Adapter {
         if limit > 0 {
             removal.names.truncate(usize::try_from(limit.div_ceil(LIMITED_BATCHES_PER_S)).unwrap_or(usize::MAX));
         }
-        let removal = Removal { remover: self.removers.of(call.thread()), ..removal };
+        let removal = Removal { remover: self.removers.of(call.thread()), is_purge: false, ..removal };
         Ok(Report { errnos: self.file_system.remove_names(removal).await.map_err(errno)?, ..Report::default() })
     }
 

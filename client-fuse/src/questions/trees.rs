@@ -1,4 +1,4 @@
-//! A tree on a mount, for `holdfast du` and `holdfast rm` (decision 27).
+//! A tree on a mount, for `holdfast du`, `find` and `rm` (decision 27).
 
 mod plain;
 
@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use holdfast_proto::search::Facts;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
 use holdfast_proto::volume::{Query, Removal, RemovedName};
@@ -42,6 +43,7 @@ pub fn open_tree(path: &Path, purpose: Purpose) -> Result<(Box<dyn Tree>, Option
         Ok((channel, first_new_inode)) => return Ok((Box::new(Batched { plain, channel, first_new_inode }), None)),
         Err(error) => match error.raw_os_error() {
             Some(libc::EBUSY) => "it contains a mount point".to_owned(),
+            Some(libc::ENOTEMPTY) => "it has snapshots of the directories above it".to_owned(),
             Some(libc::EPERM) => "the mount refuses batches, as it does in a container or sandbox".to_owned(),
             _ => error.to_string(),
         },
@@ -75,6 +77,10 @@ impl Tree for Batched {
 
     fn top_store_bytes(&self) -> Pending<'_, u64> {
         Box::pin(std::future::ready(Ok(0)))
+    }
+
+    fn top_facts(&self) -> Pending<'_, Facts> {
+        self.plain.top_facts()
     }
 
     fn list(&self, query: Query) -> Pending<'_, Vec<Listing>> {

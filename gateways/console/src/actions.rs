@@ -67,12 +67,17 @@ fn creation(name: &str, code: &str, quota_bytes: u64, compression: &str) -> Resu
     })
 }
 
-/// Uses a session, as the command does: its barrier includes the unflushed writes of all mounts.
-async fn take_snapshot(config: &Config, volume: &str, name: &str) -> Result<()> {
+/// A session with the console's credential.
+pub(crate) async fn open(config: &Config, volume: &str) -> Result<holdfast_client::FileSystem> {
     let description = format!("console at {}", config.listen);
     let identity = config.credential.clone().map_or(MountIdentity::Plaintext, MountIdentity::Expected);
     let opener = Opener { description, ..Opener::new(SessionKind::Command, &config.volmgr, volume, identity) };
-    let fs = within(MOUNT_TIMEOUT, opener.open()).await?;
+    within(MOUNT_TIMEOUT, opener.open()).await
+}
+
+/// Uses a session, as the command does: its barrier includes the unflushed writes of all mounts.
+async fn take_snapshot(config: &Config, volume: &str, name: &str) -> Result<()> {
+    let fs = open(config, volume).await?;
     let taken = tokio::time::timeout(SNAPSHOT_TIMEOUT, fs.take_snapshot(InodeId::ROOT, name, "")).await;
     close(&fs).await;
     taken.map_err(|_| Error::Unconfirmed)?.map(drop).map_err(|error| match error {

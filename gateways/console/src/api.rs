@@ -17,6 +17,7 @@ use crate::error::{Error, Result, within};
 use crate::listing::Query;
 use crate::monitor::QUERY_TIMEOUT;
 use crate::presign::{S3Key, Wanted};
+use crate::searches;
 use crate::secret::{self, Digest};
 use crate::sessions::Login;
 use crate::sso::{Code, Person};
@@ -59,7 +60,8 @@ pub(crate) async fn get(console: &Console, call: Call<'_>, query: &str) -> Resul
     match call.name {
         "traffic" => Ok(console.monitor.traffic(query.range_s)),
         "audit" if role == Role::Admin => console.audit.page(&console.admin, &seen, &query).await,
-        "audit" => Err(Error::NotAdmin),
+        "usage" | "files" if role == Role::Admin => Box::pin(searches::page(console, call.name, query)).await,
+        "audit" | "usage" | "files" => Err(Error::NotAdmin),
         // Asking anyway would fill the cluster's audit log with denials.
         "clients" | "snapshots" | "quotas" | "protection" if !console.admin.may_administer() => {
             Err(Error::ViewerCredential)

@@ -17,8 +17,8 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
         "/route.js", "/shell.js", "/sso.js", "/store.js", "/table.js", "/widgets.js";
     SCRIPT => "/objects/deletion.js", "/objects/links.js", "/objects/listing.js", "/objects/names.js", "/objects/page.js", "/objects/s3.js",
         "/objects/transfer.js", "/objects/uploads.js";
-    SCRIPT => "/views/activity.js", "/views/devices.js", "/views/health.js", "/views/overview.js", "/views/volume.js",
-        "/views/volumes.js";
+    SCRIPT => "/views/activity.js", "/views/devices.js", "/views/health.js", "/views/overview.js", "/views/space.js",
+        "/views/volume.js", "/views/volumes.js";
 };
 
 /// The media type and the contents.

@@ -38,12 +38,16 @@ async fn protection(mut table: Table) -> Result<Value> {
     let summary = table.summary().await?;
     let policy = summary.policy.clone().unwrap_or_default();
     let rates = policy.total_rates();
+    let paths = Paths::of(&mut table, summary.purge_rules.iter().map(|it| it.directory).collect()).await?;
+    let rules =
+        summary.purge_rules.iter().map(|it| json!({ "path": paths.show(it.directory), "unused_s": it.unused_s }));
     Ok(json!({
         "mode": word(policy.mode()).replace('_', "-"),
         "trash_s": policy.trash_s,
         "trash_limit_bytes": policy.trash_limit_bytes,
         "trash_items": summary.trash_count,
         "trash_bytes": summary.trash_bytes,
+        "purge_rules": rules.collect::<Value>(),
         "object_locks": summary.locked_count(),
         "read_bytes_per_s": rates.read_bytes_per_s,
         "write_bytes_per_s": rates.write_bytes_per_s,
@@ -88,7 +92,12 @@ async fn quotas(mut table: Table, query: &Query) -> Result<Value> {
     let paths = Paths::of(&mut table, quotas.iter().filter_map(directory).collect()).await?;
     Listing::of(quotas.iter().map(|it| (it, it.account.unwrap_or_default())))
         .searched("kind", |(_, account)| word(account.kind()))
-        .searched("name", |(it, account)| directory(it).map_or_else(|| account.id.to_string(), |id| paths.show(id)))
+        .searched("name", |(it, account)| match account.kind() {
+            AccountKind::Directory => paths.show(account.id),
+            AccountKind::DefaultUser => "each other user".to_owned(),
+            _ if it.is_default => format!("{} (default)", account.id),
+            _ => account.id.to_string(),
+        })
         .searched("state", |(it, _)| quota_state(it))
         .field("used_bytes", |(it, _)| it.used_bytes)
         .field("limit_bytes", |(it, _)| it.limit_bytes)

@@ -18,6 +18,7 @@ mod history;
 mod listing;
 mod monitor;
 mod presign;
+mod searches;
 mod secret;
 mod server;
 mod sessions;

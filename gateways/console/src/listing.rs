@@ -29,6 +29,10 @@ pub(crate) struct Query {
     /// Allows a sleeping table to be woken.
     pub(crate) wake: bool,
     pub(crate) range_s: u32,
+    /// The directory of a search, its grouping, and its expression.
+    pub(crate) path: String,
+    pub(crate) by: String,
+    pub(crate) tests: String,
 }
 
 impl Query {

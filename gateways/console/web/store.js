@@ -4,7 +4,7 @@
 import { messageOf, request } from "./api.js";
 
 /** Polling these would keep a volume from sleeping. */
-const UNPOLLED = new Set(["snapshots", "quotas", "protection"]);
+const UNPOLLED = new Set(["snapshots", "quotas", "protection", "usage", "files"]);
 const POLL_TIMEOUT_MS = 12_000;
 
 /** @typedef {{ name: string, path: string, isLoading?: boolean, data?: unknown, error?: string }} Resource */

@@ -134,6 +134,7 @@ export interface Protection {
   trash_limit_bytes: number;
   trash_items: number;
   trash_bytes: number;
+  purge_rules: { path: string; unused_s: number }[];
   object_locks: number;
   read_bytes_per_s: number;
   write_bytes_per_s: number;
@@ -150,6 +151,7 @@ export interface Rows {
     health: string;
     nodes: number;
     online_nodes: number;
+    maintenance_s: number;
     disks: number;
     space: Space;
   };
@@ -212,6 +214,8 @@ export interface Rows {
     is_late: boolean;
   };
   snapshots: { name: string; path: string; origin: string; created_ms: number; held_bytes: number };
+  usage: { name: string; group: number; bytes: number; inodes: number };
+  files: { path: string; class: string; uid: number; size_bytes: number; used_ms: number };
   quotas: {
     kind: string;
     name: string;

@@ -19,9 +19,11 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::succession;
+use crate::alerts::Alerter;
 use crate::dedupe::Scheduler;
 use crate::directories::{State, is_storage_fault, stalls};
 use crate::format::SURVEY_LIMIT;
+use crate::purges::Purger;
 use crate::roles::{Lost, Refused, Role, RoleConfig, RoleKind, keyring_in};
 use crate::service::{Context, Group, Service, say};
 use crate::{recover, securing};
@@ -117,7 +119,12 @@ impl RoleService {
             json!({ "address": address, "directory": dir.to_string_lossy() }),
             format!("{kind} ready at {address}"),
         );
-        let scheduler = Group::start((config.kind == RoleKind::Volmgr).then(|| Scheduler::new(&address, dir)), false);
+        let mut scheduler = Group::default();
+        if config.kind == RoleKind::Volmgr {
+            scheduler.add(Scheduler::new(&address, dir), false);
+            scheduler.add(Purger::new(&address, dir), false);
+            config.alerts.iter().for_each(|to| scheduler.add(Alerter::new(&address, dir, to.clone()), false));
+        }
         if let RoleConfig { kind: RoleKind::Volmgr, volmgrs: Some(others), .. } = config {
             tokio::spawn(report_second_cluster(address, others.clone(), self.keyring()?));
         }

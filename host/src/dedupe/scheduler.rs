@@ -8,8 +8,6 @@ use futures::future::BoxFuture;
 use holdfast_admin::Admin;
 use holdfast_client::Error;
 use holdfast_control::{Duties, Outcome, Periodic, Stop};
-use holdfast_node::security::is_enrolled;
-use holdfast_process::identity::{ADMIN_FILE, MountIdentity};
 use holdfast_proto::dedupe::Phase;
 use holdfast_proto::dedupe::change::Step;
 use holdfast_proto::duties::Duty;
@@ -19,7 +17,7 @@ use holdfast_volume::Sessions;
 
 use super::hashes;
 use super::runner::Runner;
-use crate::duties::publishing;
+use crate::duties::{admin_identity, serve_on_thread};
 use crate::roles::keyring_in;
 use crate::service::{Context, Service};
 
@@ -27,8 +25,6 @@ const DEDUPE: Duty = Duty::new("dedupe", "scheduled deduplication").tolerating_m
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The head start of a scheduler that has hashes of the volume.
 const HEAD_START_S: i64 = 30;
-/// The longest wait for a run's session to close. The metanodes may be stopping too.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(crate) struct Scheduler {
@@ -47,15 +43,10 @@ impl Service for Scheduler {
     }
 
     fn serve<'a>(&'a self, context: &'a Context) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            context.settle();
-            let (this, stop, runtime) = (self.clone(), context.stop.clone(), tokio::runtime::Handle::current());
-            // A run blocks its thread at times.
-            let thread = tokio::task::spawn_blocking(move || runtime.block_on(Box::pin(this.repeat(&stop))));
-            publishing(&self.duties, self.title(), &self.volmgr, self, context.stop.requested()).await;
-            drop(tokio::time::timeout(STOP_TIMEOUT, thread).await);
-            Ok(())
-        })
+        let this = self.clone();
+        Box::pin(serve_on_thread(self, (&self.duties, &self.volmgr), context, async move |stop| {
+            this.repeat(&stop).await
+        }))
     }
 }
 
@@ -95,12 +86,7 @@ impl Scheduler {
     }
 
     async fn run(&self, sessions: &Sessions, volume: &str) -> Result<Outcome> {
-        let identity = match self.directory.join(ADMIN_FILE) {
-            _ if !is_enrolled(&self.directory) => MountIdentity::Plaintext,
-            file if file.exists() => MountIdentity::File(file),
-            _ => MountIdentity::of_command(volume),
-        };
-        let fs = super::open(sessions, &self.volmgr, volume, &identity).await?;
+        let fs = super::open(sessions, &self.volmgr, volume, &admin_identity(&self.directory, volume)).await?;
         let (state, home) = (fs.summary().await?.dedupe.unwrap_or_default(), Some(self.directory.as_path()));
         let is_known_elsewhere =
             state.run.as_ref().is_some_and(|it| it.is_scheduled) && !hashes::directory_of(&fs, home).exists();

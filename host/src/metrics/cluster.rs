@@ -6,10 +6,11 @@ use std::sync::atomic::AtomicU64;
 use anyhow::Result;
 use holdfast_admin::Admin;
 use holdfast_admin::classes::{ClassSummary, classes_of};
-use holdfast_admin::cluster::disks_of;
+use holdfast_admin::cluster::{disks_of, is_led_by};
 use holdfast_admin::health::{BrokenLink, DutyStatus, Grade, Problem, Status, broken_links};
 use holdfast_admin::stores::usage_of;
-use holdfast_proto::control::{Node, VolmgrPart, Volume, VolumeState};
+use holdfast_admin::volume::{account_name, own_quota};
+use holdfast_proto::control::{Node, Volume, VolumeState};
 use holdfast_proto::security::Mode;
 use holdfast_security::Keyring;
 use prometheus_client::metrics::family::Family;
@@ -21,12 +22,12 @@ type Labels = Vec<(&'static str, String)>;
 /// Adds it, if one of these volume managers leads.
 pub(crate) async fn measure(registry: &mut Registry, volmgrs: &[String], keyring: &Keyring) -> Result<()> {
     let admin = Admin::connect(&volmgrs.join(","), keyring).await?;
-    let leads = |node: &Node| node.part() == VolmgrPart::Leader && volmgrs.contains(&node.address);
-    if admin.cluster().await?.nodes.iter().any(leads) {
+    if is_led_by(&admin.cluster().await?, volmgrs.iter().map(String::as_str)) {
         let status = Status::query(&admin).await?;
         add_summary(registry, &status);
         add_nodes(registry, &status.cluster.nodes);
         add_volumes(registry, &status);
+        add_quotas(registry, &status.volumes);
         add_stores(registry, &status);
         add_jobs(registry, &status);
     }
@@ -93,6 +94,9 @@ fn add_summary(registry: &mut Registry, status: &Status) {
 fn add_nodes(registry: &mut Registry, nodes: &[Node]) {
     Gauges::of(registry, nodes, |node| labels_of(node))
         .gauge("holdfast_node_up", "1 if the node is online", |it| it.alive.into())
+        .gauge("holdfast_node_maintenance_seconds", "Time left of the node's maintenance", |it| {
+            it.maintenance_left_ms().div_ceil(1000)
+        })
         .gauge("holdfast_node_cut_off_clients", "Clients that cannot reach the datanode", |it| {
             it.cut_off_clients_count.into()
         });
@@ -134,6 +138,17 @@ fn add_volumes(registry: &mut Registry, status: &Status) {
         });
     let classes = volumes.filter(|it| it.storage.is_some()).flat_map(|it| std::iter::repeat(it).zip(classes_of(it)));
     add_classes(registry, &Vec::from_iter(classes));
+}
+
+fn add_quotas(registry: &mut Registry, volumes: &[Volume]) {
+    let mut quotas = Vec::new();
+    for volume in volumes.iter().filter(|it| it.state() == VolumeState::Active) {
+        let others = volume.fullest_quotas.iter().filter_map(|it| Some((account_name(it), it.quota?)));
+        let all = others.chain([("volume".to_owned(), own_quota(volume))]);
+        quotas.extend(all.filter_map(|(name, quota)| Some((volume, name, quota.percent()?))));
+    }
+    Gauges::of(registry, quotas, |(volume, name, _)| vec![("volume", volume.name.clone()), ("quota", name.clone())])
+        .gauge("holdfast_quota_used_percent", "Use of a volume's own quota, and of its 16 fullest from 50%", |it| it.2);
 }
 
 /// The free space of a bucket is unknown.

@@ -50,6 +50,8 @@ pub const FILE_BYTES_MAX: u64 = i64::MAX as u64 - 4095;
 pub const FEATURE_LEVEL: u32 = 25;
 /// Protocol level of this build, in every role; `docs/internals/protocol.md` lists the levels. A build that reports none has level 0.
 pub const PROTOCOL_LEVEL: u32 = 8;
+/// The longest maintenance of a host.
+pub const MAINTENANCE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// Lowest protocol level of a peer: that of [`OLDEST_PEER_RELEASE`].
 pub const PROTOCOL_LEVEL_MIN: u32 = 7;
 /// The release from which a running cluster can be upgraded.

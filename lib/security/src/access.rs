@@ -333,9 +333,14 @@ fn read(who: Who<'_>, request: &ReadRequest) -> Verdict {
         Some(Op::Resolve(_) | Op::ListKeys(_)) => {
             (who.reads(volume) && who.0.limits() == Limits::default(), "walk paths in this volume")
         }
-        Some(Op::ListChunks(_) | Op::CheckTable(_) | Op::FindFiles(_) | Op::ListLocks(_) | Op::ListHolds(_)) => {
-            (who.is_admin(), "inspect a whole volume")
-        }
+        Some(
+            Op::ListChunks(_)
+            | Op::CheckTable(_)
+            | Op::FindFiles(_)
+            | Op::ListLocks(_)
+            | Op::ListHolds(_)
+            | Op::TryDeletion(_),
+        ) => (who.is_admin(), "inspect a whole volume"),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{Outcome, Table, broken};
 use holdfast_proto::meta::mutation::Op;
 use holdfast_proto::meta::{Batch, Code, Commit, MutateResponse, RaiseFeatureLevel, SetAcl, SetAttr};
 use holdfast_proto::volume::manage::Change;
-use holdfast_proto::volume::{Policy, SessionPolicy};
+use holdfast_proto::volume::{AccountKind, Policy, Quota, SessionPolicy};
 use holdfast_proto::{BATCHED_ATTRIBUTES_LEVEL, leader_only};
 
 pub use holdfast_common::limits::FEATURE_LEVEL;
@@ -108,9 +108,19 @@ pub(crate) const AGES_LEVEL: u32 = 25;
 pub(crate) const CLONING_LEVEL: u32 = 25;
 /// The hold of a restore records changes by other sessions.
 pub(crate) const INTERFERENCE_LEVEL: u32 = 25;
+/// Users have a default quota, and the trash keeps the quota of a directory.
+pub(crate) const DEFAULT_QUOTA_LEVEL: u32 = 25;
+/// Purge rules.
+pub(crate) const PURGE_RULES_LEVEL: u32 = 25;
+/// A directory's `.snapshots` has the snapshots of the directories above it.
+pub(crate) const ENTRANCES_LEVEL: u32 = 25;
 
 pub(crate) fn kept_chunks_max(level: u32) -> usize {
     if level >= KEPT_CHUNKS_LEVEL { KEPT_CHUNKS_MAX } else { 0 }
+}
+
+fn is_default_of_users(quota: &Quota) -> bool {
+    quota.account.is_some_and(|it| it.kind() == AccountKind::DefaultUser)
 }
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
@@ -204,6 +214,11 @@ impl Table {
                 ROLLBACK_LEVEL
             }
             Op::Manage(op) if matches!(op.change, Some(Change::Tick(_))) => CLOCK_LEVEL,
+            Op::Manage(op) if matches!(&op.change, Some(Change::SetQuota(it)) if is_default_of_users(it)) => {
+                DEFAULT_QUOTA_LEVEL
+            }
+            Op::Manage(op) if matches!(op.change, Some(Change::SetPurgeRule(_))) => PURGE_RULES_LEVEL,
+            Op::Manage(op) if matches!(&op.change, Some(Change::RemoveNames(it)) if it.is_purge) => PURGE_RULES_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::RemoveNames(_))) => SUBTREES_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::NoteUses(_))) => AGES_LEVEL,
             Op::Manage(op) if matches!(op.change, Some(Change::CopyNames(_))) => CLONING_LEVEL,

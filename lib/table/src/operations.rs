@@ -18,6 +18,7 @@ pub(crate) mod manage;
 pub(crate) mod moves;
 pub(crate) mod namespace;
 pub(crate) mod object_lock;
+mod purge_rules;
 pub(crate) mod quota;
 pub(crate) mod remap;
 pub(crate) mod removal;

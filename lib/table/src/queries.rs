@@ -13,5 +13,6 @@ pub(crate) mod rates;
 pub(crate) mod read;
 pub(crate) mod reports;
 pub(crate) mod shown;
-pub(crate) mod stores;
+pub(crate) mod snapshots;
+mod stores;
 pub(crate) mod subtrees;

@@ -74,6 +74,11 @@ pub(crate) fn admit(
         leases.lead(term)
             && (is_exempt || (!leases.is_suspended(session) && (!request.caches || leases.is_attached(session))))
     });
+    if is_served && !super::purging::prepare(view, request).map_err(refuse)? && !waited.is_over() {
+        return Ok(None);
+    }
+    let op =
+        request.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).ok_or_else(|| refuse(Code::Invalid))?;
     let (claim, refusal) = match is_served.then(|| view.leases(|leases| leases.claim(session, op))).flatten() {
         Some(claim) => {
             if let Some(op @ Op::Commit(_)) = request.mutation.as_mut().and_then(|mutation| mutation.op.as_mut()) {

@@ -147,7 +147,7 @@ impl<V: View> Reader<'_, V> {
                 });
                 response.events = page.collect();
             }
-            Op::Query(op) => response.report = Some(Box::new(table.query(op)?)),
+            Op::Query(op) => response.report = Some(Box::new(table.query_for(self.session, op)?)),
             Op::StatFs(op) => {
                 let inode =
                     Some(InodeId(op.inode)).filter(|it| table.access(self.limits).reaches(*it)).unwrap_or_default();

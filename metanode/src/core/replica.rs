@@ -4,7 +4,7 @@ use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{Code, GetAttr, Lookup, ReadRequest, ReadResponse};
 use holdfast_proto::security::Limits;
-use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, live, tag_of, tagged};
+use holdfast_proto::snapshots::{DIRECTORY_NAME, live, tag_of};
 use holdfast_table::{Shown, Table};
 
 fn subject(request: &mut ReadRequest) -> Option<&mut u64> {
@@ -41,7 +41,7 @@ pub(super) fn redirect(
     }
     *inode = shown.inode.0;
     if let Some(Op::Lookup(op)) = &request.op
-        && let Some(InodeId(inode)) = special(table, op, limits)
+        && let Some(InodeId(inode)) = special(table, session, op, limits)
     {
         request.op = Some(Op::GetAttr(GetAttr { inode, is_stat: false }));
     }
@@ -49,14 +49,13 @@ pub(super) fn redirect(
 }
 
 /// The names that lead elsewhere than in a snapshot: `..` at the top, and `.snapshots`.
-fn special(table: &Table, op: &Lookup, limits: Limits) -> Option<InodeId> {
+fn special(table: &Table, session: SessionId, op: &Lookup, limits: Limits) -> Option<InodeId> {
     let parent = InodeId(op.parent);
     if op.name == ".." && [InodeId::ROOT.0, limits.directory].contains(&live(parent).0) {
         return Some(parent);
     }
-    let index = tagged(INDEX_TAG, parent);
-    (op.name == DIRECTORY_NAME && table.entry(parent, &op.name).inode == 0 && table.kind_of(index).is_some())
-        .then_some(index)
+    let is_index = op.name == DIRECTORY_NAME && table.entry(parent, &op.name).inode == 0;
+    is_index.then(|| table.snapshot_index(session, parent))?
 }
 
 /// Gives the directories in the answer to a redirected request their live numbers.

@@ -219,6 +219,8 @@ pub(crate) fn table_report(
         is_cramped: status.is_cramped,
         replications: table.policy().replication_reports(),
         raises_events: table.policy().raises_events(),
+        shortest_purge_s: table.purge_rules().map(|it| it.unused_s).min().unwrap_or(0),
+        fullest_quotas: if leads { table.fullest_quotas() } else { Vec::new() },
         dedupe: table.dedupe_state().map(Box::new),
         storage_version: table.storage().version,
         usage: table.chunks().usage(),

@@ -73,6 +73,10 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
             (it.is_lasting || it.session != 0).then(|| format!("{verb} hold {:?} on snapshot {:?}", it.name, held.name))
         }
         SetSchedule(it) => Some(format!("keep {} snapshots in schedule {:?}", it.keep_count, it.name)),
+        SetPurgeRule(it) if it.unused_s == 0 => Some(format!("remove the purge rule of directory {}", it.directory)),
+        SetPurgeRule(it) => {
+            Some(format!("purge files after {} s without use in directory {}", it.unused_s, it.directory))
+        }
         Purge(it) => Some(format!("purge {} entries from the trash", it.ids.len())),
         ChargePurged(_) | RemoveNames(_) | CopyNames(_) => None,
         Dedupe(it) => match it.step.as_ref()? {

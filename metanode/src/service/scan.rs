@@ -1,4 +1,4 @@
-//! Reads of a whole table as [jobs](crate::table_jobs): `fsck` and the list of holds.
+//! Reads of a whole table as [jobs](crate::table_jobs): `fsck`, the list of holds, and the trial deletion of snapshots.
 
 use super::export::{freeze, freeze_applied};
 use crate::core::reading::{self, refusal};
@@ -16,6 +16,7 @@ pub(super) fn job_of(request: &ReadRequest) -> u64 {
         Some(Op::CheckTable(op)) => op.job,
         Some(Op::FindFiles(op)) => op.job,
         Some(Op::ListHolds(op)) => op.job,
+        Some(Op::TryDeletion(op)) => op.job,
         _ => 0,
     }
 }

@@ -112,9 +112,9 @@ impl Admin {
         Ok(self.list_volumes(rpc::ListVolumesRequest::default()).await?.volumes)
     }
 
-    /// At least the volumes that have a state of deduplication.
-    pub async fn deduplicated_volumes(&self) -> Result<Vec<Volume>> {
-        Ok(self.list_volumes(rpc::ListVolumesRequest { only_deduplicated: true, ..Default::default() }).await?.volumes)
+    /// At least the volumes that have a state of deduplication, or a purge rule.
+    pub async fn volumes_with_jobs(&self) -> Result<Vec<Volume>> {
+        Ok(self.list_volumes(rpc::ListVolumesRequest { only_with_jobs: true, ..Default::default() }).await?.volumes)
     }
 
     /// All pages of a listing.

@@ -80,3 +80,9 @@ pub fn successor_of<'a>(node: &Node, nodes: &'a [Node]) -> Option<&'a Node> {
 pub(crate) fn superseded(cluster: &Cluster) -> impl Iterator<Item = &Node> {
     cluster.nodes.iter().filter(|node| successor_of(node, &cluster.nodes).is_some())
 }
+
+/// Whether the volume manager at one of these addresses leads.
+pub fn is_led_by<'a>(cluster: &Cluster, addresses: impl IntoIterator<Item = &'a str>) -> bool {
+    let leader = cluster.nodes.iter().find(|node| node.part() == VolmgrPart::Leader);
+    leader.is_some_and(|node| addresses.into_iter().any(|it| it == node.address))
+}

@@ -8,9 +8,11 @@ mod disks;
 mod duties;
 mod encryption;
 mod hosts;
+mod maintenance;
 mod network;
 mod problem;
 mod problems;
+mod quotas;
 mod replicas;
 mod replication;
 mod restore;
@@ -68,6 +70,8 @@ impl Status {
             .chain(clocks::of_cluster(&cluster))
             .chain(cluster.levels.iter().flat_map(clients::of_levels))
             .chain(hosts::of_cluster(&cluster))
+            .chain(maintenance::of_cluster(&cluster))
+            .chain(volumes.iter().flat_map(quotas::of_volume))
             .chain(network::of_cluster(&cluster))
             .chain(volumes.iter().filter_map(network::of_volume))
             .chain(restore::of_cluster(&cluster))
@@ -81,6 +85,7 @@ impl Status {
 
     fn with(mut self, problems: Vec<Problem>) -> Self {
         self.problems.extend(problems);
+        self.problems.iter_mut().for_each(|problem| maintenance::excuse(problem, &self.cluster));
         self.problems.sort_by_key(|problem| std::cmp::Reverse(problem.grade));
         self
     }

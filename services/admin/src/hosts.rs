@@ -47,6 +47,16 @@ pub async fn cancel_drain(admin: &Admin, host: &str) -> Result<()> {
     Ok(())
 }
 
+/// Puts the nodes of a host into maintenance for this long from now. 0 ends it.
+pub async fn maintain(admin: &Admin, host: &str, duration_ms: u64) -> Result<Vec<Node>> {
+    let (cluster, mut nodes) = (cluster_with(admin, host).await?, Vec::new());
+    for node in ids_on(host, cluster.nodes.iter()) {
+        let request = LabelNodeRequest { node, maintenance_ms: Some(duration_ms), ..Default::default() };
+        nodes.push(admin.label_node(request).await?);
+    }
+    Ok(nodes)
+}
+
 /// Removes an offline host, or the former nodes of a reinstalled one, and returns the nodes. Data on their `member_disks` is still
 /// to be rebuilt.
 pub async fn remove(admin: &Admin, host: &str, observer: Observer<'_>) -> Result<Vec<Node>> {

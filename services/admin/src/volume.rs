@@ -3,7 +3,7 @@
 use holdfast_proto::control::{ChunkCount, FailureDomain, Volume, VolumeState};
 use holdfast_proto::meta::ChunkRecord;
 use holdfast_proto::storage::{Compression, Storage};
-use holdfast_proto::volume::Quota;
+use holdfast_proto::volume::{AccountKind, Quota, QuotaUse};
 
 /// `counted_below` of a quota whose usage is complete.
 pub const COUNTED: u64 = u64::MAX;
@@ -90,5 +90,22 @@ pub fn quota_state(quota: &Quota) -> &'static str {
             "full"
         }
         _ => "ok",
+    }
+}
+
+/// The quota of a whole volume. The trash gives way to writes, and so does not count.
+#[must_use]
+pub fn own_quota(volume: &Volume) -> Quota {
+    let used_bytes = volume.used_bytes.saturating_sub(volume.trash_bytes);
+    Quota { limit_bytes: volume.quota_bytes, used_bytes, ..Quota::default() }
+}
+
+/// Such as `user 1000`, or the path of a directory.
+#[must_use]
+pub fn account_name(QuotaUse { quota, path }: &QuotaUse) -> String {
+    let account = quota.and_then(|it| it.account).unwrap_or_default();
+    match account.kind() {
+        AccountKind::Directory => format!("/{}", String::from_utf8_lossy(path).escape_debug()),
+        _ => account.owner_name(),
     }
 }

@@ -45,13 +45,7 @@ fn for_directory(quota: Quota, id: u64) -> Quota {
 async fn lists(fs: &FileSystem) -> Result<(BTreeMap<(i32, u64), Quota>, Vec<Schedule>)> {
     let quotas = fs.query_all(Subject::Quotas(true), |page| page.quotas).await?;
     let schedules = fs.query_all(Subject::Schedules(true), |page| page.schedules).await?;
-    let limits = |it: Quota| Quota {
-        account: it.account,
-        limit_bytes: it.limit_bytes,
-        limit_inodes: it.limit_inodes,
-        ..Quota::default()
-    };
-    Ok((quotas.into_iter().map(|it| (key_of(&it), limits(it))).collect(), schedules))
+    Ok((quotas.iter().filter(|it| !it.is_default).map(|it| (key_of(it), it.limits())).collect(), schedules))
 }
 
 /// The present settings of a snapshot's directories, under their paths in it. A snapshot of the root also has those of the volume.
@@ -217,8 +211,7 @@ fn requests(places: &Places, settings: &Settings) -> Vec<(String, Option<Change>
         let account = it.quota.and_then(|it| it.account).unwrap_or_default();
         let owner = match account.kind() {
             AccountKind::Directory => shown(&it.path),
-            AccountKind::User => format!("user {}", account.id),
-            AccountKind::Group => format!("group {}", account.id),
+            _ => account.owner_name(),
         };
         (format!("the quota of {owner}"), places.quota(it).map(Change::SetQuota))
     });

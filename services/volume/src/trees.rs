@@ -1,12 +1,19 @@
-//! The engines of `holdfast du` and `holdfast rm` (decision 27).
+//! The engines of `holdfast du`, `rm` and `find`, and of purge rules (decisions 27 and 42).
 //!
 //! They take trait objects and return boxed futures, so that they are compiled here and not in the unoptimized binary.
 
+mod expression;
+mod groups;
+pub mod purge;
 mod removal;
+mod search;
 mod session;
 mod usage;
 
+pub use expression::{Expression, Surroundings};
+pub use groups::GroupCounter;
 pub use removal::remove;
+pub use search::{Found, Visitor, search};
 pub use session::SessionTree;
 pub use usage::{Counter, Detail};
 
@@ -15,7 +22,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use holdfast_proto::volume::{Query, RemovedName, Report, TreeEntry, TreeListing, TreePosition, Usage};
+use holdfast_proto::search::{Facts, Search};
+use holdfast_proto::volume::query::Subject;
+use holdfast_proto::volume::{GroupUsage, Query, RemovedName, Report, TreeEntry, TreeListing, TreePosition, Usage};
 use nix::errno::Errno;
 
 use crate::as_path;
@@ -34,6 +43,8 @@ pub trait Tree {
     fn top(&self) -> Entry;
     /// The bytes of the top itself that are in object stores. It fails if the listings would lack such figures.
     fn top_store_bytes(&self) -> Pending<'_, u64>;
+    /// The facts of the top itself, with its class.
+    fn top_facts(&self) -> Pending<'_, Facts>;
     /// Lists the query's first positions, and at least one if there is any.
     fn list(&self, query: Query) -> Pending<'_, Vec<Listing>>;
     /// Handles the first names, and at least one. Returns an errno for each of those, or 0.
@@ -68,6 +79,8 @@ pub struct Listing {
     pub entries: Vec<Entry>,
     /// The files that are not among the entries.
     pub unlisted: Usage,
+    /// The same for a query with a grouping.
+    pub groups: Vec<GroupUsage>,
     /// The cursor of the next part.
     pub next: Option<Bytes>,
     /// The reason why entries are missing.
@@ -81,11 +94,35 @@ impl Listing {
         let convert = |it: TreeListing| Self {
             entries: it.entries.into_iter().map(|listed| Entry { identity: (device, listed.inode), listed }).collect(),
             unlisted: it.unlisted.unwrap_or_default(),
+            groups: it.groups,
             next: it.next,
             error: it.is_denied.then(|| Errno::EACCES.into()),
         };
         report.listings.into_iter().map(convert).collect()
     }
+}
+
+/// A query for the facts of one name.
+#[must_use]
+pub fn facts_query(directory: u64, name: Bytes) -> Query {
+    Query {
+        subject: Some(Subject::TreeSearch(true)),
+        search: Some(Search { terms: Vec::new(), needs_facts: true }.into()),
+        positions: vec![TreePosition { directory, name, ..TreePosition::default() }],
+        counts_stores: true,
+        ..Query::default()
+    }
+}
+
+/// The facts in the answer to a [`facts_query`].
+pub fn facts_in(report: Report) -> io::Result<Facts> {
+    let entry = report.listings.into_iter().flat_map(|it| it.entries).next();
+    Ok(*entry.and_then(|it| it.facts).ok_or(Errno::ENOENT)?)
+}
+
+/// Only a table knows when a file was used, and where its data is.
+fn needs_table() -> io::Error {
+    io::Error::other("uses and storage classes need batches; give the volume's address instead")
 }
 
 struct Node<T> {
@@ -127,14 +164,18 @@ impl<T: Default> Nodes<T> {
 }
 
 /// Makes one request. Returns the listings with their directories, and leaves the rest in `unread`.
-async fn list(tree: &dyn Tree, query: Query, unread: &mut Vec<Unread>) -> io::Result<Vec<(usize, Listing)>> {
+async fn list<T: Clone>(
+    tree: &dyn Tree,
+    query: Query,
+    unread: &mut Vec<(T, TreePosition)>,
+) -> io::Result<Vec<(T, Listing)>> {
     let listings = tree.list(Query { positions: unread.iter().map(|it| it.1.clone()).collect(), ..query }).await?;
     if listings.is_empty() {
         return Err(Errno::EPROTO.into());
     }
     let (mut asked, mut found) = (std::mem::take(unread).into_iter(), Vec::new());
     for (mut listing, (index, position)) in listings.into_iter().zip(asked.by_ref()) {
-        unread.extend(listing.next.take().map(|cursor| (index, TreePosition { cursor, ..position })));
+        unread.extend(listing.next.take().map(|cursor| (index.clone(), TreePosition { cursor, ..position })));
         found.push((index, listing));
     }
     unread.extend(asked);

@@ -2,6 +2,7 @@
 
 mod bad_input;
 pub(crate) mod bench;
+mod daily;
 pub(crate) mod drill;
 mod handover;
 mod lifecycle;
@@ -18,6 +19,7 @@ use holdfast_tests::room::Suite;
 pub(crate) const SUITES: &[Suite] = &[
     ("bad_input", bad_input::claims),
     ("bench", bench::claims),
+    ("daily", daily::claims),
     ("drill", drill::claims),
     ("handover", handover::claims),
     ("lifecycle", lifecycle::claims),

@@ -16,6 +16,7 @@ mod device;
 mod edges;
 mod edits;
 mod extremes;
+mod find;
 mod frames;
 mod fuse;
 mod hello;
@@ -53,6 +54,7 @@ const fn target(name: &'static str, run: fn(&[u8]), allocation_bytes_max: usize,
 /// All targets.
 pub const TARGETS: &[Target] = &[
     target("address", address::run, 1 << 20, 1000),
+    target("find", find::run, 4 << 20, 1000),
     target("archive", archive::run, 4 << 20, 1000),
     target("cache", cache::run, 1 << 20, 1000),
     target("chunk", chunk::run, 8 << 20, 300),

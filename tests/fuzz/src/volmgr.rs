@@ -168,6 +168,7 @@ fn op(input: &mut Input<'_>) -> Op {
             rack: None,
             host: input.is_set().then(|| input.pick(&NAMES).to_owned()),
             leaving: None,
+            maintenance: None,
         }),
         14 if input.is_set() => Op::EndMove(EndMove { volume, incarnation, plan: u64::from(input.byte() % 4) }),
         14 => {

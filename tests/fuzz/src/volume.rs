@@ -5,12 +5,13 @@ use holdfast_common::{FileOffset, InodeId};
 use holdfast_proto::dedupe::change::Step;
 use holdfast_proto::dedupe::{self, Progress, Redirect, Remap};
 use holdfast_proto::meta::{Attr, Move};
+use holdfast_proto::search::{Grouping, Search};
 use holdfast_proto::snapshots::{live, tagged};
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{
-    Account, ChargePurged, Diff, Manage, Policy, Purge, Query, Quota, RatePolicy, Removal, RemovedName, Replica,
-    Report, Requester, Restore, Schedule, Snapshot, TreePosition,
+    Account, ChargePurged, Diff, Manage, Policy, Purge, PurgeRule, Query, Quota, RatePolicy, Removal, RemovedName,
+    Replica, Report, Requester, Restore, Schedule, Snapshot, TreePosition,
 };
 use holdfast_table::Table;
 use std::ops::Range;
@@ -80,7 +81,8 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
                 is_directory: input.is_set(),
             }),
             requester: requester(input),
-            remover: None,
+            is_purge: input.is_set(),
+            ..Removal::default()
         }),
         _ if input.is_set() => Change::CopyNames(holdfast_proto::volume::NameCopies {
             from: holdfast_proto::snapshots::tagged(input.number(), input.inode().into()).0,
@@ -88,6 +90,7 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
             names: input.list(3, name),
             copies_records: input.is_set(),
         }),
+        _ if input.is_set() => Change::SetPurgeRule(PurgeRule { directory: input.inode(), unused_s: input.number() }),
         _ => return Manage::default(),
     };
     change.into()
@@ -169,7 +172,9 @@ pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
         _ if input.is_set() => Some(Subject::Extents(true)),
         _ if input.is_set() => Some(Subject::Lenders(Diff { from: input.number(), to: input.number(), inode: 0 })),
         _ if input.is_set() => Some(if input.is_set() { Subject::TreeNames(true) } else { Subject::TreeUsage(true) }),
-        _ => input.is_set().then_some(Subject::SourceSettings(true)),
+        _ if input.is_set() => Some(Subject::SourceSettings(true)),
+        _ if input.is_set() => Some(if input.is_set() { Subject::TreeSearch(true) } else { Subject::TreeGroups(true) }),
+        _ => input.is_set().then(|| Subject::OwnSnapshots(input.inode())),
     };
     let first = Bytes::from(input.list(48, Input::byte));
     let requester = subject.filter(|it| it.is_personal()).and_then(|_| requester(input));
@@ -190,6 +195,8 @@ pub(crate) fn query(table: &Table, input: &mut Input<'_>) {
                 positions: positions.clone(),
                 first_new_inode: 0,
                 counts_stores: true,
+                search: Some(Search { terms: Vec::new(), needs_facts: true }.into()),
+                grouping: Some(Grouping::default()),
             })
             .ok()?
             .next

@@ -76,6 +76,11 @@ fn an_address_is_refused_or_has_one_full_form() {
 }
 
 #[test]
+fn a_table_leaves_out_no_file_that_an_expression_of_find_prints() {
+    hold("find");
+}
+
+#[test]
 fn an_archive_is_refused_or_stays_within_its_target_and_reads_back() {
     hold("archive");
 }

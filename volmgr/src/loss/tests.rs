@@ -12,6 +12,7 @@ fn datanode(disk: u64, host: &str) -> Datanode<'_> {
     Datanode {
         place: Place { host, ..Place::default() },
         is_silent: false,
+        is_excused: false,
         absent_ms: 0,
         holds_data: true,
         disks: vec![known],
@@ -38,6 +39,15 @@ fn lost(datanodes: &[Datanode<'_>]) -> Vec<u64> {
 fn why(datanodes: &[Datanode<'_>]) -> String {
     let held_back = judge(datanodes, &HealingSettings::default(), |_| true).held_back;
     held_back.map(|why| why.to_string()).unwrap_or_default()
+}
+
+#[test]
+fn an_excused_datanode_is_lost_only_when_its_excuse_ends() {
+    let mut nodes = nine(1, 100 * PATIENCE_MS);
+    nodes[0].is_excused = true;
+    assert_eq!(lost(&nodes), [0; 0]);
+    nodes[0].is_excused = false;
+    assert_eq!(lost(&nodes), [1]);
 }
 
 #[test]

@@ -80,6 +80,7 @@ fn action_of(state: &ClusterState, request: &VolmgrRequest) -> Option<String> {
             setting("rack", it.rack.as_ref()),
             setting("host", it.host.as_ref()),
             setting("leaving", it.leaving),
+            setting("maintenance_ms", it.maintenance_ms),
         ]
         .concat(),
         Request::RemoveNode(it) if it.node == 0 => format!("remove disk {}", it.disk),

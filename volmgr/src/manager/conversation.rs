@@ -24,6 +24,7 @@ use super::facts::Facts;
 use super::heartbeat::Heard;
 use super::planners::{groups, moving, nodes, renewing, tasks, volmgrs, volumes};
 use super::status::Status;
+use super::view::maintenance;
 use super::{
     Denial, GROUPS_PER_REQUEST_MAX, Manager, Now, Sabotage, VolmgrRequest, VolmgrResponse, audit, clock, levels,
     security,
@@ -304,8 +305,9 @@ impl Conversation {
                 let next = if node == 0 { Stage::ChangingNode } else { Stage::Revoking { node } };
                 self.propose(Op::RemoveNode(command), next)
             }
-            VolmgrRequest::LabelNode(LabelNodeRequest { node, zone, rack, host, leaving }) => {
-                let command = LabelNode { node, zone, rack, host, leaving, ..LabelNode::default() };
+            VolmgrRequest::LabelNode(LabelNodeRequest { node, zone, rack, host, leaving, maintenance_ms }) => {
+                let maintenance = maintenance_ms.map(|ms| maintenance::period(facts, ms)).transpose()?;
+                let command = LabelNode { node, zone, rack, host, leaving, maintenance, ..LabelNode::default() };
                 self.propose(Op::LabelNode(command), Stage::ChangingNode)
             }
             VolmgrRequest::ReplaceMetanode(request) => {

@@ -79,14 +79,18 @@ impl Status<'_> {
             Some(Grant::Service(service)) if !pattern_covers(&service.volumes, &volume.name) => {
                 Err(not_found(request).into())
             }
-            _ => Ok(Volume { revoked: self.facts.state.security().revoked_peers(), ..volume }),
+            _ => Ok(Volume {
+                revoked: self.facts.state.security().revoked_peers(),
+                fullest_quotas: Vec::new(),
+                ..volume
+            }),
         }
     }
 
     pub(super) fn volumes(&self, request: ListVolumesRequest) -> ListVolumesResponse {
         let (all, from) = (self.facts.state.volumes(), VolumeId(request.from));
-        let (volumes, next) = if request.only_deduplicated {
-            let tables = self.facts.reports.leaders.deduplicated.range((from, Incarnation(0))..);
+        let (volumes, next) = if request.only_with_jobs {
+            let tables = self.facts.reports.leaders.with_jobs.range((from, Incarnation(0))..);
             let current =
                 tables.filter_map(|(id, incarnation)| Some((id, self.facts.state.volume_of(*id, *incarnation).ok()?)));
             page(current, request.limit)

@@ -2,6 +2,7 @@
 
 mod layouts;
 mod losses;
+pub(super) mod maintenance;
 mod remainder;
 mod slots;
 mod stores;
@@ -35,7 +36,10 @@ pub(super) struct View<'a> {
     reports: &'a Reports,
     state: &'a ClusterState,
     now_ms: u64,
+    wall_ns: i64,
     alive: BTreeSet<NodeId>,
+    /// See [`maintenance`].
+    excused: BTreeSet<NodeId>,
     spaces: Vec<DiskSpace>,
     losses: Losses,
     leaving: BTreeSet<DiskId>,
@@ -59,10 +63,12 @@ impl<'a> View<'a> {
     pub(super) fn new(Facts { me, reports, state, now }: Facts<'a>) -> Self {
         let (nodes, now_ms) = (state.nodes().keys().copied(), now.ms());
         let alive = nodes.filter(|node| reports.liveness.is_alive(now_ms, *node)).collect();
-        let (spaces, losses, cache) = Default::default();
+        let (wall_ns, (excused, spaces, losses, cache)) = (now.wall_ns, Default::default());
         let (leaving, emptying) = (state.leaving_disks(), state.emptying_disks());
-        let mut view = Self { me, reports, state, now_ms, alive, spaces, losses, leaving, emptying, cache };
+        let mut view =
+            Self { me, reports, state, now_ms, wall_ns, alive, excused, spaces, losses, leaving, emptying, cache };
         view.spaces = view.disk_spaces();
+        view.excused = view.find_excused();
         view.losses = view.judge_losses();
         view
     }
@@ -296,12 +302,15 @@ impl<'a> View<'a> {
             disks.iter().map(|disk| disk.disk).filter(|disk| node.removed || node.disks[&DiskId(*disk)].removed);
         let label =
             |&Disk { disk, .. }| Some(DiskLabel { disk, label: self.state.disk_labels().get(&DiskId(disk))?.clone() });
+        let excused_ms = self.maintenance_left_ms(node).filter(|_| self.is_excused(id));
         Node {
             disk_labels: disks.iter().filter_map(label).collect(),
             disk_details: self.reports.disk_details.shown(self.now_ms, id, node),
             lost_disks: lost.collect(),
             leaving_disks: self.leaving_of(&disks),
-            lost_in_ms: self.lost_in_ms(id, &disks),
+            lost_in_ms: self.lost_in_ms(id, &disks).map(|ms| ms.max(excused_ms.unwrap_or(0))),
+            maintenance_left_ms: self.maintenance_left_ms(node),
+            is_excused: self.is_excused(id),
             removed: node.removed,
             removed_disks: removed.collect(),
             clock: self.reports.clocks.offset_of(id, self.me.node),

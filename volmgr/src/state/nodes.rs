@@ -65,6 +65,7 @@ impl ClusterState {
             format_nonce: FormatNonce(command.format_nonce),
             removed: false,
             leaving: false,
+            maintenance: None,
             labels: Labels::default(),
             disk_locations: BTreeMap::new(),
         };
@@ -154,6 +155,7 @@ impl ClusterState {
         let node = self.nodes.get_mut(&id).ok_or(Refusal::UnknownNode(id))?;
         let may_leave = node.role == Role::Metanode || (node.role == Role::Volmgr && self.history.has_level_8());
         node.leaving = command.leaving.unwrap_or(node.leaving) && may_leave;
+        node.maintenance = command.maintenance.or(node.maintenance).filter(|it| it.begun_ns < it.until_ns);
         node.disk_locations.extend(command.disk_locations.into_iter().map(|it| (DiskId(it.disk), it)));
         let labels = &mut node.labels;
         labels.zone = command.zone.unwrap_or_else(|| std::mem::take(&mut labels.zone));

@@ -162,6 +162,7 @@ fn node_record(id: NodeId, node: &NodeState) -> NodeRecord {
         rack: node.labels.rack.clone(),
         host: node.labels.host.clone(),
         leaving: node.leaving,
+        maintenance: node.maintenance,
         disk_locations: node.disk_locations.values().cloned().collect(),
     }
 }
@@ -177,6 +178,7 @@ fn node_of(record: &NodeRecord) -> Result<(NodeId, NodeState), RestoreError> {
         format_nonce: FormatNonce(record.format_nonce),
         removed: record.removed,
         leaving: record.leaving,
+        maintenance: record.maintenance,
         disk_locations: record.disk_locations.iter().map(|it| (DiskId(it.disk), it.clone())).collect(),
         labels: Labels { zone: record.zone.clone(), rack: record.rack.clone(), host: record.host.clone() },
     };

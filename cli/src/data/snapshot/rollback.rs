@@ -184,11 +184,10 @@ impl Command<'_> {
 }
 
 async fn describe(place: &Place, Excess { account, bytes, inodes }: Excess) -> Result<String> {
-    let owner = match account.map(|it| (it.kind(), it.id)) {
+    let owner = match account {
         None => format!("volume '{}'", place.volume),
-        Some((AccountKind::User, id)) => format!("user {id}"),
-        Some((AccountKind::Group, id)) => format!("group {id}"),
-        Some((AccountKind::Directory, id)) => place.show(&path_of(&place.fs, InodeId(id)).await?.unwrap_or_default()),
+        Some(it) if it.kind() != AccountKind::Directory => it.owner_name(),
+        Some(it) => place.show(&path_of(&place.fs, InodeId(it.id)).await?.unwrap_or_default()),
     };
     let amounts = [(bytes > 0).then(|| show_size(bytes)), (inodes > 0).then(|| counted(inodes, "inode"))];
     Ok(format!(

@@ -14,11 +14,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use holdfast_common::random_bytes;
+use holdfast_proto::search::Facts;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::question::Request;
-use holdfast_proto::volume::{Query, RemovedName, TreeEntry, TreePosition, Usage};
+use holdfast_proto::volume::{Query, RemovedName, Report, TreeEntry, Usage};
 use holdfast_volume::as_path;
-use holdfast_volume::trees::{Entry, Listing, Pending, Tree};
+use holdfast_volume::trees::{Entry, Listing, Pending, Tree, facts_in, facts_query};
 
 use super::Purpose;
 use crate::questions::{Channel, mount_id, open_directory};
@@ -47,8 +48,28 @@ fn within(directory: &File) -> PathBuf {
 fn entry_of(name: Bytes, cookie: u64, found: &Metadata) -> Entry {
     let (is_directory, has_other_names) = (found.is_dir(), !found.is_dir() && found.nlink() > 1);
     let usage = Some(Usage::of(is_directory, found.blocks().saturating_mul(STAT_BLOCK_BYTES), found.len()));
-    let listed = TreeEntry { name, inode: 0, cookie, is_directory, has_other_names, usage };
+    let listed = TreeEntry { name, inode: 0, cookie, is_directory, has_other_names, usage, facts: None };
     Entry { listed, identity: (found.dev(), found.ino()) }
+}
+
+/// Without those that only a table knows. `path` leads to the inode.
+fn facts_of(path: &Path, found: &Metadata) -> Facts {
+    let time_ns = |seconds: i64, rest_ns: i64| seconds.saturating_mul(1_000_000_000).saturating_add(rest_ns);
+    let (atime_ns, mtime_ns) = (time_ns(found.atime(), found.atime_nsec()), time_ns(found.mtime(), found.mtime_nsec()));
+    let has_no_entries = || fs::read_dir(path).is_ok_and(|mut it| it.next().is_none());
+    Facts {
+        mode: found.mode(),
+        uid: found.uid(),
+        gid: found.gid(),
+        links_count: found.nlink().try_into().unwrap_or(u32::MAX),
+        size_bytes: found.len(),
+        atime_ns,
+        mtime_ns,
+        ctime_ns: time_ns(found.ctime(), found.ctime_nsec()),
+        is_empty: if found.is_dir() { has_no_entries() } else { found.is_file() && found.len() == 0 },
+        used_ns: (!found.is_file()).then(|| atime_ns.max(mtime_ns)),
+        ..Facts::default()
+    }
 }
 
 /// Opens a path if it still leads to this entry.
@@ -86,17 +107,18 @@ impl Plain {
         Ok(Channel { top, inode, device, directory, ticket: random_bytes()? })
     }
 
-    /// No system call tells this, so it asks the mount about the name in its directory.
-    fn store_bytes(&self) -> io::Result<u64> {
+    /// Asks the mount about the name of a file in its directory, for what no system call tells.
+    fn ask_about_top(&self, subject: Subject) -> io::Result<Report> {
         let name = self.path.file_name().filter(|_| !self.top.listed.is_directory);
         let name = name.ok_or_else(|| io::Error::other("--store needs batches; give the volume's address instead"))?;
         let channel = Self::open(&self.path.with_file_name("."), self.purpose).map_err(io::Error::other)?.channel()?;
-        let (directory, name) = (channel.inode.0, Bytes::copy_from_slice(name.as_encoded_bytes()));
-        let positions = vec![TreePosition { directory, name: name.clone(), ..TreePosition::default() }];
-        let query =
-            Query { subject: Some(Subject::TreeNames(true)), positions, counts_stores: true, ..Query::default() };
-        let mut entries = channel.ask(Request::Query(query))?.listings.into_iter().flat_map(|it| it.entries);
-        Ok(entries.find(|it| it.name == name).and_then(|it| it.usage).map_or(0, |it| it.store_bytes))
+        let query = facts_query(channel.inode.0, Bytes::copy_from_slice(name.as_encoded_bytes()));
+        channel.ask(Request::Query(Query { subject: Some(subject), ..query }))
+    }
+
+    fn store_bytes(&self) -> io::Result<u64> {
+        let mut entries = self.ask_about_top(Subject::TreeNames(true))?.listings.into_iter().flat_map(|it| it.entries);
+        Ok(entries.next().and_then(|it| it.usage).map_or(0, |it| it.store_bytes))
     }
 
     /// A directory and those above it, without the top.
@@ -111,7 +133,7 @@ impl Plain {
         upward.iter().rev().try_fold(self.file.try_clone()?, step)
     }
 
-    fn read(&self, directory: u64, entries: &mut Vec<Entry>) -> io::Result<()> {
+    fn read(&self, directory: u64, needs_facts: bool, entries: &mut Vec<Entry>) -> io::Result<()> {
         let (upward, mut outcome) = (self.upward(directory), Ok(()));
         let file = self.reach(&upward)?;
         if self.purpose == Purpose::Remove && mount_id(&file)? != self.mount {
@@ -119,7 +141,12 @@ impl Plain {
         }
         for (cookie, listed) in (0..).zip(fs::read_dir(within(&file))?) {
             let listed = listed?;
-            match listed.metadata().map(|found| entry_of(listed.file_name().into_vec().into(), cookie, &found)) {
+            let entry = |found: Metadata| {
+                let mut entry = entry_of(listed.file_name().into_vec().into(), cookie, &found);
+                entry.listed.facts = needs_facts.then(|| facts_of(&listed.path(), &found).into());
+                entry
+            };
+            match listed.metadata().map(entry) {
                 Ok(entry) if self.is_skipped(&entry, &upward) => {}
                 Ok(entry) => entries.push(self.numbered(directory, entry)),
                 Err(error) if is_gone(&error) => {}
@@ -162,10 +189,16 @@ impl Tree for Plain {
         Box::pin(ready(self.store_bytes()))
     }
 
+    fn top_facts(&self) -> Pending<'_, Facts> {
+        let exact = self.ask_about_top(Subject::TreeSearch(true)).and_then(facts_in);
+        Box::pin(ready(exact.or_else(|_| Ok(facts_of(&within(&self.file), &self.file.metadata()?)))))
+    }
+
     fn list(&self, query: Query) -> Pending<'_, Vec<Listing>> {
+        let needs_facts = query.grouping.is_some() || query.search.as_ref().is_some_and(|it| it.needs_facts);
         let first = query.positions.first().map(|position| {
             let mut entries = Vec::new();
-            let error = self.read(position.directory, &mut entries).err().filter(|it| !is_gone(it));
+            let error = self.read(position.directory, needs_facts, &mut entries).err().filter(|it| !is_gone(it));
             Listing { entries, error, ..Listing::default() }
         });
         Box::pin(after_yield(Vec::from_iter(first)))

@@ -58,6 +58,7 @@ pub(super) fn hosts(seen: &Observation, query: &Query) -> Result<Value> {
         .searched("roles", |nodes| distinct(nodes.iter().map(|it| it.role().title())))
         .searched("health", |nodes| word(health_of_host(nodes)))
         .field("urgency", |nodes| rank(health_of_host(nodes)))
+        .field("maintenance_s", |nodes| nodes.iter().map(|it| it.maintenance_left_ms().div_ceil(1000)).max())
         .field("nodes", <[_]>::len)
         .field("online_nodes", |nodes| nodes.iter().filter(|it| it.alive).count())
         .field("disks", |nodes| disks_on(nodes).count())

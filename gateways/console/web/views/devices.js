@@ -19,6 +19,7 @@ const HOSTS = {
   columns: [
     ["Host", "host", (it) => link("host", it.host), "text"],
     ["Health", "urgency", (it) => badge(it.health)],
+    ["Maintenance", "maintenance_s", (it) => (it.maintenance_s ? `${duration(it.maintenance_s)} left` : NONE)],
     ["Zone", "zone", (it) => it.zone || NONE],
     ["Rack", "rack", (it) => it.rack || NONE],
     ["Roles", "roles", (it) => it.roles, "text"],

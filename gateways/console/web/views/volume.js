@@ -11,6 +11,7 @@ import { table } from "../table.js";
 import { badge, card, failure, limitMeter, meter, placeholder, tile } from "../widgets.js";
 import { CLIENTS } from "./activity.js";
 import { problemList, redundancy } from "./health.js";
+import { space } from "./space.js";
 import { lag } from "./volumes.js";
 
 /** @type {Table<"classes">} */
@@ -125,6 +126,7 @@ export function volume() {
       protection(ofTable, reloadButton()),
       table(SNAPSHOTS, ofTable, reloadButton()),
       table(QUOTAS, ofTable, reloadButton()),
+      isAdmin() && space(name),
       data.lag_s !== null && table(REPLICATIONS, scope),
       table(CLIENTS, scope),
     ],
@@ -174,6 +176,7 @@ function protection(scope, tools) {
   const shown = facts({
     Mode: data.mode,
     Trash: data.trash_s ? `${contents}${limit}, kept for ${duration(data.trash_s)}` : "off",
+    "Purge rules": data.purge_rules.map((it) => `${it.path} after ${duration(it.unused_s)}`).join(", ") || "none",
     "Object Lock": data.object_locks ? `retains ${counted(data.object_locks, "version")}` : "no retained version",
     "Read limit": data.read_bytes_per_s ? rate(data.read_bytes_per_s) : "none",
     "Write limit": data.write_bytes_per_s ? rate(data.write_bytes_per_s) : "none",

@@ -165,7 +165,7 @@ fn a_service_manages_only_snapshots_and_initial_settings_and_only_in_its_volume(
         SetPolicy { version: 1 } | SetPolicy { mode: 1 } | SetPolicy { has_feed: true } => false,
         SetSchedule { directory: 1 } | SetSchedule { directory: 2, keep_count: 1 } => false,
         SetQuota | RemoveQuota | Restore | Purge | CountQuota | MergeHistory | Dedupe | Tick | NoteUses => false,
-        StoreSettings | RetireSnapshot | RemoveNames | CopyNames => false,
+        StoreSettings | RetireSnapshot | RemoveNames | CopyNames | SetPurgeRule => false,
     }
 }
 
@@ -212,7 +212,7 @@ fn reads() {
         Resolve | ListKeys | ReadEvents | Query => "open admin client read-only",
         ListSessions => "open admin client",
         ListSessions { client_key: "key".into() } => READERS,
-        ListChunks | CheckTable | FindFiles | ListLocks | ListHolds => ADMINS,
+        ListChunks | CheckTable | FindFiles | ListLocks | ListHolds | TryDeletion => ADMINS,
     }
 }
 

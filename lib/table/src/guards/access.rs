@@ -265,7 +265,8 @@ impl Access<'_> {
             | Op::FindFiles(_)
             | Op::ListSessions(_)
             | Op::ListLocks(_)
-            | Op::ListHolds(_) => Err(Denial::OUTSIDE),
+            | Op::ListHolds(_)
+            | Op::TryDeletion(_) => Err(Denial::OUTSIDE),
         }
     }
 

@@ -68,6 +68,7 @@ impl Table {
             Change::RetireSnapshot(id) => self.retire_snapshot(*id)?,
             Change::ReleaseSnapshot(hold) => self.volume.release_snapshot(hold, session)?,
             Change::SetSchedule(schedule) => self.set_schedule(schedule, now_ns)?,
+            Change::SetPurgeRule(rule) => self.set_purge_rule(*rule, now_ns)?,
             Change::Restore(op) => return self.restore_name(op, now_ns),
             Change::RemoveNames(op) => return self.remove_names(op, session, now_ns),
             Change::CopyNames(op) => return self.copy_names(op, session, now_ns),
@@ -93,9 +94,12 @@ impl Table {
             .chain(self.locks.is_due(&self.volume, now).then_some(Change::Tick(true)))
     }
 
-    /// Whether it has a trash, scheduled snapshots or retained versions, which expire.
+    /// Whether it has a trash, scheduled snapshots, retained versions or purge rules, which all need the running time.
     pub fn has_retention(&self) -> bool {
-        self.trash.count() > 0 || self.snapshots.schedules().next().is_some() || self.locks.next_due().is_some()
+        self.trash.count() > 0
+            || self.purge_rules().next().is_some()
+            || self.snapshots.schedules().next().is_some()
+            || self.locks.next_due().is_some()
     }
 
     /// Whether some background work is due, or will be with time alone.

@@ -10,9 +10,12 @@ use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId, SessionId};
 use holdfast_proto::effects::{Effect, Use};
 use holdfast_proto::meta::{Code, FileCommit, FsStat, MutateResponse, QuotaScope, ReserveQuota};
-use holdfast_proto::volume::{Account, AccountKind, Quota};
+use holdfast_proto::volume::{Account, AccountKind, Quota, QuotaUse};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
+
+/// The quotas in a heartbeat.
+const REPORTED_MAX: usize = 16;
 
 impl Table {
     fn footprint(&self, id: InodeId) -> Footprint {
@@ -92,9 +95,18 @@ impl Table {
     }
 
     pub(super) fn remove_quota(&mut self, account: Account) -> Option<Quota> {
-        let quota = self.quotas.remove(account)?;
+        let quota = self.quotas.withdraw(account)?;
         directory_of(&quota).into_iter().for_each(|directory| self.namespace.ancestry_mut().count_scope(directory, -1));
         Some(quota)
+    }
+
+    /// The quotas that are at least half full, the fullest first.
+    pub fn fullest_quotas(&self) -> Vec<QuotaUse> {
+        let with_path = |quota: Quota| {
+            let path = directory_of(&quota).and_then(|it| self.view().recorded_path(it)).unwrap_or_default();
+            QuotaUse { quota: Some(quota), path }
+        };
+        self.quotas.fullest(50, REPORTED_MAX).into_iter().map(with_path).collect()
     }
 
     /// Shows the directory quotas around an inode in place of the volume.

@@ -14,8 +14,17 @@ impl Table {
         let is_valid = self.feature_level() >= SUBTREES_LEVEL && op.names.len() <= Removal::NAMES_MAX;
         let by = op.requester.as_ref().filter(|_| is_valid).ok_or(Code::Invalid)?;
         let (mut scope, mut response) = (Scope::new(by, InodeId(by.top)), MutateResponse::default());
+        if op.is_purge {
+            // As through a mount, a versioned bucket keeps the object as a version.
+            self.scratch.store = self.store_in(InodeId::ROOT);
+        }
         for ((index, name), unlink) in (0..).zip(&op.names).zip(op.ops()) {
-            let checked = self.check_own_removal(&mut scope, name);
+            let mut checked = self.check_own_removal(&mut scope, name);
+            if op.is_purge {
+                // The room in the trash depends on the preceding name.
+                std::mem::take(&mut self.scratch.trashed).into_iter().for_each(|it| self.recount_trashed(it));
+                checked = checked.and_then(|()| self.check_purge(op, name));
+            }
             let denial = match checked.and_then(|()| self.dispatch(&unlink, &unlink.effects(), session, now_ns)) {
                 Ok(_) => continue,
                 Err(Fault::Refused(code)) => Denial::of(code),

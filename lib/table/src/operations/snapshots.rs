@@ -113,7 +113,7 @@ impl Table {
     }
 
     /// Merges some records of a deleted snapshot into older ones. It is the oldest, so no other deleted one lies in between.
-    pub(super) fn merge_history(&mut self, now_ns: i64) -> Outcome<()> {
+    pub(crate) fn merge_history(&mut self, now_ns: i64) -> Outcome<()> {
         let Some(id) = self.snapshots.oldest_deleted() else { return Ok(()) };
         let (mut budget, mut emptied) = (MERGED_MAX.min(self.pieces_budget()), Vec::new());
         while budget > 0

@@ -4,13 +4,11 @@ use crate::level::STORAGE_LEVEL;
 use crate::level::STORES_LEVEL;
 use crate::records::root_directory;
 use crate::state::Configuration;
-use crate::state::ages::step_s;
 use crate::{Denial, Outcome, Table};
 use holdfast_common::limits::SHARDS_MAX;
 use holdfast_common::{Incarnation, InodeFlags, InodeId, VolumeId};
 use holdfast_proto::classes::{Preference, SET_STORAGE_INODES_MAX, Target};
 use holdfast_proto::meta::{Code, Configure, MutateResponse};
-use holdfast_proto::snapshot::Aging;
 use holdfast_proto::storage::{Compression, SetStorage, Storage};
 
 /// The settings that are given, or else the plain ones. `None` if they contradict the configuration.
@@ -65,14 +63,12 @@ impl Table {
         }
         let (storage, is_first) =
             (storage_of(&wanted, op.storage.as_ref()).ok_or(Code::Invalid)?, self.configuration().is_none());
-        let former_step_s = step_s(self.storage());
+        let former_step_s = self.ages().step_s();
         if self.chunks.groups_mut().update_storage(storage, is_first)? {
             // The volume manager gives these settings only when no node can have an earlier build.
             self.volume.raise_level(if self.storage().has_stores() { STORES_LEVEL } else { STORAGE_LEVEL });
         }
-        if let Some(aging) = self.volume.aging.filter(|_| step_s(self.storage()) < former_step_s) {
-            self.volume.set_aging(Aging { refined_ns: now_ns, ..aging });
-        }
+        self.note_step_change(former_step_s, now_ns);
         if is_first {
             self.namespace.insert_inode(InodeId::ROOT, root_directory(now_ns));
         }

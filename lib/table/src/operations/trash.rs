@@ -3,17 +3,17 @@
 mod limits;
 
 use super::namespace::{Cause, with_attr};
-use crate::level::TRASH_LEVEL;
+use crate::level::{DEFAULT_QUOTA_LEVEL, TRASH_LEVEL};
 use crate::records::{Body, dentry_probe};
 use crate::state::{PATH_BYTES_MAX, PURGED_MAX, Trash, is_upload};
-use crate::{Outcome, Table};
+use crate::{Fault, Outcome, Table};
 use holdfast_common::limits::LINKS_MAX;
 use holdfast_common::{InodeFlags, InodeId};
 use holdfast_proto::meta::{Code, MutateResponse};
 use holdfast_proto::snapshots::CLONE_PREFIX;
-use holdfast_proto::volume::{Purge, Restore, Trashed};
+use holdfast_proto::volume::{AccountKind, Purge, Restore, Trashed};
 
-fn is_kept(path: &[u8]) -> bool {
+pub(super) fn is_kept(path: &[u8]) -> bool {
     let is_in_unfinished_clone = path.split(|byte| *byte == b'/').any(|name| name.starts_with(CLONE_PREFIX.as_bytes()));
     path.len() <= PATH_BYTES_MAX && !is_upload(path) && !is_in_unfinished_clone
 }
@@ -39,6 +39,7 @@ impl Table {
                 Cause::Unlink(remover) => (remover.cloned(), false),
                 Cause::Rename => (None, true),
             };
+            let quota = self.quotas.of(AccountKind::Directory, inode.0).map(|it| Box::new(it.limits()));
             let (payer, inode, parent) = (self.payer_of_name(parent, inode), inode.0, parent.0);
             let follows_purged = false;
             self.add_trashed(Trashed {
@@ -52,6 +53,7 @@ impl Table {
                 payer,
                 follows_purged,
                 actor: self.scratch.actor.clone(),
+                quota: quota.filter(|_| self.feature_level() >= DEFAULT_QUOTA_LEVEL),
             });
         }
     }
@@ -111,11 +113,19 @@ impl Table {
             _ => return Err(Code::TooManyLinks.into()),
         }
         inode.ctime_ns = self.view().change_time(id, now_ns);
+        if self.purge_rule_above(directory).is_some() {
+            self.scratch.stamper.used(&mut inode);
+        }
+        let quota = self.trash.get(op.id).and_then(|it| it.quota);
         self.known_mut(id)?.clone_from(&inode);
         self.trash.remove(op.id);
         self.namespace.clear_orphan(id);
         self.add_name(directory, probe.to_key(), id, inode.kind, now_ns)?;
         self.enforce_lock(id, None, now_ns);
+        // If the volume has too many quotas by now, the files matter more.
+        if let Some(Err(broken @ Fault::Broken(_))) = quota.map(|it| self.set_quota(&it)) {
+            return Err(broken);
+        }
         Ok(with_attr(self.namespace.known(id)?.attr(id)))
     }
 

@@ -30,6 +30,13 @@ impl Table {
         }
     }
 
+    /// Uses up to now were recorded only with the former step.
+    pub(super) fn note_step_change(&mut self, former_step_s: u32, now_ns: i64) {
+        if let Some(aging) = self.volume.aging.filter(|_| self.ages().step_s() < former_step_s) {
+            self.volume.set_aging(Aging { refined_ns: now_ns, ..aging });
+        }
+    }
+
     pub(super) fn note_uses(&mut self, op: &Uses, now_ns: i64) -> Outcome<()> {
         if op.inodes.len() > ACCESSES_MAX {
             return Err(Code::Invalid.into());

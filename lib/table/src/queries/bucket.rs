@@ -9,7 +9,7 @@ use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::bucket::STORE;
 use holdfast_proto::meta::{Attr, Code, DirectoryEntry, SessionKind};
 use holdfast_proto::object::Versioning;
-use holdfast_proto::snapshots::live;
+use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, live, tag_of};
 
 /// The `.s3` that a gateway has made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,16 @@ impl Table {
 
     /// [`Self::lookup`] for a session.
     pub fn lookup_for(&self, session: SessionId, parent: InodeId, name: &[u8]) -> Result<Attr, Code> {
-        if self.hides(session, parent, name) { Err(Code::NotFound) } else { self.lookup(parent, name) }
+        match self.lookup(parent, name) {
+            _ if self.hides(session, parent, name) => Err(Code::NotFound),
+            Err(Code::NotFound) if name == DIRECTORY_NAME && tag_of(parent) == 0 => {
+                self.get_attr(self.snapshot_index(session, parent).ok_or(Code::NotFound)?)
+            }
+            Ok(found) if tag_of(parent) == INDEX_TAG && name != b"." && name != b".." => {
+                self.shows_entry(session, InodeId(found.inode)).then_some(found).ok_or(Code::NotFound)
+            }
+            found => found,
+        }
     }
 
     /// [`Self::entry`] for a session.
@@ -77,18 +86,22 @@ impl Table {
         &self,
         session: SessionId,
         directory: InodeId,
-        after_cookie: u64,
+        mut after_cookie: u64,
         max_entries: usize,
         with_attributes: bool,
     ) -> Result<DirectoryPage, Code> {
-        let mut page = self.read_directory(directory, after_cookie, max_entries, with_attributes)?;
-        let hidden = page.entries.iter().position(|it| self.hides(session, directory, &it.name));
-        match hidden.map(|index| page.entries.remove(index)) {
+        let is_shown = |it: &DirectoryEntry| match tag_of(directory) {
+            INDEX_TAG => self.shows_entry(session, InodeId(it.inode)),
+            _ => !self.hides(session, directory, &it.name),
+        };
+        loop {
+            let mut page = self.read_directory(directory, after_cookie, max_entries, with_attributes)?;
+            after_cookie = page.entries.last().map_or(after_cookie, |it| it.cookie);
+            page.entries.retain(is_shown);
             // An empty page would end the listing.
-            Some(it) if page.entries.is_empty() => {
-                self.read_directory(directory, it.cookie, max_entries, with_attributes)
+            if page.end || !page.entries.is_empty() {
+                return Ok(page);
             }
-            _ => Ok(page),
         }
     }
 

@@ -13,7 +13,7 @@ use holdfast_proto::Wire as _;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshots::DIRECTORY_NAME;
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{AccountKind, Inspection, Policy, Report, Requester, Restore, Summary, Trashed};
+use holdfast_proto::volume::{AccountKind, Inspection, Policy, Report, Requester, Restore, Snapshot, Summary, Trashed};
 use std::collections::BTreeSet;
 
 /// With one more entry, a page still fits into an ioctl.
@@ -113,6 +113,21 @@ impl Reach<'_> {
         Some(report)
     }
 
+    /// A page of the snapshots that the user can enter from a directory.
+    fn snapshots(&mut self, directory: InodeId, from: u64) -> Option<Report> {
+        self.names_above(directory)?;
+        let (mut report, mut bytes) = (Report::default(), 0);
+        for Snapshot { id, name, created_ns, .. } in self.view.entrance(directory).listed_from(from) {
+            if bytes > PAGE_BYTES_MAX {
+                report.next = Some(Bytes::copy_from_slice(&id.to_be_bytes()));
+                break;
+            }
+            let shown = Snapshot { id: *id, name: name.clone(), created_ns: *created_ns, ..Snapshot::default() };
+            bytes += report.snapshots.push_mut(shown).encoded_len() + 3;
+        }
+        Some(report)
+    }
+
     fn inspect(&mut self, id: InodeId) -> Option<Inspection> {
         let inode = self.view.namespace.inodes().get(&id)?;
         let is_directory = inode.is_directory();
@@ -144,6 +159,7 @@ impl Table {
             }
             Subject::OwnTrash(_) => report = reach.page(from),
             Subject::OwnQuotas(inode) => report = reach.quotas(InodeId(inode), from).ok_or(Code::Stale)?,
+            Subject::OwnSnapshots(inode) => report = reach.snapshots(InodeId(inode), from).ok_or(Code::Stale)?,
             Subject::Inspect(inode) => report.inspection = Some(reach.inspect(InodeId(inode)).ok_or(Code::Stale)?),
             _ => return Err(Code::Invalid),
         }

@@ -34,11 +34,16 @@ impl Table {
         let Query { cursor, subject, requester, .. } = query;
         let (mut report, from) = (Report::default(), Item::number(cursor, 0));
         match subject.filter(|_| self.has_rules()).ok_or(Code::NotSupported)? {
-            personal
-            @ (Subject::OwnSummary(_) | Subject::OwnTrash(_) | Subject::OwnQuotas(_) | Subject::Inspect(_)) => {
+            personal @ (Subject::OwnSummary(_)
+            | Subject::OwnTrash(_)
+            | Subject::OwnQuotas(_)
+            | Subject::Inspect(_)
+            | Subject::OwnSnapshots(_)) => {
                 return self.personal_query(requester.as_ref().ok_or(Code::Invalid)?, personal, from);
             }
-            Subject::TreeNames(_) | Subject::TreeUsage(_) => report = self.list_tree(SessionId(0), query)?.0,
+            Subject::TreeNames(_) | Subject::TreeUsage(_) | Subject::TreeSearch(_) | Subject::TreeGroups(_) => {
+                report = self.list_tree(SessionId(0), query)?.0
+            }
             Subject::Summary(_) => report.summary = Some(self.summary()),
             Subject::Quotas(_) => {
                 (report.quotas, report.next) =
@@ -94,6 +99,7 @@ impl Table {
             unshareable_bytes: self.chunks.inline_bytes().saturating_sub(self.chunks.inline_room_bytes()),
             purged_ns: self.volume.purged_ns,
             dedupe: self.dedupe_state(),
+            purge_rules: self.purge_rules().collect(),
             timeline: self.volume.timeline().cloned(),
         }
     }

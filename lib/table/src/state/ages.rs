@@ -13,20 +13,14 @@ use holdfast_proto::snapshot::{Aging, Stamps};
 use holdfast_proto::storage::Storage;
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// The step is this part of the shortest transition, within these bounds.
+/// The step is this part of the shortest transition or purge rule, within these bounds.
 const STEP_PART: u64 = 16;
 const STEP_S_MAX: u32 = 3600;
-/// The step of a volume without transitions, as for `relatime`.
+/// The step of a volume without either, as for `relatime`.
 const COARSE_STEP_S: u32 = 24 * 3600;
 
 pub(crate) fn shortest_after_s(storage: &Storage) -> Option<u64> {
     storage.live_classes().filter_map(|(_, class)| Some(class.transition?.after_s)).filter(|it| *it > 0).min()
-}
-
-/// The interval within which further uses of a file are not recorded.
-pub(crate) fn step_s(storage: &Storage) -> u32 {
-    let of_transition = |after_s: u64| u32::try_from(after_s / STEP_PART).unwrap_or(u32::MAX).clamp(1, STEP_S_MAX);
-    shortest_after_s(storage).map_or(COARSE_STEP_S, of_transition)
 }
 
 /// The latest time of a use that followed a recorded one, and that the table or a client has passed over.
@@ -103,7 +97,14 @@ pub struct Ages<'a> {
 
 impl<'a> Ages<'a> {
     pub(crate) fn new(view: View<'a>, storage: &Storage) -> Self {
-        Self { view, step_s: step_s(storage) }
+        let periods = view.volume.purge_rules.iter().map(|it| it.unused_s).chain(shortest_after_s(storage));
+        let of_period = |period_s: u64| u32::try_from(period_s / STEP_PART).unwrap_or(u32::MAX).clamp(1, STEP_S_MAX);
+        Self { view, step_s: periods.min().map_or(COARSE_STEP_S, of_period) }
+    }
+
+    /// The interval within which further uses of a file are not recorded.
+    pub(crate) fn step_s(self) -> u32 {
+        self.step_s
     }
 
     /// The attributes and the age of a regular file, which may be in the trash or in a snapshot.

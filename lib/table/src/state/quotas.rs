@@ -1,6 +1,9 @@
 //! The limits and the usage of directories, users and groups.
 //!
 //! An account is named by its id, shifted left by two bits for its kind.
+//!
+//! The default of users is counted like a quota, and that count makes an account for each owner that it meets. A user without an
+//! account therefore owns no inode below the default's `counted_below`, and a new one starts there with no usage.
 
 #[cfg(test)]
 mod tests;
@@ -18,6 +21,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 const QUOTAS_MAX: usize = 1 << 16;
 pub(crate) const COUNTED: u64 = u64::MAX;
+const DEFAULT: u64 = key(AccountKind::DefaultUser, 0);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Quotas {
@@ -41,14 +45,18 @@ pub(crate) struct Footprint {
     pub(crate) bytes: u64,
 }
 
-fn key(kind: AccountKind, id: u64) -> u64 {
+const fn key(kind: AccountKind, id: u64) -> u64 {
     id << 2 | kind as u64
 }
 
 fn key_of(account: Option<Account>) -> Option<u64> {
     let Account { kind, id } = account?;
     let kind = AccountKind::try_from(kind).ok()?;
-    let is_valid = if kind == AccountKind::Directory { tag_of(InodeId(id)) == 0 } else { u32::try_from(id).is_ok() };
+    let is_valid = match kind {
+        AccountKind::Directory => tag_of(InodeId(id)) == 0,
+        AccountKind::User | AccountKind::Group => u32::try_from(id).is_ok(),
+        AccountKind::DefaultUser => id == 0,
+    };
     is_valid.then(|| key(kind, id))
 }
 
@@ -61,12 +69,33 @@ impl Quotas {
         self.accounts.len()
     }
 
-    pub(crate) fn by_number(&self, account: u64) -> Option<&Quota> {
-        self.accounts.get(&account)
+    /// A user without an account has the default.
+    pub(crate) fn by_number(&self, account: u64) -> Option<Quota> {
+        self.accounts.get(&account).copied().or_else(|| self.inherited(account))
+    }
+
+    /// The first state of an account to which the default applies.
+    fn inherited(&self, account: u64) -> Option<Quota> {
+        let id = Some(account >> 2).filter(|id| *id != 0 && key(AccountKind::User, *id) == account)?;
+        let account = Some(Account { kind: AccountKind::User.into(), id });
+        Some(Quota { account, is_default: true, ..*self.accounts.get(&DEFAULT)? })
+    }
+
+    fn inheriting(&self) -> Vec<Quota> {
+        self.accounts.iter().map(|(_, quota)| *quota).filter(|it| it.is_default).collect()
+    }
+
+    /// Those that are at least this full, the fullest first.
+    pub(crate) fn fullest(&self, percent_min: u64, count_max: usize) -> Vec<Quota> {
+        let all = self.accounts.iter().map(|(_, quota)| *quota);
+        let mut found = Vec::from_iter(all.filter(|it| it.percent() >= Some(percent_min)));
+        found.sort_by_cached_key(|it| std::cmp::Reverse(it.percent()));
+        found.truncate(count_max);
+        found
     }
 
     pub(crate) fn of(&self, kind: AccountKind, id: u64) -> Option<Quota> {
-        self.by_number(key(kind, id)).copied()
+        self.by_number(key(kind, id))
     }
 
     pub(crate) fn is_counting(&self) -> bool {
@@ -128,7 +157,7 @@ impl Quotas {
     ) -> Footprint {
         let owners = owners.map(|(uid, gid)| [key(AccountKind::User, uid.into()), key(AccountKind::Group, gid.into())]);
         let all = scopes.map(|it| key(AccountKind::Directory, it.0)).chain(owners.into_iter().flatten());
-        Footprint { accounts: all.filter(|it| self.accounts.contains(it)).collect(), bytes }
+        Footprint { accounts: all.filter(|it| self.by_number(*it).is_some()).collect(), bytes }
     }
 
     /// Books the footprints of inodes before and after a change. False if an account has grown beyond a limit.
@@ -139,6 +168,11 @@ impl Quotas {
     ) -> Result<bool, Broken> {
         let mut changes = BTreeMap::<u64, (i128, i128)>::new();
         for (id, former, present) in changed {
+            for account in &present.accounts {
+                if !self.accounts.contains(account) {
+                    self.inherited(*account).and_then(|quota| self.insert(quota));
+                }
+            }
             for (sign, Footprint { accounts, bytes }) in [(-1, former), (1, present)] {
                 let is_counted = |account: &u64| self.accounts.get(account).is_some_and(|it| id.0 < it.counted_below);
                 for account in accounts.into_iter().filter(is_counted) {
@@ -155,21 +189,50 @@ impl Quotas {
             };
             (quota.used_bytes, quota.used_inodes) = (add(quota.used_bytes, bytes)?, add(quota.used_inodes, inodes)?);
             fits &= inodes <= 0 || quota.limit_inodes == 0 || quota.used_inodes <= quota.limit_inodes;
+            let unused =
+                quota.account.filter(|_| quota.is_default && quota.used_inodes == 0 && quota.counted_below == COUNTED);
             drop(quota);
             fits &= bytes <= 0 || self.free_bytes(account, reserved).is_some();
+            unused.and_then(|account| self.remove(account));
         }
         Ok(fits)
     }
 
     /// Changes the limits of an existing account. For any other, returns the quota to insert.
     pub(crate) fn set_limits(&mut self, wanted: &Quota) -> Outcome<Option<Quota>> {
-        let Quota { account, limit_bytes, limit_inodes, .. } = *wanted;
-        if let Some(mut quota) = self.accounts.get_mut(&key_of(account).ok_or(Code::Invalid)?) {
-            (quota.limit_bytes, quota.limit_inodes) = (limit_bytes, limit_inodes);
-            return Ok(None);
+        let account = key_of(wanted.account).ok_or(Code::Invalid)?;
+        if !self.accounts.contains(&account) {
+            Denial::unless(self.len() < QUOTAS_MAX, Code::TooBig, "a volume can have 65,536 quotas")?;
+            return Ok(Some(wanted.limits()));
         }
-        Denial::unless(self.len() < QUOTAS_MAX, Code::TooBig, "a volume can have 65,536 quotas")?;
-        Ok(Some(Quota { account, limit_bytes, limit_inodes, ..Quota::default() }))
+        self.change_limits(account, &wanted.limits());
+        if account == DEFAULT {
+            let inherited = Quota { is_default: true, ..*wanted };
+            let users = self.inheriting().into_iter().filter_map(|it| key_of(it.account));
+            users.for_each(|user| self.change_limits(user, &inherited));
+        }
+        Ok(None)
+    }
+
+    fn change_limits(&mut self, account: u64, to: &Quota) {
+        if let Some(mut quota) = self.accounts.get_mut(&account) {
+            (quota.limit_bytes, quota.limit_inodes, quota.is_default) =
+                (to.limit_bytes, to.limit_inodes, to.is_default);
+        }
+    }
+
+    /// Undoes the setting of a quota. A user gets the default, if there is one.
+    pub(crate) fn withdraw(&mut self, account: Account) -> Option<Quota> {
+        let number = key_of(Some(account))?;
+        let quota = self.accounts.get(&number).copied().filter(|it| !it.is_default)?;
+        if let Some(inherited) = self.inherited(number) {
+            self.change_limits(number, &inherited);
+            return Some(quota);
+        }
+        if number == DEFAULT {
+            self.inheriting().into_iter().filter_map(|it| it.account).for_each(|user| _ = self.remove(user));
+        }
+        self.remove(account)
     }
 
     /// `None` if the account is invalid or has a quota.
@@ -207,6 +270,9 @@ impl Quotas {
         let mut inodes = inodes_from(InodeId(start)).take_while(|(id, _)| id.0 < ahead);
         for (_, Footprint { accounts, bytes }) in inodes.by_ref().take(budget) {
             for account in accounts {
+                if found.contains_key(&DEFAULT) && !found.contains_key(&account) && !self.accounts.contains(&account) {
+                    found.extend(self.inherited(account).map(|quota| (account, quota)));
+                }
                 let Some(it) = found.get_mut(&account) else { continue };
                 (it.used_bytes, it.used_inodes) =
                     (it.used_bytes.saturating_add(bytes), it.used_inodes.saturating_add(1));
@@ -240,6 +306,9 @@ impl Quotas {
         let mut left: BTreeMap<_, _> = self.accounts_from(0).collect();
         for (id, Footprint { accounts, bytes }) in all.take_while(|_| self.len() > 0) {
             for account in accounts {
+                if !left.contains_key(&account) {
+                    left.extend(self.inherited(account).map(|quota| (account, quota)));
+                }
                 let Some(quota) = left.get_mut(&account).filter(|it| id.0 < it.counted_below) else { continue };
                 (quota.used_bytes, quota.used_inodes) =
                     (quota.used_bytes.wrapping_sub(bytes), quota.used_inodes.wrapping_sub(1));

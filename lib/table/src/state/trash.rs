@@ -10,7 +10,7 @@ use crate::tree::{Digest, Hasher, PackedTree};
 use bytes::Bytes;
 use holdfast_common::InodeId;
 use holdfast_proto::Wire as _;
-use holdfast_proto::volume::{Actor, Purge, Remover, Trashed};
+use holdfast_proto::volume::{Actor, Purge, Quota, Remover, Trashed};
 use ledger::{Charge, Ledger, Usage, WHOLE};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
@@ -22,6 +22,8 @@ const PROGRAM_BYTES_MAX: usize = 15;
 const PAUSE_NS: u64 = 30_000_000_000;
 /// Marks the keys of `removers` that hold actors. A checkpoint identifies trees by position, so it cannot take another.
 const ACTOR: u64 = 1 << 63;
+/// Likewise marks the keys of `payers` that hold the encoded quota of a directory.
+const QUOTA: u64 = 1 << 63;
 
 /// The time, the inode with its former parent, and the path.
 type Entry = ((i64, (InodeId, u64)), Bytes);
@@ -95,6 +97,7 @@ impl Trash {
                 .filter(|it| !it.is_empty())
                 .and_then(|it| Actor::decode_shared(&it).ok())
                 .map(Box::new),
+            quota: self.payers.get(&(id | QUOTA)).and_then(|it| Quota::decode_shared(&it).ok()).map(Box::new),
         })
     }
 
@@ -142,7 +145,7 @@ impl Trash {
 
     /// `None` if the id is in use or too large.
     pub(crate) fn insert(&mut self, trashed: Trashed) -> Option<()> {
-        let Trashed { id, removed_ns, inode, path, parent, remover, was_replaced, payer, follows_purged, actor } =
+        let Trashed { id, removed_ns, inode, path, parent, remover, was_replaced, payer, follows_purged, actor, quota } =
             trashed;
         (id < ACTOR && !self.entries.contains(&id)).then(|| {
             self.set_actor(id, Some(actor.map(|it| it.encode_to_vec().into()).unwrap_or_default()));
@@ -156,6 +159,9 @@ impl Trash {
             }
             if !payer.is_empty() {
                 self.payers.insert(id, payer);
+            }
+            if let Some(quota) = quota {
+                self.payers.insert(id | QUOTA, quota.encode_to_vec().into());
             }
             if follows_purged {
                 self.truncated.insert(id, ());
@@ -171,6 +177,7 @@ impl Trash {
         self.set_actor(id, None);
         self.replaced.remove(&id);
         self.payers.remove(&id);
+        self.payers.remove(&(id | QUOTA));
         self.truncated.remove(&id);
         self.by_inode.remove(&(inode, id));
         Some(removed_ns)

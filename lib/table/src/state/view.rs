@@ -2,6 +2,7 @@
 
 mod acl;
 mod diff;
+mod entrances;
 mod objects;
 mod past;
 mod paths;

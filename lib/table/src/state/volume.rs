@@ -24,7 +24,7 @@ use holdfast_proto::clock::TableClock;
 use holdfast_proto::dedupe::State;
 use holdfast_proto::meta::Code;
 use holdfast_proto::snapshot::{Aging, Governance, Header};
-use holdfast_proto::volume::{Mode, Policy, RatePolicy, VolumeQuota};
+use holdfast_proto::volume::{Mode, Policy, PurgeRule, RatePolicy, VolumeQuota};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -174,6 +174,10 @@ impl Volume {
 
     pub(crate) fn set_aging(&mut self, aging: Aging) {
         self.stored().aging = Some(aging);
+    }
+
+    pub(crate) fn set_purge_rules(&mut self, rules: Vec<PurgeRule>) {
+        self.stored().purge_rules = rules;
     }
 
     pub(crate) fn set_dedupe(&mut self, state: State) {

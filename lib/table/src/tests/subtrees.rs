@@ -18,7 +18,8 @@ pub(super) fn removal(top: u64, files: &[(u64, &'static str, u64)]) -> Op {
         is_directory: false,
     });
     Op::Manage(
-        Change::RemoveNames(Removal { names: names.collect(), requester: root_below(top), remover: None }).into(),
+        Change::RemoveNames(Removal { names: names.collect(), requester: root_below(top), ..Removal::default() })
+            .into(),
     )
 }
 

@@ -17,6 +17,10 @@ impl WaitingUses {
         self.0.extend(inodes.iter().take(room).copied().map(InodeId));
     }
 
+    pub(crate) fn has(&self, inode: InodeId) -> bool {
+        self.0.contains(&inode)
+    }
+
     /// Those of the next entry.
     pub(crate) fn take(&mut self) -> Option<Uses> {
         let inodes = Vec::from_iter(std::iter::from_fn(|| self.0.pop_first()).take(ACCESSES_MAX).map(|it| it.0));

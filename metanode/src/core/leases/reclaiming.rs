@@ -30,6 +30,13 @@ impl Lessor<'_> {
         holders.is_empty() && (is_unreferenced || (is_known && self.all.breaks(Sabotage::ReferencesIgnored)))
     }
 
+    /// Whether every session that has a file open has said so. Asks those that can open it without a request.
+    pub(crate) fn knows_opens_of(&mut self, inode: InodeId) -> bool {
+        let holders: Vec<_> = self.all.leases.holders(SessionId(0), inode, OPENING).collect();
+        holders.iter().for_each(|session| self.send_once(*session, inode, RecallKind::Unused));
+        holders.is_empty() && !self.may_be_held(SessionId(0), inode)
+    }
+
     /// The same for all files in a range of inodes.
     pub(crate) fn are_unused(&mut self, first: InodeId, last: InodeId) -> bool {
         let opening = self.all.leases.records().between(first, last, Rights::READ).into_iter();

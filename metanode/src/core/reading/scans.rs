@@ -8,7 +8,10 @@ use holdfast_table::Table;
 
 /// Whether the answer takes a look at the whole table: seconds, if that is large.
 pub(crate) fn reads_all(request: &ReadRequest) -> bool {
-    matches!(request.op, Some(Op::CheckTable(_) | Op::FindFiles(_) | Op::ListHolds(_) | Op::ListChunks(_)))
+    matches!(
+        request.op,
+        Some(Op::CheckTable(_) | Op::FindFiles(_) | Op::ListHolds(_) | Op::ListChunks(_) | Op::TryDeletion(_))
+    )
 }
 
 /// Answers a request for which [`reads_all`] holds.
@@ -24,6 +27,10 @@ pub(crate) fn scan(table: &Table, op: &Op, progress: &holdfast_table::CheckProgr
             response.files = table.files_of(&chunks, (ChunkId(op.after_chunk), InodeId(op.after_inode)));
         }
         Op::ListHolds(_) => response.holds = Some(table.chunks().hold_list(FULL_PERCENT)),
+        Op::TryDeletion(op) => match table.freed_by_deleting(&op.snapshots) {
+            Ok(bytes) => response.freed_bytes = bytes,
+            Err(code) => response.set_code(code),
+        },
         // One page may skip any number of freed chunks.
         Op::ListChunks(op) => {
             let max_count = usize::try_from(op.max_count).unwrap_or(usize::MAX);

@@ -11,7 +11,7 @@ use holdfast_common::Backoff;
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
     CheckTable, ChunkFile, ChunkPart, ExportRequest, ExportResponse, FindFiles, HoldList, ListHolds, ReadResponse,
-    Readability,
+    Readability, TryDeletion,
 };
 use holdfast_proto::method::META_EXPORT;
 
@@ -106,6 +106,11 @@ impl Table {
     /// Export holds, and the space that they take.
     pub async fn holds(&mut self) -> Result<HoldList> {
         Ok(self.result_of(Op::ListHolds(ListHolds { job: new_job() })).await?.holds.unwrap_or_default())
+    }
+
+    /// The file data that only these snapshots keep.
+    pub async fn freed_by_deleting(&mut self, snapshots: Vec<u64>) -> Result<u64> {
+        Ok(self.result_of(Op::TryDeletion(TryDeletion { snapshots, job: new_job() })).await?.freed_bytes)
     }
 
     /// Has a snapshot made. `options` gives `any_replica` and `checks`.

@@ -35,8 +35,7 @@ fn descriptions(settings: &Settings) -> BTreeSet<String> {
         let account = it.quota.as_ref()?.account?;
         Some(match account.kind() {
             AccountKind::Directory => format!("the quota of '{}'", shown(&it.path)),
-            AccountKind::User => format!("the quota of user {}", account.id),
-            AccountKind::Group => format!("the quota of group {}", account.id),
+            _ => format!("the quota of {}", account.owner_name()),
         })
     };
     let schedules = settings.schedules.iter();

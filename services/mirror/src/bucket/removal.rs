@@ -33,8 +33,10 @@ impl<F: FnMut(&Stored, i32)> Batch<'_, F> {
         while !self.names.is_empty() {
             let names = self.names.iter().map(|it| it.0.clone()).collect();
             let requester = Some(Requester { top: InodeId::ROOT.0, ..Requester::default() });
-            let errnos =
-                self.fs.remove_names(Removal { names, requester, remover: Some(self.remover.clone()) }).await?;
+            let errnos = self
+                .fs
+                .remove_names(Removal { names, requester, remover: Some(self.remover.clone()), ..Removal::default() })
+                .await?;
             if errnos.is_empty() {
                 return Err(Error::Interfered);
             }

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use holdfast_client::{Attributes, Error, FileSystem, NodeKind};
 use holdfast_common::InodeId;
 use holdfast_proto::meta::{Code, Resolve};
+use holdfast_proto::search::Facts;
 use holdfast_proto::volume::{Query, Removal, RemovedName, Remover, Requester, TreeEntry, Usage};
 use nix::errno::Errno;
 
-use super::{Entry, Listing, Pending, Tree};
+use super::{Entry, Listing, Pending, Tree, facts_in, facts_query};
 use crate::describe;
 
 /// A file or directory of a volume.
@@ -22,11 +23,11 @@ pub struct SessionTree {
     pub first_new_inode: u64,
     /// The file or directory.
     pub top: Attributes,
-    /// Its directory and its name there, if it is to be removed.
+    /// Its directory and its name there, unless it is the root.
     pub link: Option<(InodeId, Bytes)>,
 }
 
-fn failure(error: Error) -> io::Error {
+pub(super) fn failure(error: Error) -> io::Error {
     io::Error::other(match error {
         Error::Refused { code: Code::NotSupported, .. } => {
             "finalize the cluster's upgrade, or give a path on a mount".into()
@@ -35,14 +36,24 @@ fn failure(error: Error) -> io::Error {
     })
 }
 
-fn root_below(top: InodeId) -> Option<Requester> {
+pub(super) fn root_below(top: InodeId) -> Option<Requester> {
     Some(Requester { top: top.0, ..Requester::default() })
 }
 
 impl SessionTree {
+    /// The tree below a directory, for one walk.
+    pub async fn of_directory(fs: &FileSystem, directory: InodeId) -> io::Result<Self> {
+        let first_new_inode = fs.summary().await.map_err(failure)?.next_inode;
+        let top = fs.get_attributes(directory).await.map_err(failure)?;
+        Ok(Self { fs: fs.clone(), device: 0, first_new_inode, top, link: None })
+    }
+
     async fn remove_below(&self, top: InodeId, names: Vec<RemovedName>) -> io::Result<Vec<i32>> {
         let remover = Some(Remover { pid: std::process::id(), program: "holdfast".into() });
-        self.fs.remove_names(Removal { names, requester: root_below(top), remover }).await.map_err(failure)
+        self.fs
+            .remove_names(Removal { names, requester: root_below(top), remover, ..Removal::default() })
+            .await
+            .map_err(failure)
     }
 }
 
@@ -60,6 +71,13 @@ impl Tree for SessionTree {
             let page = self.fs.resolve(Resolve { inode: self.top.inode.0, ..Resolve::default() }).await;
             Ok(page.map_err(failure)?.entries.first().and_then(|it| it.in_store).map_or(0, |it| it.bytes))
         })
+    }
+
+    fn top_facts(&self) -> Pending<'_, Facts> {
+        let own = (self.top.inode, Bytes::from_static(b"."));
+        let (directory, name) = self.link.clone().filter(|_| self.top.kind != NodeKind::Directory).unwrap_or(own);
+        let query = Query { requester: root_below(directory), ..facts_query(directory.0, name) };
+        Box::pin(async move { facts_in(self.fs.report(query).await.map_err(failure)?) })
     }
 
     fn list(&self, query: Query) -> Pending<'_, Vec<Listing>> {

@@ -18,7 +18,7 @@ pub(crate) async fn remove_in_batches(mut desk: Desk) {
         let shared = desk.features().shared_names();
         names.retain(|it| shared.iter().any(|name| it.name == *name) && desk.random.chance(50));
         desk.pause(1500).await;
-        let _ = desk.fs.remove_names(Removal { names, requester: root_below(top), remover: None }).await;
+        let _ = desk.fs.remove_names(Removal { names, requester: root_below(top), ..Removal::default() }).await;
     }
 }
 

@@ -51,7 +51,10 @@ impl TableMover {
             return None;
         }
         let is_lost = |node: NodeId| {
-            !facts.is_alive(node) && facts.reports.metanode_lost_in_ms(facts.now.ms(), state, node) == Some(0)
+            !facts.is_alive(node)
+                && facts.reports.metanode_lost_in_ms(facts.now.ms(), state, node) == Some(0)
+                && !(state.nodes().get(&node).is_some_and(|it| it.maintenance.is_some())
+                    && View::new(facts).is_excused(node))
         };
         let gone = state.nodes_of(Role::Metanode).filter(|(id, known)| known.leaving || is_lost(*id));
         let gone: BTreeSet<NodeId> = gone.map(|(id, _)| id).collect();

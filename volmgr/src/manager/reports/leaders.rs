@@ -43,8 +43,8 @@ pub(crate) struct LeaderReports {
     pub(crate) counts: BTreeMap<NodeId, u64>,
     pub(crate) unreached: BTreeMap<TableKey, Vec<UnreachedDisk>>,
     pub(crate) broken_paths: BTreeMap<TableKey, Vec<BrokenPath>>,
-    /// The tables that have a state of deduplication.
-    pub(crate) deduplicated: BTreeSet<TableKey>,
+    /// The tables that have a state of deduplication, or a purge rule.
+    pub(crate) with_jobs: BTreeSet<TableKey>,
     /// The tables whose files raise S3 events.
     pub(crate) raising_events: BTreeSet<TableKey>,
 }
@@ -83,7 +83,7 @@ impl LeaderReports {
         self.unreached.extend((!report.unreached.is_empty()).then(|| (key, report.unreached.clone())));
         self.broken_paths.extend((!report.broken_paths.is_empty()).then(|| (key, report.broken_paths.clone())));
         self.raising_events.extend(report.raises_events.then_some(key));
-        self.deduplicated.extend(report.dedupe.is_some().then_some(key));
+        self.with_jobs.extend((report.dedupe.is_some() || report.shortest_purge_s > 0).then_some(key));
         true
     }
 
@@ -99,7 +99,7 @@ impl LeaderReports {
             self.counts.entry(known.node).and_modify(|count| *count -= 1);
             self.unreached.remove(key);
             self.broken_paths.remove(key);
-            self.deduplicated.remove(key);
+            self.with_jobs.remove(key);
             self.raising_events.remove(key);
         }
     }

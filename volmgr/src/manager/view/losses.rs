@@ -30,6 +30,7 @@ impl<'a> View<'a> {
         let datanode = |(id, node): (NodeId, &'a NodeState)| Datanode {
             place: place_of(node),
             is_silent: !self.is_alive(id),
+            is_excused: self.is_excused(id),
             absent_ms: self.reports.liveness.absent_ms(self.now_ms, id),
             holds_data: !node.removed && node.disks.keys().any(|disk| members.contains(disk)),
             disks: self.disks_of(id, node).into_iter().map(known).collect(),

@@ -61,6 +61,8 @@ impl View<'_> {
             suspended_count: report.suspended_count,
             trash_count: report.trash_count,
             trash_bytes: report.trash_bytes,
+            shortest_purge_s: report.shortest_purge_s,
+            fullest_quotas: report.fullest_quotas.clone(),
             snapshots_count: report.snapshots_count,
             applied: report.applied,
             lagging_replicas: self.reports.lags.of(id, info, |node| self.is_alive(node)),

@@ -38,9 +38,8 @@ fn assignments_come_in_pages_without_waiting_and_all_arrive_even_if_answers_are_
     let Some(Ok(VolmgrResponse::Heartbeat(news))) = rig.answers.remove(&waiting) else { panic!("no answer") };
     assert_eq!(Vec::from_iter(news.tables.iter().map(|table| table.quota_bytes)), [GIB]);
 
-    let mut list = |from, limit, only_deduplicated| {
-        let request =
-            holdfast_proto::control::ListVolumesRequest { from, limit, only_deduplicated, without: Vec::new() };
+    let mut list = |from, limit, only_with_jobs| {
+        let request = holdfast_proto::control::ListVolumesRequest { from, limit, only_with_jobs, without: Vec::new() };
         let Ok(VolmgrResponse::ListVolumes(page)) = rig.call(VolmgrRequest::ListVolumes(request)) else { panic!() };
         (page.volumes.len(), page.next)
     };

@@ -1,13 +1,14 @@
 //! Gives a copy the settings of the table that it replaces, and describes the changes of access and protection that remain
 //! ([decision 29](../../../../../docs/internals/decisions/0029-replication.md)). It runs in the importer, never in apply.
 
+use crate::level::PURGE_RULES_LEVEL;
 use crate::{Outcome, Table};
 use holdfast_common::{AclKind, InodeFlags, InodeId, SessionId};
 use holdfast_proto::RECORD_XATTR;
 use holdfast_proto::meta::{Code, CreateNode, Kind, SetXattr};
 use holdfast_proto::object::{Record, Settings};
 use holdfast_proto::volume::manage::Change;
-use holdfast_proto::volume::{AccountKind, Policy, Quota, Schedule, Snapshot};
+use holdfast_proto::volume::{AccountKind, Policy, PurgeRule, Quota, Schedule, Snapshot};
 use std::collections::BTreeMap;
 
 const STORE: &[u8] = b".s3";
@@ -23,10 +24,11 @@ impl Table {
     pub fn keep_settings(&mut self, current: Option<&Self>) -> Vec<String> {
         let Some(current) = current else { return vec![self.describe_settings()] };
         let mut notes = self.access_changes(current);
-        let parts: [(&str, Keep); 6] = [
+        let parts: [(&str, Keep); 7] = [
             ("mode, trash, feed and replications", Self::keep_policy),
             ("quotas", Self::keep_quotas),
             ("snapshot schedules", Self::keep_schedules),
+            ("purge rules", Self::keep_purge_rules),
             ("snapshot holds", Self::keep_snapshot_holds),
             ("bucket settings", Self::keep_bucket),
             ("position of event delivery", Self::keep_delivery),
@@ -137,14 +139,22 @@ impl Table {
             quota.account.is_some_and(|it| it.kind() != AccountKind::Directory || self.shares_inode(current, it.id))
         };
         let [old, new] = [&*self, current].map(|table| {
-            let shared = table.quotas.accounts_from(0).filter(|(_, it)| is_shared(it));
-            shared
-                .map(|(key, it)| (key, Quota { used_bytes: 0, used_inodes: 0, counted_below: 0, ..it }))
-                .collect::<BTreeMap<_, _>>()
+            let shared = table.quotas.accounts_from(0).filter(|(_, it)| is_shared(it) && !it.is_default);
+            shared.map(|(key, it)| (key, it.limits())).collect::<BTreeMap<_, _>>()
         });
         let removed = old.iter().filter(|(key, _)| !new.contains_key(*key)).filter_map(|(_, it)| it.account);
         let set = new.iter().filter(|(key, it)| old.get(*key) != Some(*it)).map(|(_, it)| Change::SetQuota(*it));
         self.amend(removed.map(Change::RemoveQuota).chain(set).collect(), "quotas")
+    }
+
+    /// A restore must not bring back a rule that was removed.
+    fn keep_purge_rules(&mut self, current: &Self) -> Kept {
+        let [old, new] = [&*self, current]
+            .map(|table| Vec::from_iter(table.purge_rules().filter(|it| self.shares_inode(current, it.directory))));
+        let removed = old.iter().filter(|it| !new.contains(it)).map(|it| PurgeRule { unused_s: 0, ..*it });
+        let may_add = self.policy().trash_s > 0 && self.feature_level() >= PURGE_RULES_LEVEL;
+        let added = new.iter().copied().filter(|it| may_add && !old.contains(it));
+        self.amend(removed.chain(added).map(Change::SetPurgeRule).collect(), "purge rules")
     }
 
     fn keep_schedules(&mut self, current: &Self) -> Kept {

@@ -57,7 +57,7 @@ impl Table {
     /// Its quota, and the bytes that are reserved in it.
     fn account(&self, account: u64) -> Option<(Quota, u64)> {
         if account != VOLUME_ACCOUNT {
-            return Some((*self.quotas.by_number(account)?, self.sessions.reservations().in_account(account)));
+            return Some((self.quotas.by_number(account)?, self.sessions.reservations().in_account(account)));
         }
         let quota =
             Quota { limit_bytes: self.volume.quota_bytes(), used_bytes: self.stat_fs().used_bytes, ..Quota::default() };

@@ -1,7 +1,7 @@
 //! The bounds of the trash: its retention, its size limit, the shares of quotas, and the volume's quota (decision 27).
 
 use crate::level::TRASH_LEVEL;
-use crate::state::{PAGE, PURGED_MAX, Present};
+use crate::state::{PAGE, PURGED_MAX, Present, accounts};
 use crate::{Outcome, Table};
 use bytes::Bytes;
 use holdfast_common::{InodeFlags, InodeId};
@@ -35,13 +35,32 @@ impl Table {
     }
 
     fn beyond_shares(&self) -> Option<Purge> {
-        let share = |limit: u64| if limit == 0 { u64::MAX } else { limit.saturating_mul(SHARE_FACTOR) };
         self.trash.ledger().pools().find_map(|(pool, (bytes, count))| {
-            let quota = self.quotas.by_number(pool)?;
-            let bytes_max = if self.policy().trash_limit_bytes > 0 { u64::MAX } else { share(quota.limit_bytes) };
-            let count_max = share(quota.limit_inodes).max(SHARE_INODES_MIN);
+            let (bytes_max, count_max) = self.share_of(pool)?;
             (bytes > bytes_max || count > count_max).then(|| self.trash.beyond(pool, (bytes_max, count_max)))?
         })
+    }
+
+    /// The bytes and inodes that a quota may have in the trash.
+    fn share_of(&self, pool: u64) -> Option<(u64, u64)> {
+        let share = |limit: u64| if limit == 0 { u64::MAX } else { limit.saturating_mul(SHARE_FACTOR) };
+        let quota = self.quotas.by_number(pool)?;
+        let bytes_max = if self.policy().trash_limit_bytes > 0 { u64::MAX } else { share(quota.limit_bytes) };
+        Some((bytes_max, share(quota.limit_inodes).max(SHARE_INODES_MIN)))
+    }
+
+    /// Whether the trash can take a file of this size without purging entries early.
+    pub(in crate::operations) fn has_room_in_trash(&self, parent: InodeId, inode: InodeId, bytes: u64) -> bool {
+        let fits_share = |pool: u64| {
+            let (used_bytes, count) = self.trash.ledger().usage(pool);
+            self.share_of(pool)
+                .is_none_or(|(bytes_max, count_max)| used_bytes + bytes <= bytes_max && count < count_max)
+        };
+        let limit_bytes = self.policy().trash_limit_bytes;
+        self.policy().trash_s > 0
+            && (limit_bytes == 0 || self.trash.size_bytes() + bytes <= limit_bytes)
+            && (self.volume.quota_bytes() == 0 || self.stat_fs().used_bytes <= self.pressed_bytes())
+            && accounts(&self.payer_of_name(parent, inode)).all(fits_share)
     }
 
     /// The bytes that can be written before the volume's quota purges entries. `None` if it has none to purge.

@@ -51,7 +51,7 @@ impl Ledger {
         self.charges.bytes() + self.queues.bytes() + self.large.bytes() + self.owners.bytes() + self.pools.bytes()
     }
 
-    pub(super) fn usage(&self, pool: u64) -> Usage {
+    pub(crate) fn usage(&self, pool: u64) -> Usage {
         self.pools.get(&pool).unwrap_or_default()
     }
 

@@ -16,12 +16,12 @@ fn dentry_of(directory: InodeId, value: Bytes) -> Option<Dentry> {
     Some(Dentry { inode: tagged(tag_of(directory), InodeId(entry.inode)), kind: entry.kind(), cookie: entry.cookie })
 }
 
-fn root_dentry(snapshot: &Snapshot) -> Dentry {
-    Dentry { inode: snapshot.root(), kind: Kind::Directory, cookie: snapshot.id.saturating_add(FIRST_COOKIE) }
-}
-
-fn is_listed(snapshot: &Snapshot) -> bool {
-    !snapshot.is_temporary()
+fn index_dentry(index: InodeId, snapshot: &Snapshot) -> Dentry {
+    Dentry {
+        inode: tagged(snapshot.id, index),
+        kind: Kind::Directory,
+        cookie: snapshot.id.saturating_add(FIRST_COOKIE),
+    }
 }
 
 impl<'a> View<'a> {
@@ -73,8 +73,12 @@ impl<'a> View<'a> {
 
     /// Its link count of 1 tells find(1) that subdirectories are not counted.
     fn index_inode(self, parent: InodeId) -> Option<Inode> {
-        let Inode { uid, gid, btime_ns, .. } =
-            self.namespace.inodes().get(&parent).filter(|it| it.flags.contains(InodeFlags::SNAPSHOTS))?;
+        let inherits = |it: &Inode| it.is_directory() && self.entrance(parent).listed_from(0).next().is_some();
+        let Inode { uid, gid, btime_ns, .. } = self
+            .namespace
+            .inodes()
+            .get(&parent)
+            .filter(|it| it.flags.contains(InodeFlags::SNAPSHOTS) || inherits(it))?;
         let changed_ns = self.volume.snapshots_changed_ns;
         let body = Body::Directory { parent, next_cookie: self.volume.last_snapshot.saturating_add(FIRST_COOKIE + 1) };
         Some(Inode {
@@ -91,7 +95,7 @@ impl<'a> View<'a> {
 
     pub(super) fn past_dentry(self, directory: InodeId, name: &[u8]) -> Option<Dentry> {
         match tag_of(directory) {
-            INDEX_TAG => self.snapshots.named(live(directory), name).filter(|it| is_listed(it)).map(root_dentry),
+            INDEX_TAG => self.entrance(live(directory)).named(name).map(|it| index_dentry(directory, it)),
             _ => dentry_of(directory, self.value(directory, Part::Name, name)?),
         }
     }
@@ -110,7 +114,7 @@ impl<'a> View<'a> {
     pub(crate) fn listing(self, directory: InodeId, after: u64, before: u64) -> Box<dyn Iterator<Item = Bytes> + 'a> {
         if tag_of(directory) == INDEX_TAG {
             let first = after.saturating_sub(FIRST_COOKIE - 1);
-            let later = self.snapshots.in_directory_from(live(directory), first).filter(|it| is_listed(it));
+            let later = self.entrance(live(directory)).listed_from(first);
             return Box::new(later.map(|it| it.name.clone().into()));
         }
         let later = self.items(directory, Part::Cookie, &after.saturating_add(1).to_be_bytes());

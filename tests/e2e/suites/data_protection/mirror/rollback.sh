@@ -41,7 +41,7 @@ holdfast snapshot delete $top/home nested --yes
 holdfast quota set $top/team --inodes 1
 refused 'quota of demo/top/team by 1 inode' holdfast snapshot rollback $top first --yes
 same $top /mnt/replica/top
-[ ! -e $top/.snapshots ]
+query 'map(.name) == ["moves-along"]' snapshot list $top
 holdfast snapshot diff $top/team first | diff - <(printf '%s demo/top/team/%s\n' M '' - moved/ - moved/file)
 
 holdfast quota set $top/team --inodes 2

@@ -75,8 +75,9 @@ fn users_restore_their_own_files_through_a_limited_mount(room: &mut Room) {
     let restored = volume.ok(&as_user("test ! -e d; $H trash restore ./d >&2; cat d/e/f; ls d | wc -l"));
     assert_eq!((restored, volume.ok("cat a/team/d/e/f")), ("x\n91\n".into(), "x\n".into()));
     assert_eq!(volume.ok(&as_user("$H trash list . --json | jq -r .[].path")), "/team/locked/f\n");
-    for command in ["trash list", "quota list", "trash restore note"] {
-        volume.fails(&as_user(&format!("$H {command}")), "use --mine");
+    assert_eq!(volume.ok(&as_user("$H trash list --json | jq -r .[].path")), "/team/locked/f\n");
+    for script in ["cd /; $H trash list", "cd /; $H quota list", "$H trash restore note"] {
+        volume.fails(&as_user(script), "use --mine");
     }
     for command in ["trash restore", "snapshot list"] {
         volume.fails(&as_user(&format!("$H {command} note")), "write './note'");

@@ -58,10 +58,13 @@ fn a_restore_selects_versions_and_overwrites_nothing(room: &mut Room) {
     assert_eq!(volume.ok("cat a/d/y a/d/z"), "new\nold\n");
 
     volume.ok(
-        "cd a; mkdir -p q/e; touch q/f q/e/g; ln q/f link; holdfast quota set ./q --inodes 1; rm -r q; chattr +i link",
+        "cd a; mkdir -p q/e; touch q/f q/e/g; ln q/f link; holdfast quota set ./q --inodes 9; rm -r q; chattr +i link",
     );
     volume.fails("holdfast trash restore versions/q", "skipped 1 path");
-    assert_eq!((volume.ok("ls b/q/e"), volume.query("quota list versions", "length")), ("g\n".into(), "0".into()));
+    assert_eq!(
+        (volume.ok("ls b/q/e"), volume.query("quota list versions", ".[].limit_inodes")),
+        ("g\n".into(), "9".into())
+    );
     volume.ok("chattr -i a/link; rm -r a/q; holdfast trash empty versions/q/e/g --yes; holdfast trash restore versions/q 2>&1 | grep 'may be missing'");
     volume.unmount();
 }

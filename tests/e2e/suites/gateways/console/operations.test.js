@@ -91,6 +91,22 @@ describe("an admin", () => {
     await seeRow(page, `take snapshot '${MARKUP}' of volume 'demo'`, "done");
   });
 
+  it("finds out what uses the space", async () => {
+    cluster.ask("trash rule --unused 30d", `demo/${MARKUP}`);
+    await go(page, "Volumes", "demo");
+    await see(card(page, "Protection and limits"), `/${MARKUP} after 30 d`);
+    cluster.ask("trash rule --remove", `demo/${MARKUP}`);
+    await button(page, "By age").click();
+    await see(card(page, "Usage"), "0-1 days");
+    await page.getByLabel("Tests of find").fill("-name '<*' -o -name data");
+    await button(page, "Find files").click();
+    await see(card(page, "Files"), `/${MARKUP}`);
+    await seeRow(page, "/data", "standard");
+    await page.getByLabel("Tests of find").fill("-size big");
+    await button(page, "Find files").click();
+    await see(card(page, "Files"), "expected a size");
+  });
+
   it("sees clients, and wakes a sleeping volume only on request", async () => {
     await go(page, "Clients");
     await seeRow(page, cluster.mount, "demo");

@@ -62,12 +62,14 @@ rm -r /mnt/other/gone
 as bob 'ls .snapshots/*' 2>&1 | grep daily-20200301-120000
 [ "$(as bob 'get .snapshots/daily-20200301-120000/gone/file -')" = first ]
 
-# The share of a folder has the versions of its mount, or the folder's own. Here that is one with the default name.
+# The share of a folder has the versions from above, and also the folder's own. Here that is one with the default name.
 echo second > /mnt/other/team/new/file
-holdfast snapshot create demo/team
+own=$(holdfast snapshot create demo/team --json | jq -r .name | sed -E 's/(....)(..)(..)-(..)(..)/@GMT-\1.\2.\3-\4.\5./')
 echo third > /mnt/other/team/new/file
 [ "$(share=team as bob "get ${versions[0]}/new/file -")" = first ]
 holdfast mount 10.0.0.1/demo/team /mnt/part
 for share in own part; do
-    [ "$(as bob "get $(versions_of new/file)/new/file -")" = second ]
+    versions_of new/file | grep -Fx "$own"
+    [ "$(as bob "get $own/new/file -")" = second ]
+    [ "$(as bob "get ${versions[0]}/new/file -")" = first ]
 done

@@ -26,7 +26,8 @@ follow docs/protect/trash.md#limit-its-size
 follow docs/protect/trash.md#empty-the-trash
 
 follow docs/operate/quotas.md#set-a-quota
-query 'length == 2' quota list demo
+query 'length == 3' quota list demo
+holdfast quota remove demo --default-user
 follow docs/operate/quotas.md#see-your-own-quotas
 
 follow docs/operate/rate-limits.md#limit-a-volume
@@ -37,6 +38,9 @@ query '.[0].rate_limits.write_bytes_per_s == 20971520' client list demo
 mkdir -p /mnt/demo/build/objects
 follow docs/operate/trees.md#count-and-remove
 test ! -e /mnt/demo/build
+follow docs/operate/trees.md#find-out-what-uses-the-space
+follow docs/operate/trees.md#purge-unused-files
+holdfast volume set demo --trash off --yes
 
 follow docs/access/change-feed.md#watch-a-directory
 follow docs/access/change-feed.md#resume

@@ -31,6 +31,7 @@ follow docs/start/deploy.md#run-roles-separately 1
 datanode=$!
 follow docs/start/deploy.md#run-roles-separately 2
 follow docs/operate/monitoring.md#cluster-health
+follow docs/operate/maintenance.md#put-a-host-into-maintenance
 follow docs/operate/maintenance.md#planned-downtime
 follow docs/operate/shutdown.md#shut-down-the-cluster
 

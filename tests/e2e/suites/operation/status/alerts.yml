@@ -14,6 +14,8 @@ tests:
       - { series: 'holdfast_nbd_up{image="b"}', values: 1+0x30 }
       - { series: 'holdfast_nbd_errors_total{image="a"}', values: 0+1x30 }
       - { series: 'holdfast_nbd_errors_total{image="b"}', values: 5+0x30 }
+      - { series: 'holdfast_quota_used_percent{volume="a",quota="user 7"}', values: 95+0x30 }
+      - { series: 'holdfast_quota_used_percent{volume="a",quota="volume"}', values: 60+0x30 }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -24,3 +26,4 @@ tests:
           - { labels: '{alertname="HoldfastCredentialExpiring"}', value: 1 }
           - { labels: '{alertname="HoldfastNbdExportDown"}', value: 1 }
           - { labels: '{alertname="HoldfastNbdErrors"}', value: 1 }
+          - { labels: '{alertname="HoldfastQuotaNearlyFull"}', value: 1 }

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 holdfast up --dir /srv/up --listen "$HOLDFAST_VOLMGR" --no-mount --metanodes 1 --code 2+1 --datanodes 3 --metrics 127.0.0.1:7409 --open-metrics
+holdfast volume set demo --quota 1G
 holdfast image create demo/disk.img --size 1M
 holdfast nbd serve demo/disk.img --metrics 127.0.0.1:7410 --open-metrics
 holdfast snapshot schedule demo hourly --every 1h --keep 2

@@ -1,0 +1,38 @@
+//! The daily questions of an administrator and of a user. Each script of `daily/` is one story, on a host of its own.
+
+use holdfast_tests::hosts::Hosts;
+use holdfast_tests::{Claim, Room, claims, suite_folder};
+
+const CLAIMS: &[Claim] = &claims![
+    300 => find_and_du_agree_with_findutils,
+    300 => unused_files_go_to_the_trash_and_deleted_snapshots_free_what_was_promised,
+    300 => users_see_their_limits_and_their_past,
+    400 => only_unplanned_outages_reach_the_webhooks,
+];
+
+pub(crate) fn claims() -> Vec<Claim> {
+    CLAIMS.to_vec()
+}
+
+fn run(script: &str) {
+    let mut hosts = Hosts::new(1);
+    let host = hosts.host(1);
+    host.placeholders.push(("SUITE", suite_folder!().display().to_string()));
+    host.ok(&format!(r#"for it in ../../prelude common {script}; do . "$SUITE/$it.sh"; done"#));
+}
+
+fn find_and_du_agree_with_findutils(_: &mut Room) {
+    run("find");
+}
+
+fn unused_files_go_to_the_trash_and_deleted_snapshots_free_what_was_promised(_: &mut Room) {
+    run("space");
+}
+
+fn users_see_their_limits_and_their_past(_: &mut Room) {
+    run("limits");
+}
+
+fn only_unplanned_outages_reach_the_webhooks(_: &mut Room) {
+    run("alerts");
+}

@@ -3,11 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::io::{self, IsTerminal as _};
 
+use holdfast_volume::as_path;
 use holdfast_volume::trees::Found;
-use holdfast_volume::{as_path, with_path};
 use serde_json::{Value, json};
 
-use super::output::show_path;
+use super::output::{show_path, with_given_path};
 use crate::stdio;
 
 pub(crate) struct Matches {
@@ -63,5 +63,5 @@ fn json_of(Found { path, entry, .. }: Found<'_>) -> Value {
         "atime_ns": facts.atime_ns, "mtime_ns": facts.mtime_ns, "ctime_ns": facts.ctime_ns, "used_ns": facts.used_ns,
         "class": Some(&facts.class).filter(|it| !it.is_empty()),
     });
-    with_path(value, "path", as_path(path))
+    with_given_path(value, as_path(path))
 }

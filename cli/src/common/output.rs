@@ -20,6 +20,15 @@ pub(crate) fn show_actor(Actor { credential, client, uid, principal }: &Actor) -
     show_path(Path::new(&Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join(",")))
 }
 
+/// Adds a path that begins with an operand, as that was written.
+pub(crate) fn with_given_path(mut object: serde_json::Value, path: &Path) -> serde_json::Value {
+    object["path"] = path.to_string_lossy().into();
+    if path.to_str().is_none() {
+        object["path_hex"] = hex::encode(path.as_os_str().as_encoded_bytes()).into();
+    }
+    object
+}
+
 /// RFC 3339, in whole seconds.
 pub(crate) fn show_time_ns(time_ns: i64) -> String {
     holdfast_security::show_time(time_ns / 1_000_000_000)

@@ -7,11 +7,10 @@ use anyhow::Result;
 use holdfast_proto::search::Grouping;
 use holdfast_proto::search::grouping::By;
 use holdfast_proto::volume::Usage;
-use holdfast_volume::with_path;
 use serde_json::{Value, json};
 
 use super::DuArgs;
-use crate::common::output::show_path;
+use crate::common::output::{show_path, with_given_path};
 use crate::common::owners::{group_name, user_name};
 use crate::stdio;
 
@@ -34,7 +33,7 @@ impl Label {
 
     fn add_to(&self, mut row: Value) -> Value {
         let (key, number) = match *self {
-            Self::Path(ref path) => return with_path(row, "path", path),
+            Self::Path(ref path) => return with_given_path(row, path),
             Self::Group(By::Owner, uid) => ("uid", uid),
             Self::Group(By::Group, gid) => ("gid", gid),
             Self::Group(By::Age, days) => ("unused_days", days),

@@ -16,6 +16,8 @@ refused credential as 8 holdfast find :/demo/homes
 [ "$(holdfast find :/demo/homes -user 7 -type f -class standard -unused -1)" = :/demo/homes/ann/private/diary ]
 [ -z "$(holdfast find homes -type f -class cold)" ]
 query '.[0] | .uid == 7 and .size_bytes == 8192 and .class == "standard" and .type == "f"' find homes/ann/private/diary
+query 'map(.path) == ["homes"]' find homes -maxdepth 0
+query 'map(.path) == [":/demo/homes", "total"]' du -sc :/demo/homes
 refused "paths must precede" holdfast find . -name one two
 refused "xargs -0" holdfast find . -delete
 

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use holdfast_client_fuse::questions::Channel;
 use holdfast_control::Address;
 use holdfast_process::identity;
+use holdfast_proto::volume::Report;
 use holdfast_proto::volume::query::Subject;
 use holdfast_volume::as_path;
 
@@ -82,6 +83,15 @@ impl OwnPlace {
         let place = tokio::task::spawn_blocking(move || Self::open(&path)).await?.context(text.clone())?;
         let report = place.channel.query(Subject::OwnSummary(true), Default::default()).await.context(text)?;
         Ok(Self { above: report.paths.iter().map(|path| as_path(path)).collect(), ..place })
+    }
+
+    /// All pages of a personal subject.
+    pub(crate) async fn pages(&self, subject: Subject) -> Result<Vec<Report>> {
+        let (mut pages, mut next) = (Vec::new(), Some(Default::default()));
+        while let Some(cursor) = next {
+            next = pages.push_mut(self.channel.query(subject, cursor).await?).next.take();
+        }
+        Ok(pages)
     }
 
     fn open(path: &Path) -> Result<Self> {

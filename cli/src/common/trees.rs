@@ -136,7 +136,7 @@ impl Walks {
     ) -> Result<Option<Box<dyn Tree>>> {
         let Some(place) = place else { return self.open_local_past(path, name) };
         let version = Version::nearest(place, name).await?;
-        let top = place.path.ancestors().nth(version.path.iter().count()).unwrap_or(&place.path);
+        let top = version.top(place);
         let path =
             top.iter().chain([as_path(DIRECTORY_NAME).as_os_str(), name.as_ref()]).chain(&version.path).collect();
         let found = holdfast_volume::find(&place.fs, version.snapshot.root(), &version.path).await?;

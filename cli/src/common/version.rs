@@ -1,7 +1,7 @@
 //! Finds a place in a snapshot of itself, or of a directory above it. Every command that takes a snapshot does so here.
 
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use holdfast_client::NodeKind;
@@ -103,10 +103,14 @@ impl Version {
         self.path.as_os_str().as_bytes()
     }
 
-    /// The snapshot's directory, as `VOLUME[/PATH]`.
+    /// The snapshot's directory, from the volume's root.
+    pub(crate) fn top<'a>(&self, place: &'a Place) -> &'a Path {
+        place.path.ancestors().nth(self.path.iter().count()).unwrap_or(&place.path)
+    }
+
+    /// The same as `VOLUME[/PATH]`.
     pub(crate) fn show_top(&self, place: &Place) -> String {
-        let top = place.path.ancestors().nth(self.path.iter().count());
-        place.show(top.unwrap_or(&place.path))
+        place.show(self.top(place))
     }
 
     pub(crate) async fn changes_until(&self, later: &Self, place: &Place) -> Result<Changes> {

@@ -188,16 +188,13 @@ fn list_of(rows: &[Row], volume: &str, empty: &str) -> List {
 }
 
 async fn list_own(own: &OwnPlace, json: bool) -> Result<()> {
-    let (mut rows, mut next) = (Vec::new(), Some(Default::default()));
-    while let Some(cursor) = next {
-        let page =
-            own.channel.query(Subject::OwnQuotas(own.directory), cursor).await.context("cannot list your quotas")?;
+    let mut rows = Vec::new();
+    for page in own.pages(Subject::OwnQuotas(own.directory)).await.context("cannot list your quotas")? {
         for (quota, below) in page.quotas.into_iter().zip(&page.paths) {
             let is_directory = quota.account.is_some_and(|it| it.kind() == AccountKind::Directory);
             let path = if is_directory { own.above.iter().chain(as_path(below)).collect() } else { PathBuf::new() };
             rows.push(Row { quota, path });
         }
-        next = page.next;
     }
     let (value, text) = list_of(&rows, &own.volume, "you have no quotas here; 'df' shows the limit of the mount");
     print(json, value, text)

@@ -302,13 +302,8 @@ async fn list(place: &Place) -> Result<List> {
 }
 
 async fn list_own(own: &OwnPlace, json: bool) -> Result<()> {
-    let (mut all, mut next) = (Vec::new(), Some(Default::default()));
-    while let Some(cursor) = next {
-        let page = own.channel.query(Subject::OwnSnapshots(own.directory), cursor).await;
-        let page = page.context("cannot list the snapshots")?;
-        all.extend(page.snapshots);
-        next = page.next;
-    }
+    let pages = own.pages(Subject::OwnSnapshots(own.directory)).await.context("cannot list the snapshots")?;
+    let all = Vec::from_iter(pages.into_iter().flat_map(|page| page.snapshots));
     let values = all.iter().map(|it| json!({ "id": it.id, "name": it.name, "created_ns": it.created_ns }));
     let rows = all.iter().map(|it| row![format!(".snapshots/{}", it.name.escape_debug()), show_time_ns(it.created_ns)]);
     print(json, values.collect::<Value>(), listing_or(["NAME", "CREATED"], rows, "no snapshot has this directory"))

@@ -26,7 +26,7 @@ Directories have no apparent size, as in coreutils 9.2 and later.
 On a mount, your own permissions apply; with an address, those of the credential.
 With an address, a path also counts the S3 keys that begin with it, and their older versions.
 
-With --by or --since, the largest figure comes last. An age is the time since a file was last opened.
+With --by or --since, the largest figure comes last; ages ascend. An age is the time since a file was last opened.
 The exit status is 1 if a directory cannot be read. The rest is still counted.
 
 Examples:

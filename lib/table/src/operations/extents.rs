@@ -107,7 +107,7 @@ impl Table {
     }
 
     /// Frees orphans, or as much of them as the bound on extents allows; the rest stays an orphan.
-    pub(super) fn reap_orphans(&mut self, op: &ReapOrphans, now_ns: i64) -> Outcome<MutateResponse> {
+    pub(crate) fn reap_orphans(&mut self, op: &ReapOrphans, now_ns: i64) -> Outcome<MutateResponse> {
         let mut budget = usize::try_from(op.max_extents).unwrap_or(usize::MAX);
         for id in op.inodes.iter().copied().map(InodeId) {
             if !self.namespace.orphans().contains(&id) {

@@ -2,7 +2,7 @@
 
 use crate::{Outcome, Table};
 use holdfast_common::{ChunkId, InodeFlags, InodeId, SessionId};
-use holdfast_proto::meta::{Code, SessionKind};
+use holdfast_proto::meta::{Code, FreeDead, ReapOrphans, SessionKind};
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of, tagged};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Query, Report};
@@ -47,7 +47,7 @@ impl Table {
     /// `NOT_FOUND` if one of them does not exist.
     pub fn freed_by_deleting(&self, ids: &[u64]) -> Result<u64, Code> {
         let mut copy = self.clone();
-        copy.merge_all_history().map_err(|_| Code::TableStopped)?;
+        copy.finish_deletions().and_then(|()| copy.merge_all_history()).map_err(|_| Code::TableStopped)?;
         let (before, mut chunks) = (copy.clone(), BTreeSet::new());
         for id in BTreeSet::from_iter(ids.iter().copied()) {
             copy.snapshots.catalog_mut().delete(id, None).map_err(|_| Code::NotFound)?;
@@ -58,6 +58,21 @@ impl Table {
         }
         copy.merge_all_history().map_err(|_| Code::TableStopped)?;
         Ok(chunks.into_iter().map(|id| before.needed_bytes(id).saturating_sub(copy.needed_bytes(id))).sum())
+    }
+
+    /// The data of a file that was just deleted or truncated is not in a snapshot's history yet.
+    fn finish_deletions(&mut self) -> Outcome<()> {
+        let (max_extents, now_ns) = (u32::MAX, self.last_time_ns());
+        loop {
+            self.scratch = Default::default();
+            if let Some(inode) = self.orphans(InodeId(0), 1).pop() {
+                self.reap_orphans(&ReapOrphans { inodes: vec![inode.0], max_extents }, now_ns)?;
+            } else if let Some(inode) = self.extents.inodes_with_dead(1).pop() {
+                self.free_dead(&FreeDead { inodes: vec![inode.0], max_extents }, now_ns)?;
+            } else {
+                return Ok(());
+            }
+        }
     }
 
     fn merge_all_history(&mut self) -> Outcome<()> {

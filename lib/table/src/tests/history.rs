@@ -229,3 +229,20 @@ fn check_listing(unescapes: bool) {
     assert!(pages.len() > 1);
     assert_eq!(pages.concat(), ["5000", "5001", "5002", "z"]);
 }
+
+#[test]
+fn a_snapshot_frees_the_data_of_files_that_were_deleted_or_truncated_a_moment_ago() {
+    let mut fixture = Fixture::new();
+    fixture.table.pieces_max.0 = 3;
+    let [_, truncated] = [b"a", b"b"].map(|name| {
+        let inode = fixture.create(ROOT, name, Kind::File);
+        (0..10).for_each(|it| _ = write(&mut fixture, inode, it * 2));
+        inode
+    });
+    let snapshot = fixture.take_snapshot(ROOT);
+    assert_eq!(fixture.table.freed_by_deleting(&[snapshot]), Ok(0));
+    fixture.ok(Op::Unlink(Unlink { parent: ROOT, name: "a".into(), directory: false, remover: None }));
+    assert_eq!(fixture.table.freed_by_deleting(&[snapshot]), Ok(10));
+    fixture.ok(Op::SetAttr(SetAttr { inode: truncated, size_bytes: Some(0), ..SetAttr::default() }));
+    assert_eq!(fixture.table.freed_by_deleting(&[snapshot]), Ok(20));
+}

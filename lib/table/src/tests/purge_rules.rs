@@ -91,3 +91,15 @@ fn the_nearest_rule_applies_and_needs_the_trash() {
     it.fixture.set_policy(Policy { trash_s: DAY_S, ..Policy::default() });
     assert_eq!(it.purge(&[]), Code::Ok);
 }
+
+#[test]
+fn a_volume_takes_256_purge_rules() {
+    let mut fixture = Fixture::new();
+    fixture.set_policy(Policy { trash_s: DAY_S, ..Policy::default() });
+    let rule = |directory| Change::SetPurgeRule(PurgeRule { directory, unused_s: DAY_S });
+    let directories =
+        Vec::from_iter((0..256).map(|it| fixture.create(ROOT, it.to_string().leak().as_bytes(), Kind::Directory)));
+    directories.iter().for_each(|it| _ = fixture.manage(rule(*it)));
+    fixture.refused(Op::Manage(rule(ROOT).into()), Code::TooBig);
+    fixture.manage(rule(directories[0]));
+}

@@ -108,7 +108,10 @@ pub(crate) async fn run(Administer { command, admin }: Administer<QuotaCommand>)
                 let account = account_of(place, account).await?;
                 let row = Row { quota: existing(place, account).await?, path: place.path.clone() };
                 ensure!(!row.quota.is_default, "the user has only the default quota; see --default-user");
-                place.fs.manage(Change::RemoveQuota(account)).await?;
+                let barrier = place.fs.manage(Change::RemoveQuota(account)).await?;
+                if find(place, account).await?.is_some() {
+                    enforce(place, barrier).await?;
+                }
                 let text = format!("removed the quota of {} {}", row.kind(), row.name(&place.volume));
                 print(json, json!({ "removed": row.json() }), text)
             })
@@ -150,7 +153,10 @@ async fn set(place: &Place, account: Account, size: Option<u64>, inodes: Option<
     let former = find(place, account).await?.unwrap_or_default();
     let (limit_bytes, limit_inodes) = (size.unwrap_or(former.limit_bytes), inodes.unwrap_or(former.limit_inodes));
     let quota = Quota { account: Some(account), limit_bytes, limit_inodes, ..Quota::default() };
-    let barrier = place.fs.manage(Change::SetQuota(quota)).await?;
+    enforce(place, place.fs.manage(Change::SetQuota(quota)).await?).await
+}
+
+async fn enforce(place: &Place, barrier: u64) -> Result<()> {
     waiting_for_mounts(place.fs.pass_barrier(barrier)).await.context("it takes effect once all mounts have flushed")
 }
 

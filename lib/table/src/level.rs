@@ -110,6 +110,8 @@ pub(crate) const CLONING_LEVEL: u32 = 25;
 pub(crate) const INTERFERENCE_LEVEL: u32 = 25;
 /// Users have a default quota, and the trash keeps the quota of a directory.
 pub(crate) const DEFAULT_QUOTA_LEVEL: u32 = 25;
+/// A lower limit of an account raises a barrier, and a reservation beyond it is not renewed.
+pub(crate) const LOWER_LIMITS_LEVEL: u32 = 25;
 /// Purge rules.
 pub(crate) const PURGE_RULES_LEVEL: u32 = 25;
 /// A directory's `.snapshots` has the snapshots of the directories above it.

@@ -100,6 +100,9 @@ impl VolumeRules {
 impl Core {
     pub(super) fn apply_rules(&mut self, rules: Rules) {
         self.admission.quotas.heed_limit(self.rules.current.quota_bytes, rules.quota_bytes, self.now);
+        if rules.barrier > self.rules.current.barrier {
+            self.admission.quotas.give_up_slack();
+        }
         self.rate_limiter.heed(&rules, self.now);
         self.rules.current = rules;
     }

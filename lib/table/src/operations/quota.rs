@@ -3,6 +3,7 @@
 pub(crate) mod shortage;
 mod uncharged;
 
+use crate::level::LOWER_LIMITS_LEVEL;
 use crate::sabotage::Sabotage;
 use crate::state::{COUNTED, Footprint, PAGE, directory_of, is_valid_payer};
 use crate::{Broken, Outcome, Table};
@@ -68,7 +69,9 @@ impl Table {
 
     pub(super) fn set_quota(&mut self, wanted: &Quota) -> Outcome<()> {
         let former = directory_of(wanted).and_then(|it| self.quotas.of(AccountKind::Directory, it.0));
+        let former_bytes = self.quotas.limit_bytes(wanted.account);
         let Some(mut quota) = self.quotas.set_limits(wanted)? else {
+            self.announce_lower_limit(wanted.account, former_bytes);
             // Mounts have deferred creates below it.
             if former.is_some_and(|it| it.limit_inodes == 0) && wanted.limit_inodes > 0 && self.takes_ordered_batches()
             {
@@ -87,6 +90,13 @@ impl Table {
         Ok(())
     }
 
+    /// Mounts have reserved under the former limit.
+    fn announce_lower_limit(&mut self, account: Option<Account>, former_bytes: u64) {
+        if self.quotas.limit_bytes(account) < former_bytes && self.feature_level() >= LOWER_LIMITS_LEVEL {
+            self.volume.raise_barrier(&self.sessions);
+        }
+    }
+
     /// `None` if the record is impossible.
     pub(crate) fn add_quota(&mut self, quota: Quota) -> Option<()> {
         self.quotas.insert(quota)?;
@@ -95,7 +105,9 @@ impl Table {
     }
 
     pub(super) fn remove_quota(&mut self, account: Account) -> Option<Quota> {
+        let former_bytes = self.quotas.limit_bytes(Some(account));
         let quota = self.quotas.withdraw(account)?;
+        self.announce_lower_limit(Some(account), former_bytes);
         directory_of(&quota).into_iter().for_each(|directory| self.namespace.ancestry_mut().count_scope(directory, -1));
         Some(quota)
     }
@@ -147,6 +159,12 @@ impl Table {
             (session, self.sessions.known(session)?.reserved_bytes),
             self.quotas.free_for(&op.payer, self.sessions.reservations()),
         );
+        let held_bytes = self.sessions.reservations().held(session, holder.1, &op.payer);
+        if self.feature_level() >= LOWER_LIMITS_LEVEL
+            && !self.quotas.has_room(op, self.sessions.reservations(), held_bytes)
+        {
+            return Err(Code::Quota.into());
+        }
         let taken_bytes = if self.volume.quota_bytes() == 0 { 0 } else { self.sessions.reservations().total_bytes() };
         let available_bytes = || self.stat_fs().available_bytes.saturating_sub(taken_bytes);
         let fits = |total| self.fits_quota(total, 0);

@@ -13,7 +13,7 @@ use crate::tree::{Digest, Hasher, PackedTree, Tree};
 use crate::{Broken, Denial, Outcome, broken};
 use bytes::Bytes;
 use holdfast_common::InodeId;
-use holdfast_proto::meta::{Code, FsStat};
+use holdfast_proto::meta::{Code, FsStat, ReserveQuota};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,6 +135,21 @@ impl Quotas {
     /// The least that any account of a payer has free.
     pub(crate) fn free_for(&self, payer: &[u8], reserved: &Reservations) -> u64 {
         accounts(payer).map(|account| self.free_bytes(account, reserved).unwrap_or(0)).min().unwrap_or(u64::MAX)
+    }
+
+    /// Whether the accounts of a payer have room for a reservation that replaces one of `held_bytes`.
+    pub(crate) fn has_room(&self, op: &ReserveQuota, reserved: &Reservations, held_bytes: u64) -> bool {
+        accounts(&op.payer).all(|account| {
+            let Some(quota) = self.accounts.get(&account).filter(|it| it.limit_bytes > 0) else { return true };
+            let others_bytes = reserved.in_account(account).saturating_sub(held_bytes);
+            op.bytes <= quota.limit_bytes.saturating_sub(quota.used_bytes).saturating_sub(others_bytes)
+        })
+    }
+
+    /// `u64::MAX` for none.
+    pub(crate) fn limit_bytes(&self, account: Option<Account>) -> u64 {
+        let quota = key_of(account).and_then(|it| self.accounts.get(&it));
+        quota.map(|it| it.limit_bytes).filter(|it| *it > 0).unwrap_or(u64::MAX)
     }
 
     pub(crate) fn payer(&self, footprint: Footprint, reserved: &Reservations) -> Bytes {

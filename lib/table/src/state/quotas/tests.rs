@@ -2,7 +2,6 @@
 
 use super::*;
 use holdfast_common::SessionId;
-use holdfast_proto::meta::ReserveQuota;
 
 const SESSION: SessionId = SessionId(1);
 

@@ -87,6 +87,19 @@ fn reservations_are_recalled_only_while_a_request_would_fit_without_them() {
 }
 
 #[test]
+fn a_lower_limit_raises_a_barrier_and_ends_the_renewal_of_a_reservation() {
+    let (mut rig, [holder, admin], inode) = limited(Some(AccountKind::Directory));
+    assert_eq!(reserve(&mut rig, holder, inode, 6), GRANTED);
+    let account = Some(Account { kind: AccountKind::Directory.into(), id: 1 });
+    let [same, higher, lower] = [10, 11, 2].map(|pages| {
+        let quota = Quota { account, limit_bytes: pages * PAGE, ..Quota::default() };
+        rig.mutate(admin, Op::Manage(Change::SetQuota(quota).into())).number
+    });
+    assert_eq!([higher, lower], [same, same + 1]);
+    assert_eq!([3, 2].map(|pages| reserve(&mut rig, holder, inode, pages)), [REFUSED, GRANTED]);
+}
+
+#[test]
 fn a_recall_lasts_between_the_attempts_of_a_slow_client() {
     let (mut rig, [asker, holder], inode) = limited(None);
     assert_eq!(reserve(&mut rig, holder, inode, 6), GRANTED);

@@ -119,7 +119,8 @@ pub(crate) struct QuotaReservations {
     others: BTreeMap<Bytes, Quota>,
     /// One change at a time: each names a whole reservation, and two could pass each other.
     is_changing: bool,
-
+    /// The raise in flight may have been granted before the latest barrier.
+    is_outdated: bool,
     /// Some reservation may be recalled, or may become so with its next charge.
     has_recalls: bool,
     return_at: Moment,
@@ -148,7 +149,7 @@ impl QuotaReservations {
 
     /// The request, and the `flushed_before` for its end.
     pub(super) fn begin_raise(&mut self, payer: &Bytes, more_bytes: u64, slack_bytes: u64) -> (ReserveQuota, u64) {
-        self.is_changing = true;
+        (self.is_changing, self.is_outdated) = (true, false);
         let quota = self.of(payer);
         // The table adds slack only for a payer.
         let bytes = quota.charged_bytes + more_bytes + if payer.is_empty() { slack_bytes } else { 0 };
@@ -163,6 +164,15 @@ impl QuotaReservations {
         if let Some(bytes) = reserved_bytes {
             self.of(payer).raised(bytes, flushed_before);
         }
+        if self.is_outdated {
+            self.give_up_slack();
+        }
+    }
+
+    /// A limit may have been lowered, so the next write of each payer asks the table.
+    pub(crate) fn give_up_slack(&mut self) {
+        self.is_outdated = true;
+        self.others.values_mut().for_each(|it| it.reserved_bytes = it.reserved_bytes.min(it.charged_bytes));
     }
 
     /// When [`Self::begin_return`] is due.

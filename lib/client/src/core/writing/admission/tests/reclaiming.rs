@@ -5,6 +5,7 @@ use crate::Error;
 use crate::core::tests::bench::{BOTH, Bench, grants, mutate_says, number_of};
 use crate::core::{Call, Input};
 use holdfast_proto::meta::{Code, FsStat, MutateResponse, ReadResponse, mutation};
+use holdfast_proto::volume::Rules;
 use std::time::Duration;
 
 const PAGE: u64 = 4096;
@@ -36,6 +37,24 @@ fn a_recalled_reservation_is_returned_after_its_commit_and_the_next_has_no_slack
     assert_eq!((bench.done(second), bench.puts.len()), (Some(Ok(())), 1));
     bench.settle();
     assert_eq!(grant(&mut bench), 0);
+}
+
+#[test]
+fn no_write_uses_what_was_reserved_before_a_barrier() {
+    let (mut bench, payer) = (Bench::mounted(), bytes::Bytes::from_static(&[1; 8]));
+    for (barrier, is_answered_late) in [(1, false), (2, true)] {
+        let answer = |bench: &mut Bench| bench.core.admission.quotas.end_raise(&payer, Some(9 * PAGE), 0);
+        bench.core.admission.quotas.begin_raise(&payer, PAGE, 8 * PAGE);
+        if !is_answered_late {
+            answer(&mut bench);
+            assert!(bench.core.admission.quotas.of(&payer).fits(PAGE));
+        }
+        bench.core.apply_rules(Rules { barrier, has_quotas: true, ..Rules::default() });
+        if is_answered_late {
+            answer(&mut bench);
+        }
+        assert!(!bench.core.admission.quotas.of(&payer).fits(PAGE));
+    }
 }
 
 #[test]

@@ -188,7 +188,10 @@ impl Operations for Adapter {
     }
 
     fn spawn(&self, call: Call, work: Work) {
-        let work = self.lost_locks.guard_work(&call, work);
+        let mut work = self.lost_locks.guard_work(&call, work);
+        if self.file_system.is_rate_limited() {
+            work = Box::pin(holdfast_client::on_behalf_of(caller::uid(&call), work));
+        }
         if call.is_resent() {
             self.release_unanswered(&call);
         }

@@ -7,6 +7,8 @@
 mod invalidating;
 mod limiting;
 
+pub use limiting::on_behalf_of;
+
 use crate::Error;
 use crate::core::Core;
 use crate::core::cluster::members::PROBE_TIMEOUT;

@@ -1,13 +1,15 @@
 //! Token buckets for the rate limits of a client (decision 20). Pure.
 //!
-//! A call is charged when it arrives, and may begin once all earlier charges are earned. So calls keep their order, none is too
-//! large for a bucket, and a new limit applies to those that are waiting. Only a few small calls overtake others.
+//! A call is charged when it arrives, and may begin once its user's earlier charges are earned. So a user's calls keep their order,
+//! none is too large for a bucket, and a new limit applies to those that are waiting. Only a few small calls overtake others.
+//! The users in debt earn at equal rates, as in start-time fair queueing (Goyal, Vin and Cheng, 1996).
 
 use super::Moment;
 use holdfast_proto::volume::{RateReport, Rates, Rules};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Longest delay of a call, and the largest debt. Linux gives up on an NBD request after 30 s.
+/// Longest delay of a call, and the largest debt of a user. Linux gives up on an NBD request after 30 s.
 const DELAY_MAX: Duration = Duration::from_secs(25);
 /// Unused time that a bucket saves.
 const BURST: Duration = Duration::from_millis(100);
@@ -40,12 +42,19 @@ impl RateLimits {
 /// Bytes read, bytes written and operations.
 pub(crate) type Cost = [u64; 3];
 
+/// `None` stands for all callers whose user is unknown.
+pub(crate) type User = Option<u32>;
+
 #[derive(Debug, Default)]
 struct Bucket {
     /// 0 is unlimited.
     rate: u64,
-    charged: u128,
-    earned: u128,
+    /// The tokens that a user would have earned who was always in debt.
+    level: u128,
+    /// For each user in debt, the level at which that ends.
+    debts: BTreeMap<User, u128>,
+    /// Tokens that no debt has needed.
+    saved: u128,
     /// Tokens that may be spent out of turn.
     express: u128,
     /// These two are of the current period.
@@ -58,28 +67,54 @@ impl Bucket {
         u128::from(self.rate) * time.as_nanos()
     }
 
+    /// Divides the new tokens and the saved ones equally among the debts.
     fn earn(&mut self, tokens: u128) {
-        self.earned = self.earned.saturating_add(tokens).min(self.charged + self.tokens(BURST));
+        let mut left = self.saved.saturating_add(tokens);
+        while let Some(&lowest) = self.debts.values().min() {
+            let count = self.debts.len() as u128;
+            let step = (lowest - self.level).min(left / count);
+            (self.level, left) = (self.level + step, left - step * count);
+            if self.level < lowest {
+                return self.saved = left;
+            }
+            self.debts.retain(|_, end| *end > lowest);
+        }
+        self.saved = left.min(self.tokens(BURST));
     }
 
-    /// Returns the tokens that must be earned first.
-    fn charge(&mut self, amount: u64) -> u128 {
-        let before = self.charged;
+    /// The tokens that must be earned before a level is reached, unless more users come.
+    fn distance_to(&self, level: u128) -> u128 {
+        self.debts.values().map(|end| level.min(*end).saturating_sub(self.level)).sum()
+    }
+
+    /// Returns the level that must be reached first.
+    fn charge(&mut self, user: User, amount: u64) -> u128 {
+        let start = self.debts.get(&user).copied().unwrap_or(self.level);
         self.used = self.used.saturating_add(amount);
-        if before < self.earned + self.tokens(DELAY_MAX) {
-            self.charged += u128::from(amount) * UNIT;
+        let is_behind = start > self.level;
+        if self.distance_to(start) < self.tokens(DELAY_MAX) {
+            self.debts.insert(user, start + u128::from(amount) * UNIT);
+            self.earn(0);
         }
-        if before > self.earned
-            && let Some(left) = self.express.checked_sub(u128::from(amount) * UNIT)
-        {
+        if is_behind && let Some(left) = self.express.checked_sub(u128::from(amount) * UNIT) {
             self.express = left;
             return 0;
         }
-        before
+        start
     }
 
-    fn time_until(&mut self, earned: u128) -> Duration {
-        let left_ns = earned.saturating_sub(self.earned).div_ceil(self.rate.max(1).into());
+    fn refund(&mut self, user: User) {
+        self.used = self.used.saturating_sub(1);
+        let mut repaid = 0;
+        if let Some(end) = self.debts.get_mut(&user) {
+            repaid = UNIT.min(*end - self.level);
+            *end -= repaid;
+        }
+        self.earn(UNIT - repaid);
+    }
+
+    fn time_until(&mut self, level: u128) -> Duration {
+        let left_ns = self.distance_to(level).div_ceil(self.rate.max(1).into());
         self.has_delayed |= left_ns > 0;
         Duration::from_nanos(u64::try_from(left_ns).unwrap_or(u64::MAX))
     }
@@ -125,7 +160,7 @@ impl RateLimiter {
         let limits = self.assigned.or(self.own).within(self.shared).each();
         for (bucket, rate) in self.buckets.iter_mut().zip(limits).filter(|(bucket, rate)| bucket.rate != *rate) {
             bucket.rate = rate;
-            bucket.earned = bucket.earned.max(bucket.charged.saturating_sub(bucket.tokens(DELAY_MAX)));
+            bucket.earn(bucket.distance_to(u128::MAX).saturating_sub(bucket.tokens(DELAY_MAX)));
         }
     }
 
@@ -139,16 +174,15 @@ impl RateLimiter {
         }
     }
 
-    pub(crate) fn charge(&mut self, cost: Cost, now: Moment) -> Ticket {
+    pub(crate) fn charge(&mut self, user: User, cost: Cost, now: Moment) -> Ticket {
         self.advance(now);
-        Ticket { places: std::array::from_fn(|at| self.buckets[at].charge(cost[at])), deadline: now + DELAY_MAX }
+        Ticket { places: std::array::from_fn(|at| self.buckets[at].charge(user, cost[at])), deadline: now + DELAY_MAX }
     }
 
     /// For an operation that the cache has answered.
-    pub(crate) fn refund_operation(&mut self) {
+    pub(crate) fn refund_operation(&mut self, user: User) {
         let [.., operations] = &mut self.buckets;
-        operations.used = operations.used.saturating_sub(1);
-        operations.earn(UNIT);
+        operations.refund(user);
     }
 
     /// The time that a call still has to wait under the current limits.
@@ -188,7 +222,7 @@ mod tests {
     #[test]
     fn a_new_limit_applies_to_calls_that_are_waiting() {
         let mut limiter = limited();
-        let tickets = [[400, 0, 1], [400, 0, 1], [0, 400, 1]].map(|cost| limiter.charge(cost, START));
+        let tickets = [[400, 0, 1], [400, 0, 1], [0, 400, 1]].map(|cost| limiter.charge(None, cost, START));
         let delays = |limiter: &mut RateLimiter| tickets.each_ref().map(|it| limiter.delay(it, START).as_secs());
         assert_eq!(delays(&mut limiter), [0, 4, 0]);
         let assigned = Rules { assigned_rates: Some([400, 0, 0].into()), ..Rules::default() };
@@ -204,24 +238,47 @@ mod tests {
     #[test]
     fn a_few_small_calls_overtake_a_large_one_and_are_charged() {
         let (mut limiter, now) = (limited(), START + Duration::from_secs(1));
-        limiter.charge([0, 1000, 1], START);
-        let tickets = [100, 2, 2].map(|bytes| limiter.charge([0, bytes, 1], now));
+        limiter.charge(None, [0, 1000, 1], START);
+        let tickets = [100, 2, 2].map(|bytes| limiter.charge(None, [0, bytes, 1], now));
         assert_eq!(tickets.map(|it| limiter.delay(&it, now).as_millis()), [9000, 0, 10_020]);
+    }
+
+    #[test]
+    fn users_share_a_limit_equally_whatever_they_have_queued() {
+        let mut limiter = limited();
+        let job = [[10, 0, 1]; 100].map(|cost| limiter.charge(Some(1), cost, START));
+        let save = [[10, 0, 1]; 4].map(|cost| limiter.charge(Some(2), cost, START));
+        assert_eq!(save.each_ref().map(|it| limiter.delay(it, START).as_millis()), [0, 200, 400, 600]);
+        // The job has the whole limit again after that.
+        assert_eq!(limiter.delay(&job[99], START).as_millis(), 10_300);
+        assert_eq!(limiter.delay(&job[99], START + Duration::from_secs(10)).as_millis(), 300);
+    }
+
+    #[test]
+    fn a_refund_goes_to_the_user_who_was_charged() {
+        let mut limiter = RateLimiter::default();
+        limiter.set_own([0, 0, 1].into(), START);
+        for user in [1, 2] {
+            limiter.charge(Some(user), [0, 0, 1], START);
+        }
+        limiter.refund_operation(Some(2));
+        let next = [1, 2].map(|user| limiter.charge(Some(user), [0, 0, 1], START));
+        assert_eq!(next.each_ref().map(|it| limiter.delay(it, START).as_secs()), [2, 0]);
     }
 
     #[test]
     fn delay_and_debt_are_bounded() {
         let mut limiter = limited();
-        let tickets = [[100, 0, 1]; 100].map(|cost| limiter.charge(cost, START));
+        let tickets = [[100, 0, 1]; 100].map(|cost| limiter.charge(None, cost, START));
         assert_eq!(limiter.delay(&tickets[99], START), DELAY_MAX);
-        let later = limiter.charge([100, 0, 1], START + DELAY_MAX);
+        let later = limiter.charge(None, [100, 0, 1], START + DELAY_MAX);
         assert_eq!(limiter.delay(&later, START + DELAY_MAX), Duration::ZERO);
     }
 
     #[test]
     fn a_delayed_client_demands_up_to_its_own_limit() {
         let mut limiter = limited();
-        let [_, _, last] = [[0, 30, 1], [5, 0, 1], [5, 0, 1]].map(|cost| limiter.charge(cost, START));
+        let [_, _, last] = [[0, 30, 1], [5, 0, 1], [5, 0, 1]].map(|cost| limiter.charge(None, cost, START));
         limiter.delay(&last, START);
         assert_eq!(limiter.report(START + Duration::from_secs(1)).unwrap().demand, Some([100, 30, 3].into()));
     }

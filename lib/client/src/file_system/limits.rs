@@ -35,6 +35,13 @@ impl FileSystem {
         RateLimits { read_bytes_per_s, write_bytes_per_s, operations_per_s }
     }
 
+    /// Whether any limit is in force. It takes no lock, and is not part of the stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_rate_limited(&self) -> bool {
+        self.mounted.shell.is_limited()
+    }
+
     /// No call is delayed until the result is dropped. It is not part of the stable API.
     #[doc(hidden)]
     #[must_use]
@@ -53,7 +60,7 @@ impl FileSystem {
             let changes_nothing = matches!(call, Call::Ask(_) | Call::Open { .. });
             let running = self.run(call);
             if changes_nothing && running.has_ended_at_once() {
-                shell.with(|core, _| core.rate_limiter.refund_operation());
+                shell.refund_operation();
             }
             running.await
         }))

@@ -4,7 +4,7 @@
 //! So all calls pass while an invalidation is blocked, and later ones pay for them.
 
 use super::{Inner, Running, Shell};
-use crate::core::rate_limits::{Cost, Ticket};
+use crate::core::rate_limits::{Cost, Ticket, User};
 use crate::kernel::Invalidation;
 use crate::runtime::within;
 use holdfast_metrics::{Layer, Stopwatch};
@@ -27,6 +27,21 @@ pub(super) struct Limiter {
     is_limited: AtomicBool,
     exemptions_count: AtomicUsize,
     exempted: Notify,
+}
+
+tokio::task_local! {
+    static USER: User;
+}
+
+/// Runs work whose calls take this user's share of the rate limits. All other calls together have one share.
+/// It is not part of the stable API.
+#[doc(hidden)]
+pub fn on_behalf_of<F: Future>(uid: Option<u32>, work: F) -> impl Future<Output = F::Output> {
+    USER.scope(uid, work)
+}
+
+fn user() -> User {
+    USER.try_get().ok().flatten()
 }
 
 /// No call is delayed until this is dropped.
@@ -70,7 +85,7 @@ impl Shell {
 
     /// Charges a call, and waits for its turn.
     pub(crate) async fn pace(&self, operation: &'static str, cost: Cost) {
-        let ticket = self.with(|core, now| core.rate_limiter.charge(cost, now));
+        let ticket = self.with(|core, now| core.rate_limiter.charge(user(), cost, now));
         let (mut measuring, mut looks_count, is_read) = (None, 0, operation == "read");
         while looks_count < NOTIFYING_LOOKS_MAX {
             let exempted = self.limiter.exempted.notified();
@@ -80,6 +95,11 @@ impl Shell {
             let may_block = is_read && self.kernel.get().and_then(Weak::upgrade).is_some_and(|it| it.is_notifying());
             looks_count = if may_block { looks_count + 1 } else { 0 };
         }
+    }
+
+    /// For an operation that the cache has answered.
+    pub(crate) fn refund_operation(&self) {
+        self.with(|core, _| core.rate_limiter.refund_operation(user()));
     }
 
     fn delay_of(&self, ticket: &Ticket) -> Option<Duration> {

@@ -7,6 +7,7 @@ const CLAIMS: &[Claim] = &claims![
     300 => find_and_du_agree_with_findutils,
     300 => unused_files_go_to_the_trash_and_deleted_snapshots_free_what_was_promised,
     300 => users_see_their_limits_and_their_past,
+    300 => the_users_of_a_mount_share_its_rate_limit,
     400 => only_unplanned_outages_reach_the_webhooks,
 ];
 
@@ -31,6 +32,10 @@ fn unused_files_go_to_the_trash_and_deleted_snapshots_free_what_was_promised(_: 
 
 fn users_see_their_limits_and_their_past(_: &mut Room) {
     run("limits");
+}
+
+fn the_users_of_a_mount_share_its_rate_limit(_: &mut Room) {
+    run("shares");
 }
 
 fn only_unplanned_outages_reach_the_webhooks(_: &mut Room) {

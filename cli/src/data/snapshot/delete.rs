@@ -55,9 +55,6 @@ async fn deletable(place: &Place, names: &[String], force: bool) -> Result<Vec<S
 }
 
 async fn freed_bytes(place: &Place, snapshots: &[Snapshot]) -> Result<u64> {
-    if snapshots.iter().all(|it| it.held_bytes == 0) {
-        return Ok(0);
-    }
     let admin = connect(&place.volmgr).await?;
     let mut table = Table::of(&admin, &admin.volume(&place.volume).await?)?;
     Ok(table.freed_by_deleting(snapshots.iter().map(|it| it.id).collect()).await?)
@@ -72,10 +69,7 @@ async fn delete(place: &Place, snapshots: &[Snapshot], args: &DeleteArgs, json: 
         found => found.ok(),
     };
     let effect = match freed_bytes {
-        Some(0) if snapshots.iter().any(|it| it.held_bytes > 0) => {
-            "frees nothing, because other snapshots or copies keep the same data".to_owned()
-        }
-        Some(0) => "frees no file data".to_owned(),
+        Some(0) => "frees nothing, because files or other snapshots keep the same data".to_owned(),
         Some(bytes) => format!("frees about {} of file data in the background", show_size(bytes)),
         None => "frees the data that only they keep, if any".to_owned(),
     };

@@ -66,20 +66,29 @@ refused 'no directory at this path' holdfast snapshot rollback demo/top/never fi
 rm $top/two
 for name in one two; do refused 'to restore one file' holdfast snapshot rollback $top/$name first --yes; done
 
+# interrupt SIGNAL SNAPSHOT: stops a rollback that has restored some names. On a busy host it may get too far, and is repeated.
+interrupt() {
+    for _ in {1..5}; do
+        rm /mnt/a/many/*
+        chmod 755 /mnt/a/many
+        env holdfast snapshot rollback demo/many "$2" --yes &
+        until compgen -G '/mnt/a/many/*' > /dev/null; do sleep 0.005; done
+        kill -"$1" $! || true
+        if ! wait $! && [[ $1 == KILL || $(stat -c %a:%u /mnt/a/many) == 700:0 ]]; then return; fi
+        holdfast snapshot rollback demo/many "$2" --yes
+    done
+    return 1
+}
+
 # An interrupted rollback has restored data, but not yet the permissions that protected it.
 mkdir -m 750 /mnt/a/many
 (cd /mnt/a/many && seq 300 | xargs touch)
 holdfast snapshot create demo/many full
-rm /mnt/a/many/*
-chmod 755 /mnt/a/many
-env holdfast snapshot rollback demo/many full --yes &
-until compgen -G '/mnt/a/many/*' > /dev/null; do sleep 0.005; done
-kill -TERM $!
-if wait $!; then exit 1; fi
-[ "$(stat -c %a:%u /mnt/a/many)" = 700:0 ]
+interrupt TERM full
+number=$(query 'map(.name | ltrimstr("before-rollback-") | tonumber?) | max' snapshot list demo/many)
 await is_unfinished
 refused 'held by rollback' holdfast snapshot delete demo/many full --yes
-query '[.original, .saved] == ["before-rollback-3", "before-rollback-4"]' snapshot rollback demo/many full --yes
+query "[.original, .saved] == [\"before-rollback-$number\", \"before-rollback-$((number + 1))\"]" snapshot rollback demo/many full --yes
 same /mnt/a/many/.snapshots/full /mnt/a/many
 await is_finished
 holdfast snapshot hold demo/many full
@@ -88,10 +97,7 @@ holdfast snapshot delete demo/many full --force --yes
 
 # The suspended session of a killed rollback does not hinder the next one.
 holdfast snapshot create demo/many again
-rm /mnt/a/many/*
-env holdfast snapshot rollback demo/many again --yes &
-until compgen -G '/mnt/a/many/*' > /dev/null; do sleep 0.005; done
-kill -9 $!
+interrupt KILL again
 holdfast snapshot rollback demo/many again --yes
 same /mnt/a/many/.snapshots/again /mnt/a/many
 

@@ -19,7 +19,7 @@ churn 7 >> /run/neighbour &
 churners+=($!)
 has_lines() { [ "$(wc -l < "$1")" -ge "$2" ]; }
 eventually 120 has_lines /run/job 64
-: > /run/neighbour > /run/job
+truncate -s 0 /run/neighbour /run/job
 eventually 120 has_lines /run/job 200
 # In a single queue, the neighbour would get one turn in 33.
 has_lines /run/neighbour 25

@@ -36,6 +36,14 @@ struct Port {
     welcome: Vec<u8>,
 }
 
+impl Port {
+    fn welcomed(&self, mut stream: TcpStream) -> Option<TcpStream> {
+        let mut answer = [0; 512];
+        let length = stream.read(&mut answer).ok()?;
+        answer[..length].windows(self.welcome.len()).any(|part| part == self.welcome).then_some(stream)
+    }
+}
+
 struct Ports {
     cluster: Cluster,
     runtime: Runtime,
@@ -106,9 +114,25 @@ impl Ports {
     }
 
     fn establish(&self, port: &Port, host: usize) -> Option<TcpStream> {
-        let (mut stream, mut answer) = (self.connect(port, host), [0; 512]);
-        let length = stream.write_all(&port.greeting).and_then(|()| stream.read(&mut answer)).ok()?;
-        answer[..length].windows(port.welcome.len()).any(|part| part == port.welcome).then_some(stream)
+        port.welcomed(self.greet(port, host)?)
+    }
+
+    fn greet(&self, port: &Port, host: usize) -> Option<TcpStream> {
+        let mut stream = self.connect(port, host);
+        stream.write_all(&port.greeting).ok().map(|()| stream)
+    }
+
+    /// Opens `count` connections, at most `per_host` from one address. One by one, a busy machine would take longer than the
+    /// first may be idle.
+    fn fill(&self, port: &Port, count: usize, (first_host, per_host): (usize, usize)) -> Vec<TcpStream> {
+        let (hosts, mut held) = (Vec::from_iter((0..count).map(|number| first_host + number / per_host)), Vec::new());
+        for batch in hosts.chunks(port.handshakes.0.min(100)) {
+            let greeted = Vec::from_iter(batch.iter().map(|host| self.greet(port, *host)));
+            for (stream, host) in greeted.into_iter().zip(batch) {
+                held.push(stream.and_then(|it| port.welcomed(it)).unwrap_or_else(|| self.await_place(port, *host)));
+            }
+        }
+        held
     }
 
     /// Connections of earlier steps may still be counted for a moment.
@@ -136,7 +160,7 @@ fn one_address_reaches_its_limits_of_handshakes_and_connections(_: &mut Room) {
     let ports = Ports::new();
     for port in &ports.all {
         ports.expect_handshakes(port, port.handshakes.0, port.handshakes.0, 0);
-        let held: Vec<TcpStream> = (0..port.connections.0).map(|_| ports.await_place(port, 1)).collect();
+        let held = ports.fill(port, port.connections.0, (1, port.connections.0));
         assert!(ports.establish(port, 1).is_none(), "{} takes more than {} connections", port.role, held.len());
         assert!(ports.establish(port, 2).is_some(), "{} refuses another address", port.role);
     }
@@ -149,7 +173,7 @@ fn each_port_reaches_its_limits_of_handshakes_and_connections(_: &mut Room) {
         ports.expect_handshakes(port, port.handshakes.1, port.handshakes.0, 100);
         let (per_host, all) = port.connections;
         let certain = all - OWN_CONNECTIONS_MAX;
-        let mut held: Vec<TcpStream> = (0..certain).map(|number| ports.await_place(port, number / per_host)).collect();
+        let mut held = ports.fill(port, certain, (0, per_host));
         held.extend((0..=OWN_CONNECTIONS_MAX).map_while(|_| ports.establish(port, 100)));
         assert!(held.len() <= all, "{} takes more than {all} connections", port.role);
     }

@@ -18,11 +18,12 @@ use super::{call_many, expect_health};
 use crate::site::Site;
 
 pub(super) const CLAIMS: &[Claim] = &claims![
-    120 => tokens_keys_paths_and_authorities_reach_their_limits,
+    120 => tokens_paths_and_authorities_reach_their_limits,
     60 => a_small_read_fetches_one_page_or_one_frame,
 ];
 
-pub(super) const LONG_CLAIMS: &[Claim] = &claims![3600 => a_cluster_takes_65536_credentials];
+pub(super) const LONG_CLAIMS: &[Claim] =
+    &claims![600 => a_cluster_takes_4096_s3_keys, 3600 => a_cluster_takes_65536_credentials];
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -45,13 +46,28 @@ where
     call_many(&runtime, count, move |number| call(Arc::clone(&admin), number));
 }
 
-fn tokens_keys_paths_and_authorities_reach_their_limits(_: &mut Room) {
+fn tokens_paths_and_authorities_reach_their_limits(_: &mut Room) {
     let (cluster, site) = secure_cluster(&[]);
     // The nodes have joined with some.
     call_admin(&cluster, 1020, |admin, _| async move {
         admin.create_token(&[Role::Datanode], 1, DAY, 30 * DAY).await.unwrap();
     });
     site.fails("for _ in {1..5}; do holdfast security token; done", "at most 1024 unexpired join tokens");
+
+    let path = format!("/{}", "文".repeat(85)).repeat(4);
+    let longer = format!("{}/{}/x", &path[..768], "文".repeat(84) + "xx");
+    site.ok(&format!("cd {}; mkdir -p .{path} .{longer}", cluster.mount().display()));
+    site.ok(&format!("holdfast credential create deep --volume demo --directory {path}"));
+    site.fails(&format!("holdfast credential create deeper --volume demo --directory {longer}"), "1,024 bytes");
+    cluster.mount_with("demo", &["--credential", site.path().join("deep.pem").to_str().unwrap()]).unmount();
+
+    site.ok("holdfast security rotate-ca; holdfast security rotate-ca");
+    site.fails("holdfast security rotate-ca", "finish the earlier rotations");
+    expect_health(&cluster);
+}
+
+fn a_cluster_takes_4096_s3_keys(_: &mut Room) {
+    let (cluster, site) = secure_cluster(&[]);
     call_admin(&cluster, 4096, |admin, number| async move {
         let key = AccessKey { name: format!("key{number}"), buckets: "*".into(), ..Default::default() };
         // On a busy host, a volume manager may miss a ping. The key may exist then, and the count below decides.
@@ -65,16 +81,6 @@ fn tokens_keys_paths_and_authorities_reach_their_limits(_: &mut Room) {
     });
     site.fails("holdfast s3 key create surplus --buckets '*'", "S3 keys");
     assert_eq!(site.query("s3 key list", "length"), "4096");
-
-    let path = format!("/{}", "文".repeat(85)).repeat(4);
-    let longer = format!("{}/{}/x", &path[..768], "文".repeat(84) + "xx");
-    site.ok(&format!("cd {}; mkdir -p .{path} .{longer}", cluster.mount().display()));
-    site.ok(&format!("holdfast credential create deep --volume demo --directory {path}"));
-    site.fails(&format!("holdfast credential create deeper --volume demo --directory {longer}"), "1,024 bytes");
-    cluster.mount_with("demo", &["--credential", site.path().join("deep.pem").to_str().unwrap()]).unmount();
-
-    site.ok("holdfast security rotate-ca; holdfast security rotate-ca");
-    site.fails("holdfast security rotate-ca", "finish the earlier rotations");
     expect_health(&cluster);
 }
 
@@ -112,8 +118,11 @@ fn a_small_read_fetches_one_page_or_one_frame(room: &mut Room) {
             fetched() - before
         };
         // A busy machine makes some reads ask further datanodes. Frames are not aligned to pages, and compression shortens them.
-        let least = [40, 7, 54, 21, 33].map(fetch).into_iter().min().unwrap();
-        assert!((unit_bytes << 9..=(unit_bytes + 8) << 10).contains(&least), "{name}: {least} bytes were fetched");
+        // A flush ends a frame early.
+        let mut fetched = [40, 7, 54, 21, 33].map(fetch);
+        fetched.sort_unstable();
+        let [least, _, median, ..] = fetched;
+        assert!(least <= (unit_bytes + 8) << 10 && median >= unit_bytes << 9, "{name}: {fetched:?} bytes were fetched");
         drop(file);
         reader.unmount();
     }

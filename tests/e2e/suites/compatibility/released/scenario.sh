@@ -102,6 +102,17 @@ invalidate_name() {
     done
 }
 
+# Makes a datanode read a page of the file $1 from its disk.
+read_cold() {
+    local page
+    for page in $(seq 0 100 2000); do
+        holdfast disk list --json | grep -oE '"path":"[^"]+' | cut -d'"' -f4 |
+            xargs -I@ find @ -type f -exec dd if={} iflag=nocache count=0 status=none \; || true
+        dd if="$1" of=/dev/null bs=4K skip="$page" count=1 iflag=direct status=none
+        if scrape probe 7409 | grep read_io_uring > /dev/null; then return; fi
+    done
+}
+
 mounts() {
     mkdir /mnt/second
     answer mount 127.0.0.1/demo /mnt/second -o metrics=127.0.0.1:7410
@@ -111,6 +122,7 @@ mounts() {
     answer sync /mnt/second
     # The writer's kernel may still have the pages, and a read from them is in no metric.
     for mount in demo second; do dd if="/mnt/$mount/file" of=/dev/null bs=1M iflag=direct status=none; done
+    read_cold /mnt/demo/file
     answer info /mnt/second/file
     (flock 9 && answer 'lock list' demo) 9< /mnt/second/file
     answer 'client set' demo "$(holdfast client list demo --json | number id)" --ops-limit 100000

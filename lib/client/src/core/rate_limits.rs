@@ -2,7 +2,7 @@
 //!
 //! A call is charged when it arrives, and may begin once its user's earlier charges are earned. So a user's calls keep their order,
 //! none is too large for a bucket, and a new limit applies to those that are waiting. Only a few small calls overtake others.
-//! The users in debt earn at equal rates, as in start-time fair queueing (Goyal, Vin and Cheng, 1996).
+//! The users in debt earn at equal rates.
 
 use super::Moment;
 use holdfast_proto::volume::{RateReport, Rates, Rules};

@@ -73,3 +73,8 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations: { summary: "A quota of {{ $labels.volume }} is {{ $value }}% used: {{ $labels.quota }}" }
+      - alert: HoldfastBackupMissing
+        expr: max by (volume) (holdfast_backup_overdue + holdfast_backup_broken) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations: { summary: "The latest backup of {{ $labels.volume }} is overdue or damaged; see 'holdfast backup schedule'" }

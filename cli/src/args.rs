@@ -93,6 +93,8 @@ pub(crate) enum Command {
     Warmup(volumes::warmup::WarmupArgs),
     /// List file locks
     Lock(Administer<volumes::locks::LockCommand>),
+    /// Show the users, programs and directories that load the cluster most
+    Top(monitoring::top::TopArgs),
     /// Show a mount's throughput and latency every second
     Stats(monitoring::stats::StatsArgs),
     /// Show the time that a mount spends in each operation
@@ -110,13 +112,13 @@ pub(crate) enum Command {
     Volume(Administer<volumes::volume::args::VolumeCommand>),
     /// Manage a volume's storage classes and tiering
     Class(Administer<data::class::ClassCommand>),
-    /// Keep cold data in an S3 bucket
+    /// Keep cold data and backups in an object store
     Store(Administer<data::store::StoreCommand>),
     /// Manage snapshots of volumes and directories
     Snapshot(Administer<data::snapshot::SnapshotCommand>),
     /// Make a writable copy of a file or directory that shares its data
     Clone(data::clone::CloneArgs),
-    /// Back up snapshots as archives; restore and verify them
+    /// Back up volumes on a schedule or as archives; restore and verify them
     #[cfg(feature = "backup")]
     Backup(Administer<data::backup::BackupCommand>),
     /// Replicate volumes to another cluster; promote replicas

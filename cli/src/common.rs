@@ -1,6 +1,7 @@
 //! Shared parts of the commands: addresses, connections, prompts and output.
 
 pub(crate) mod admin;
+pub(crate) mod backups;
 pub(crate) mod confirm;
 pub(crate) mod disks;
 pub(crate) mod job;

@@ -134,6 +134,7 @@ fn run(Cli { mut command, credential }: Cli) -> Result<ExitCode> {
         Command::Lock(args) => block_on(volumes::locks::run(args)),
         Command::Sync(args) => volumes::sync::run(&args),
         Command::Warmup(args) => volumes::warmup::run(&args),
+        Command::Top(args) => block_on(monitoring::top::run(args)),
         Command::Stats(args) => monitoring::stats::stats(&args),
         Command::Bench(args) => block_on(monitoring::bench::run(args)),
         Command::Profile(args) => monitoring::stats::profile(&args),

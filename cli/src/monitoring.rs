@@ -9,3 +9,4 @@ pub(crate) mod info;
 pub(crate) mod ping;
 pub(crate) mod stats;
 pub(crate) mod status;
+pub(crate) mod top;

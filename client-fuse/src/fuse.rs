@@ -30,6 +30,7 @@ mod removing;
 mod resent;
 mod resizing;
 mod serve;
+mod sources;
 mod squash;
 mod subtrees;
 mod vanished;
@@ -89,6 +90,7 @@ pub(crate) struct Adapter {
     pub(crate) lost_locks: Arc<lost_locks::LostLocks>,
     resizing: Resizing,
     removers: removing::Removers,
+    sources: sources::Sources,
     tickets: questions::Tickets,
     activity: Arc<Activity>,
     pub(crate) background: background::Background,
@@ -127,6 +129,7 @@ impl Adapter {
             with_acl,
             resizing,
             removers,
+            sources: sources::Sources::default(),
             tickets,
             activity,
             background: background::Background::default(),
@@ -189,8 +192,8 @@ impl Operations for Adapter {
 
     fn spawn(&self, call: Call, work: Work) {
         let mut work = self.lost_locks.guard_work(&call, work);
-        if self.file_system.is_rate_limited() {
-            work = Box::pin(holdfast_client::on_behalf_of(caller::uid(&call), work));
+        if self.file_system.needs_callers() {
+            work = Box::pin(holdfast_client::on_behalf_of(self.sources.of(&call), work));
         }
         if call.is_resent() {
             self.release_unanswered(&call);

@@ -14,7 +14,7 @@ use holdfast_proto::volume::query::Subject;
 use holdfast_volume::Sessions;
 
 pub use self::runner::Runner;
-pub(crate) use self::scheduler::Scheduler;
+pub(crate) use self::scheduler::repeat;
 
 /// The session ends with a restore of the table, after which the addresses that a run has compared mean nothing.
 pub async fn open(sessions: &Sessions, volmgr: &str, volume: &str, identity: &MountIdentity) -> Result<FileSystem> {

@@ -14,6 +14,8 @@ extern crate holdfast_process;
 mod alert_target;
 mod alerts;
 pub mod audit_trail;
+#[cfg(feature = "backup")]
+mod backups;
 mod check;
 pub mod config;
 pub mod daemon;
@@ -27,6 +29,7 @@ pub mod fstab;
 pub mod gateways;
 pub mod generator;
 pub mod job;
+mod jobs;
 mod metrics;
 pub mod ownership;
 #[cfg(feature = "kubernetes")]
@@ -39,3 +42,4 @@ pub mod roles;
 mod securing;
 pub mod service;
 pub mod up;
+mod volmgr_job;

@@ -28,9 +28,8 @@ pub use self::plan::Plan;
 use self::progress::Progress;
 use crate::config::UpArgs;
 use crate::daemon::wait_for_clients;
-use crate::dedupe::Scheduler;
+use crate::jobs;
 use crate::metrics;
-use crate::purges::Purger;
 use crate::roles::{RoleConfig, RoleKind};
 use crate::service::Group;
 
@@ -104,11 +103,11 @@ pub async fn run(args: UpArgs, teller: &dyn Observer) -> Result<()> {
     teller.ready(&plan, &ready, &gateways);
     let mut mounted = mounted.map(Box::new);
     // Separate volume managers have their own.
-    let mut scheduler = Group::default();
-    if !args.separate_processes {
-        scheduler.add(Scheduler::new(&ready.volmgr, &plan.layout.volmgr(0)), false);
-        scheduler.add(Purger::new(&ready.volmgr, &plan.layout.volmgr(0)), false);
-    }
+    let scheduler = if args.separate_processes {
+        Group::default()
+    } else {
+        jobs::start(&ready.volmgr, &plan.layout.volmgr(0), None)
+    };
     let finishing = watch(&mut cluster, &mut mounted, &plan, &ready, teller, &mut signals).await;
     drop(scheduler.stop().await);
     logging::hide_routine_events(true);

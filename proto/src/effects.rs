@@ -201,6 +201,7 @@ impl Manage {
                 | Change::SetQuota(_)
                 | Change::RemoveQuota(_)
                 | Change::SetPurgeRule(_)
+                | Change::WriteOff(_)
                 | Change::CountQuota(_)
                 | Change::Tick(_)
                 | Change::NoteUses(_)

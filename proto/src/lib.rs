@@ -17,12 +17,13 @@ macro_rules! packages {
 }
 
 packages!(
-    clock, cluster, control, data, dedupe, duty, lease, meta, metanode, network, node, object, raft, record, recovery,
-    search, security, snapshot, storage, store, volume
+    activity, backup, clock, cluster, control, data, dedupe, duty, lease, meta, metanode, network, node, object, raft,
+    record, recovery, search, security, snapshot, storage, store, volume
 );
 
 pub mod acl;
 pub mod advisory_locks;
+mod backups;
 pub mod bucket;
 mod claims;
 pub mod classes;
@@ -32,6 +33,7 @@ mod disks;
 pub mod duties;
 pub mod effects;
 mod labels;
+pub mod loads;
 mod locks;
 mod master_keys;
 mod operations;

@@ -48,6 +48,11 @@ impl crate::volume::Purge {
     pub const IDS_MAX: usize = 1024;
 }
 
+impl crate::volume::WriteOff {
+    /// The most chunks that one request may name.
+    pub const CHUNKS_MAX: usize = 1024;
+}
+
 impl crate::volume::Trashed {
     /// A name with a longer path is not kept.
     pub const PATH_BYTES_MAX: usize = 4096;

@@ -23,11 +23,14 @@ pub enum Origin<'a> {
     RestoreDone(&'a str),
     /// A rollback, to save the state that an interrupted one has left.
     PartialRollback,
+    /// The job of scheduled backups.
+    Backup,
     /// A program that uses the library, or a later release.
     Other(&'a str),
 }
 
 const PARTIAL_ROLLBACK: &str = "partial-rollback";
+const BACKUP: &str = "scheduled-backup";
 
 impl<'a> Origin<'a> {
     /// Every text is an origin, and is displayed as itself.
@@ -44,6 +47,7 @@ impl<'a> Origin<'a> {
         match text {
             "" => Self::User,
             PARTIAL_ROLLBACK => Self::PartialRollback,
+            BACKUP => Self::Backup,
             _ => (prefixed.into_iter())
                 .find_map(|kind| text.strip_prefix(kind("").parts().0).map(kind))
                 .unwrap_or(Self::Other(text)),
@@ -60,6 +64,7 @@ impl<'a> Origin<'a> {
             Self::RestoreBegun(rest) => ("restore:begun:", rest),
             Self::RestoreDone(rest) => ("restore:done:", rest),
             Self::PartialRollback => (PARTIAL_ROLLBACK, ""),
+            Self::Backup => (BACKUP, ""),
             Self::Other(text) => ("", text),
         }
     }
@@ -113,6 +118,7 @@ mod tests {
             ("restore:begun:x", Origin::RestoreBegun("x")),
             ("restore:done:x", Origin::RestoreDone("x")),
             ("partial-rollback", Origin::PartialRollback),
+            ("scheduled-backup", Origin::Backup),
             ("replication-test", Origin::Other("replication-test")),
         ];
         for (text, origin) in cases {

@@ -1,6 +1,6 @@
 //! Rate limits of a volume and its clients (decision 20).
 
-use crate::volume::{ClientRates, Policy, Rates};
+use crate::volume::{ClientRates, Policy, Rates, UserRates};
 
 impl From<[u64; 3]> for Rates {
     fn from([read_bytes_per_s, write_bytes_per_s, operations_per_s]: [u64; 3]) -> Self {
@@ -36,7 +36,31 @@ impl Rates {
     }
 }
 
+impl UserRates {
+    /// The most users of a volume that can have limits. Each answer to a watch names them all.
+    pub const COUNT_MAX: usize = 64;
+
+    /// The rates of one user in a list.
+    #[must_use]
+    pub fn find(all: &[Self], uid: u32) -> Rates {
+        all.iter().find(|it| it.uid == uid).and_then(|it| it.rates).unwrap_or_default()
+    }
+}
+
 impl Policy {
+    /// The limits of users, each on all mounts together.
+    #[must_use]
+    pub fn user_rates(&self) -> &[UserRates] {
+        self.rates.as_ref().map_or(&[], |it| &it.users)
+    }
+
+    /// Replaces those of one user.
+    pub fn set_user_rates(&mut self, uid: u32, rates: Rates) {
+        let users = &mut self.rates.get_or_insert_default().users;
+        users.retain(|it| it.uid != uid);
+        users.extend(rates.if_any().map(|it| UserRates { uid, rates: Some(it) }));
+    }
+
     /// The limits of all clients together.
     #[must_use]
     pub fn total_rates(&self) -> Rates {

@@ -75,6 +75,7 @@ pub enum SecurityRequest {
     RelayLogin(security::RelayLoginRequest),
     LogIn(security::LogInRequest),
     GetVolumeKey(security::VolumeKeyRequest),
+    GetStore(security::StoreRequest),
     ReloadMasterKeys(security::ReloadMasterKeysRequest),
     Rewrap(security::RewrapRequest),
 }

@@ -181,6 +181,7 @@ mod tests {
             sessions,
             has_trash_limits: _,
             rates: _,
+            backups: _,
             version: _,
             mode: _,
             replica: _,

@@ -154,6 +154,12 @@ impl ChunkRecord {
         self.slots.len() == 1
     }
 
+    /// Whether an administrator has accepted its loss.
+    #[must_use]
+    pub fn is_written_off(&self) -> bool {
+        self.slots.is_empty() && self.inline.is_none() && self.excerpt.is_none()
+    }
+
     /// The record that says where its data is stored: the source of an excerpt, or else itself.
     #[must_use]
     pub fn stored(&self) -> &Self {

@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 pub use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType};
 
-use crate::{control, data, meta, network, object, raft, record, search, snapshot, storage, volume};
+use crate::{activity, control, data, meta, network, object, raft, record, search, snapshot, storage, volume};
 
 /// A message with non-generic forms of the methods of [`prost::Message`]. Implement it with [`wire!`](crate::wire!).
 pub trait Wire: Sized + Send + Sync {
@@ -125,6 +125,7 @@ wire!((), Bytes);
 
 // Only what optimized crates use: the other messages cost less in the unoptimized crates that use them.
 wire_of! {
+    activity: Source,
     control: Endpoint TableAssignment,
     data: PutShardRequest PutShardResponse ReadShardsRequest ReadShardsResponse DeleteShardsRequest DeleteShardsResponse
         SetFloorRequest SetFloorResponse ListShardsRequest ListShardsResponse DropVolumeRequest DropVolumeResponse

@@ -36,6 +36,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("promtool", "prometheus"),
     ("curl", "curl"),
     ("rclone", "rclone"),
+    ("age", "age"),
     ("restic", "restic"),
     ("/usr/share/doc/python3-venv", "python3-venv"),
     ("qemu-img", "qemu-utils"),

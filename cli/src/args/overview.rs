@@ -28,7 +28,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Gateway", &["s3", "blob", "nbd", "image", "csi"]),
     ("Deployment", &["plan", "install", "setup", "format", "serve", "pod"]),
     ("Security", &["security", "credential", "iam", "login", "logout", "key", "audit", "audit-trail"]),
-    ("Monitoring", &["status", "ping", "console", "stats", "profile", "bench", "info", "blockgroup", "debug"]),
+    ("Monitoring", &["status", "top", "ping", "console", "stats", "profile", "bench", "info", "blockgroup", "debug"]),
     ("Maintenance", &["cluster", "host", "node", "disk", "task"]),
     ("Data integrity", &["fsck", "scrub", "pause-healing", "resume-healing"]),
     ("Server role", &["volmgr", "metanode", "datanode"]),

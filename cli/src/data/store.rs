@@ -1,5 +1,6 @@
 //! `holdfast store ...`: the object stores of a cluster.
 
+pub(crate) mod connection;
 mod drain;
 mod settings;
 
@@ -24,7 +25,8 @@ use crate::common::output::{listing, parse_duration, row, show_size};
 
 const STORE_HELP: &str = "\
 A store is a prefix in a bucket of S3, Google Cloud Storage or Azure Blob Storage. Only the classes
-that name it use it. It is not a backup: its objects are useless without the volumes' metadata.
+and the backup schedules that name it use it. The data of a class is not a backup: it is useless
+without the volume's metadata.
 
 The key is read from --key-file, or from HOLDFAST_STORE_ACCESS_KEY_ID and
 HOLDFAST_STORE_SECRET_ACCESS_KEY. This command and the datanodes use the proxy in HTTPS_PROXY.
@@ -185,7 +187,15 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<StoreCom
                 volume.state() == VolumeState::Deleting
                     && store.iter().any(|it| layouts_in(volume, it.id).next().is_some())
             };
-            if let Some(Volume { name, .. }) = admin.volumes().await?.iter().find(is_pending).filter(|_| !force) {
+            let volumes = admin.volumes().await?;
+            let is_backed_up = |it: &&Volume| {
+                it.state() == VolumeState::Active
+                    && it.backups.iter().flat_map(|it| &it.schedule).any(|it| it.store == name)
+            };
+            if let Some(Volume { name, .. }) = volumes.iter().find(is_backed_up) {
+                bail!("volume '{name}' is backed up to this store; see 'holdfast backup schedule --help'");
+            }
+            if let Some(Volume { name, .. }) = volumes.iter().find(is_pending).filter(|_| !force) {
                 bail!(
                     "volume '{name}' is still being deleted; wait, or give --force to leave its objects in the bucket"
                 );

@@ -1,5 +1,6 @@
 //! `holdfast fsck`: the result of a volume check as text and as JSON.
 
+mod acceptance;
 mod files;
 mod histories;
 
@@ -22,14 +23,16 @@ use crate::monitoring::status::exit_code;
 
 const FSCK_HELP: &str = "\
 Checks that each online replica of the metadata table is consistent and that every shard is on its
-disk. The volume stays online and is not modified; the cluster rebuilds missing and damaged shards
+disk. The volume stays online; the cluster rebuilds missing and damaged shards
 automatically. Inline writes have no shards yet; they are verified with the metadata.
 
 Every file that cannot be read is listed, with all its names in the tree, in snapshots and in the
 trash. A lost file will not return; an offline file is readable again once its disks are.
+'holdfast backup restore --lost' restores lost files. After --accept-loss, those in snapshots stay
+unreadable, but are no problem of the volume any more.
 
-In a versioned bucket, it also checks that no two versions of a key have the same ID. Only --repair
-modifies the volume: it gives the newer one another ID.
+In a versioned bucket, it also checks that no two versions of a key have the same ID. --repair
+gives the newer one another ID.
 
 Exit status:
   0  no errors
@@ -52,6 +55,12 @@ pub(crate) struct FsckArgs {
     /// Repair the histories of S3 keys
     #[arg(long)]
     pub(crate) repair: bool,
+    /// Accept the loss of the files that only snapshots have
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
+    /// Do not ask for confirmation
+    #[arg(long, requires = "accept_loss")]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) admin: AdminArgs,
 }
@@ -62,10 +71,16 @@ const ROWS_MAX: usize = 50;
 /// Files named in each row.
 const FILES_SHOWN_MAX: usize = 3;
 
-pub(crate) async fn run(FsckArgs { admin, volume: location, verify_data, repair }: FsckArgs) -> Result<ExitCode> {
+pub(crate) async fn run(args: FsckArgs) -> Result<ExitCode> {
+    let FsckArgs { admin, volume: location, verify_data, repair, accept_loss, yes } = args;
     let (cluster, volume) = location.connect(&admin, Access::Inspect).await?;
     let findings_max = if admin.json { usize::MAX } else { ROWS_MAX };
-    let report = fsck::check(&cluster, &volume, verify_data, findings_max, &mut observer(admin.json)).await?;
+    let check =
+        async || Box::pin(fsck::check(&cluster, &volume, verify_data, findings_max, &mut observer(admin.json))).await;
+    let mut report = check().await?;
+    if accept_loss && Box::pin(acceptance::accept(&admin, &location, &report, yes)).await? {
+        report = check().await?;
+    }
     let (mut value, mut text) = (json_of(&report, &volume, verify_data), text_of(&report, &volume, verify_data));
     let histories = Box::pin(Histories::check(&admin, &location, repair)).await;
     value["histories"] = histories.as_ref().map_or(Value::Null, Histories::json);
@@ -92,7 +107,8 @@ fn text_of(report: &Report, volume: &str, verified: bool) -> String {
     if found == 0 {
         let state = if verified { "present and verified" } else { "present" };
         return format!(
-            "{head}volume '{volume}': all {shards_count} shards of {chunks_count} chunks are {state}\n{inline}"
+            "{head}volume '{volume}': all {shards_count} shards of {chunks_count} chunks are {state}\n{inline}{}",
+            files::text_of(report)
         );
     }
     let row = |finding: &Finding| {

@@ -1,12 +1,12 @@
 //! `holdfast client ...`: who has a volume mounted.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::{ArgGroup, Subcommand};
 use holdfast_admin::{Admin, Table};
 use holdfast_metanode::client_name;
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::SessionInfo;
-use holdfast_proto::volume::{Policy, Rates};
+use holdfast_proto::volume::{Policy, Rates, UserRates};
 use serde_json::json;
 
 use super::rates::{self, RateArgs};
@@ -14,6 +14,7 @@ use crate::common::admin::{Administer, cell, print};
 use crate::common::lists::{self, List};
 use crate::common::location::{Access, Location, VOLUME, VOLUME_OR_ALL};
 use crate::common::output::{listing_or, row};
+use crate::common::owners::{parse_user, user_name};
 use crate::common::place::with_sessions;
 use crate::identity::MountIdentity;
 
@@ -27,6 +28,7 @@ session automatically.
 Examples:
   holdfast client list photos
   holdfast client set photos 17 --write-limit 20M --ops-limit 500
+  holdfast client set photos --user 1001 --ops-limit 500
   holdfast client evict photos 17";
 
 #[derive(Debug, Subcommand)]
@@ -37,16 +39,22 @@ pub(crate) enum ClientCommand {
         #[arg(help = VOLUME_OR_ALL)]
         volume: Option<Location>,
     },
-    /// Change the rate limits of a running client
+    /// Change the rate limits of a running client, or of a user
     ///
     /// They replace the client's own, such as mount options; 'off' restores those. They apply to each
     /// client that has the same MOUNT in 'holdfast client list', whatever its pid, so they outlast a restart.
+    ///
+    /// Those of a user apply to all of the user's programs on all mounts together.
     #[command(group(ArgGroup::new("settings").args(["read_limit", "write_limit", "ops_limit"]).required(true).multiple(true)))]
     Set {
         #[arg(help = VOLUME)]
         volume: Location,
         /// Client ID; see 'holdfast client list'
-        client: u64,
+        #[arg(required_unless_present = "user")]
+        client: Option<u64>,
+        /// Limit this user instead of a client
+        #[arg(long, value_name = "NAME|UID", value_parser = parse_user, conflicts_with = "client")]
+        user: Option<u32>,
         #[command(flatten)]
         limits: RateArgs,
     },
@@ -63,8 +71,14 @@ pub(crate) enum ClientCommand {
 pub(crate) async fn run(args: Administer<ClientCommand>) -> Result<()> {
     let (volume, client) = match args.command {
         ClientCommand::List { volume } => return lists::of_volume(&args.admin, volume.as_ref(), list).await,
-        ClientCommand::Set { volume, client, limits } => {
+        ClientCommand::Set { volume, client, user, limits } => {
             let source = volume.volume(&args.admin.volmgr(), Access::Change).await?;
+            if let Some(uid) = user {
+                let set = Box::pin(set_user_limits(&source.volmgr, &source.volume, uid, &limits)).await?;
+                let text = format!("rate limits of user {}: {}", user_name(uid), rates::text(set));
+                return print(args.admin.json, json!({ "uid": uid, "rate_limits": rates::json_of(set) }), text);
+            }
+            let client = client.expect("clap requires one of the two");
             let set = Box::pin(set_limits(&source.volmgr, &source.volume, client, &limits)).await?;
             let text = format!("rate limits of client {client}: {}", rates::text(set));
             return print(args.admin.json, json!({ "id": client, "rate_limits": rates::json_of(set) }), text);
@@ -102,6 +116,29 @@ async fn set_limits(volmgr: &str, volume: &str, client: u64, limits: &RateArgs) 
         fs.change_policy(change).await?;
         let set = fs.sessions().await?.into_iter().find(|it| it.session == client);
         Ok(set.and_then(|it| it.rates).unwrap_or_default())
+    })
+    .await
+}
+
+async fn set_user_limits(volmgr: &str, volume: &str, uid: u32, limits: &RateArgs) -> Result<Rates> {
+    with_sessions(None, async |sessions| {
+        let (fs, mut set) =
+            (sessions.open(volmgr, volume, &MountIdentity::of_command(volume)).await?, Rates::default());
+        let change = |policy: &mut Policy| {
+            set = limits.applied_to(UserRates::find(policy.user_rates(), uid));
+            policy.set_user_rates(uid, set);
+            ensure!(
+                policy.user_rates().len() <= UserRates::COUNT_MAX,
+                "at most {} users of a volume can have limits; see 'holdfast volume show {volume}'",
+                UserRates::COUNT_MAX
+            );
+            Ok(())
+        };
+        fs.change_policy(change).await?;
+        // Metanodes of an earlier release drop the field.
+        let stored = UserRates::find(fs.summary().await?.policy.unwrap_or_default().user_rates(), uid);
+        ensure!(stored == set, "volume '{volume}' does not support limits of users yet; finish the upgrade");
+        Ok(set)
     })
     .await
 }

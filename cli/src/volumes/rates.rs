@@ -1,11 +1,12 @@
-//! Flags and output for the rate limits of volumes and clients.
+//! Flags and output for the rate limits of volumes, clients and users.
 
 use clap::Args;
 use holdfast_process::units::{parse_bandwidth, parse_operations};
-use holdfast_proto::volume::Rates;
+use holdfast_proto::volume::{Rates, UserRates};
 use serde_json::{Value, json};
 
 use crate::common::output::show_size;
+use crate::common::owners::user_name;
 
 #[derive(Args, Debug)]
 pub(crate) struct RateArgs {
@@ -46,4 +47,14 @@ pub(super) fn text(rates: Rates) -> String {
 pub(super) fn json_of(rates: Rates) -> Value {
     let [read, write, operations] = rates.each();
     json!({ "read_bytes_per_s": read, "write_bytes_per_s": write, "operations_per_s": operations })
+}
+
+pub(super) fn users_text(all: &[UserRates]) -> String {
+    let each =
+        Vec::from_iter(all.iter().map(|it| format!("{}: {}", user_name(it.uid), text(it.rates.unwrap_or_default()))));
+    if each.is_empty() { "none".to_owned() } else { each.join("; ") }
+}
+
+pub(super) fn users_json(all: &[UserRates]) -> Value {
+    all.iter().map(|it| json!({ "uid": it.uid, "rate_limits": json_of(it.rates.unwrap_or_default()) })).collect()
 }

@@ -24,11 +24,12 @@ pub(super) fn ids(call: &Call) -> Option<(u32, u32)> {
 
 /// The caller's user alone, for which less is read than for [`ids`].
 pub(super) fn uid(call: &Call) -> Option<u32> {
-    let of_thread = || {
-        let status = fs::read(format!("/proc/{}/status", call.thread())).ok()?;
-        Some(Caller::parse(&String::from_utf8_lossy(&status), None)?.uid)
-    };
-    call.ids().map(|(uid, _)| uid).or_else(of_thread)
+    call.ids().map(|(uid, _)| uid).or_else(|| uid_in(&fs::read(format!("/proc/{}/status", call.thread())).ok()?))
+}
+
+/// The user in a thread's `status` file.
+pub(super) fn uid_in(status: &[u8]) -> Option<u32> {
+    Some(Caller::parse(&String::from_utf8_lossy(status), None)?.uid)
 }
 
 /// Root is taken to have all capabilities.

@@ -62,3 +62,15 @@ impl Adapter {
         listed_in(node, self.entry(&found.await?)).ok_or(Errno::ESTALE)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_shows_inodes_below_the_marks() {
+        let entry = |tag, number| Entry { node: NodeId(tagged(tag, InodeId(number)).0), ..Entry::default() };
+        let is_shown = |(tag, number)| marked(entry(tag, number), None).is_some();
+        assert_eq!([(1, (1 << 43) - 1), (1, 1 << 43), (0, 1 << 43)].map(is_shown), [true, false, true]);
+    }
+}

@@ -63,10 +63,11 @@ pub(crate) async fn get(console: &Console, call: Call<'_>, query: &str) -> Resul
         "usage" | "files" if role == Role::Admin => Box::pin(searches::page(console, call.name, query)).await,
         "audit" | "usage" | "files" => Err(Error::NotAdmin),
         // Asking anyway would fill the cluster's audit log with denials.
-        "clients" | "snapshots" | "quotas" | "protection" if !console.admin.may_administer() => {
+        "clients" | "loads" | "snapshots" | "quotas" | "protection" if !console.admin.may_administer() => {
             Err(Error::ViewerCredential)
         }
         "clients" => console.clients.page(&seen, &query),
+        "loads" => console.clients.loads(&seen, &query, role == Role::Admin),
         "snapshots" | "quotas" | "protection" => contents::page(console, call.name, &query).await,
         name => views::render(name, &seen, &query),
     }

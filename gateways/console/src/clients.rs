@@ -1,4 +1,4 @@
-//! The clients of all volumes. Only each volume's table knows them, so the tables are asked in turns, and only while someone looks.
+//! The clients of all volumes, and their loads. Only each volume's table knows them, so the tables are asked in turns, and only while someone looks.
 //! A sleeping table has no sessions, and is never asked.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use holdfast_admin::text::counted;
+use holdfast_admin::top::{Origin, grouped, rows_of};
 use holdfast_admin::volume::is_served;
 use holdfast_admin::{Admin, Table};
+use holdfast_proto::activity::Load;
 use holdfast_proto::control::{Volume, VolumeState};
 use holdfast_proto::meta::SessionInfo;
 use parking_lot::Mutex;
@@ -30,6 +32,7 @@ struct Answer {
     round: u64,
     /// `None` if the table did not respond.
     sessions: Option<Vec<SessionInfo>>,
+    loads: Vec<Load>,
 }
 
 #[derive(Default)]
@@ -59,7 +62,12 @@ impl Clients {
 
     async fn ask(&self, first: &Table, volume: &Volume) {
         let mut table = first.sibling(volume);
-        self.note(volume, within(TABLE_TIMEOUT, table.sessions()).await.ok());
+        let sessions = within(TABLE_TIMEOUT, table.sessions()).await.ok();
+        let loads = match sessions.as_deref() {
+            Some([_, ..]) => within(TABLE_TIMEOUT, table.loads()).await.unwrap_or_default(),
+            Some([]) | None => Vec::new(),
+        };
+        self.note(volume, sessions, loads);
     }
 
     /// The tables to ask: first those of open volume pages, then those with the oldest answers.
@@ -80,9 +88,9 @@ impl Clients {
         due
     }
 
-    pub(crate) fn note(&self, volume: &Volume, sessions: Option<Vec<SessionInfo>>) {
+    pub(crate) fn note(&self, volume: &Volume, sessions: Option<Vec<SessionInfo>>, loads: Vec<Load>) {
         let State { round, answers, .. } = &mut *self.0.lock();
-        answers.insert(volume.volume, Answer { round: *round, sessions });
+        answers.insert(volume.volume, Answer { round: *round, sessions, loads });
     }
 
     pub(crate) fn page(&self, seen: &Observation, query: &Query) -> Result<Value> {
@@ -108,6 +116,28 @@ impl Clients {
             .then(|| format!("Waiting for the clients of {}.", counted(missing_count, "volume")))
             .into();
         Ok(page)
+    }
+
+    /// As `holdfast top`. The pages that show it also show the clients, and so keep the answers coming.
+    pub(crate) fn loads(&self, seen: &Observation, query: &Query, shows_paths: bool) -> Result<Value> {
+        let answers = &self.0.lock().answers;
+        let volumes = awake(seen).filter(|it| query.covers_volume(&it.name));
+        let rows = volumes.filter_map(|it| Some(rows_of(&it.name, &answers.get(&it.volume)?.loads))).flatten();
+        let rows = grouped(rows.collect(), |it| Origin { directory: it.directory.filter(|_| shows_paths), ..it });
+        Listing::of(&rows)
+            .searched("volume", |(it, _)| &*it.volume)
+            .searched("host", |(it, _)| &*it.source.host)
+            .searched("user", |(it, _)| {
+                it.source.uid.map_or_else(|| it.source.principal.clone(), |uid| uid.to_string())
+            })
+            .searched("program", |(it, _)| &*it.source.program)
+            .searched("directory", |(it, _)| it.directory.as_deref().map(|it| String::from_utf8_lossy(it).into_owned()))
+            .field("client", |(it, _)| it.client)
+            .field("operations_per_s", |(_, it)| it.operations_count)
+            .field("read_bytes_per_s", |(_, it)| it.read_bytes)
+            .field("write_bytes_per_s", |(_, it)| it.written_bytes)
+            .field("latency_us", |(_, it)| it.latency_us())
+            .page(query)
     }
 }
 

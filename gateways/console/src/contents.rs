@@ -67,6 +67,7 @@ fn origin_of(snapshot: &Snapshot) -> String {
         Origin::RestoreBegun(_) => "unfinished restore".to_owned(),
         Origin::RestoreDone(_) => "restore".to_owned(),
         Origin::PartialRollback => "interrupted rollback".to_owned(),
+        Origin::Backup => "scheduled backup".to_owned(),
         Origin::Other(text) => text.to_owned(),
     }
 }

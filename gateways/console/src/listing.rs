@@ -33,6 +33,10 @@ pub(crate) struct Query {
     pub(crate) path: String,
     pub(crate) by: String,
     pub(crate) tests: String,
+    /// The names of a search's snapshots, with commas between them.
+    pub(crate) snapshots: String,
+    /// How far ahead a purge is previewed.
+    pub(crate) days: String,
 }
 
 impl Query {

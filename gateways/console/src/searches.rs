@@ -1,18 +1,23 @@
-//! `holdfast du --by` and `holdfast find` for an admin. Each request walks the tree anew.
+//! `holdfast du`, `holdfast find` and the dry runs for an admin. Each request walks the tree anew.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use holdfast_admin::Table;
 use holdfast_client::{FileSystem, NodeKind};
 use holdfast_common::InodeId;
 use holdfast_proto::search::grouping::By;
 use holdfast_proto::search::{Facts, Grouping};
+use holdfast_proto::volume::{Snapshot, Usage};
 use holdfast_security::now_s;
-use holdfast_volume::trees::purge::Unobserved;
-use holdfast_volume::trees::{Expression, Found, GroupCounter, SessionTree, Surroundings, Visitor, search};
+use holdfast_volume::trees::purge::{Purge, Unobserved};
+use holdfast_volume::trees::{
+    Counter, Detail, Expression, Found, GroupCounter, SessionTree, Surroundings, Visitor, search,
+};
 use holdfast_volume::{close, find};
 use serde_json::Value;
 
@@ -26,12 +31,14 @@ const MATCHES_MAX: usize = 1000;
 
 pub(crate) async fn page(console: &Console, name: &str, query: Query) -> Result<Value> {
     let _permit = console.table_queries.try_acquire().map_err(|_| Error::Busy)?;
+    let table =
+        Table::of(&console.admin, console.monitor.latest().volume(query.volume.as_deref().unwrap_or_default())?)?;
     let fs = open(&console.config, query.volume.as_deref().unwrap_or_default()).await?;
     let (is_find, runtime) = (name == "files", tokio::runtime::Handle::current());
     // A walk stays on one thread. It closes its session even if the browser has left.
     let walk = move || {
         runtime.block_on(async {
-            let rows = tokio::time::timeout(TIMEOUT, Box::pin(answer(&fs, is_find, &query))).await;
+            let rows = tokio::time::timeout(TIMEOUT, Box::pin(answer(&fs, table, is_find, &query))).await;
             close(&fs).await;
             rows.map_err(|_| Error::Timeout(TIMEOUT))?
         })
@@ -39,25 +46,102 @@ pub(crate) async fn page(console: &Console, name: &str, query: Query) -> Result<
     tokio::task::spawn_blocking(walk).await.map_err(Error::invalid)?
 }
 
-async fn answer(fs: &FileSystem, is_find: bool, query: &Query) -> Result<Value> {
+async fn answer(fs: &FileSystem, table: Table, is_find: bool, query: &Query) -> Result<Value> {
     let path = format!("/{}", query.path.trim_matches('/'));
     let top = find(fs, InodeId::ROOT, Path::new(&path[1..])).await?.filter(|it| it.kind == NodeKind::Directory);
     let top = top.ok_or_else(|| Error::invalid(format!("the volume has no directory {path}")))?;
     let tree = SessionTree::of_directory(fs, top.inode).await.map_err(Error::invalid)?;
-    if is_find { files(&tree, &path, query).await } else { usage(&tree, query).await }
+    let relative = Path::new(&path[1..]);
+    let rows = match &*query.by {
+        _ if is_find => return files(&tree, &path, query).await,
+        "growth" => growth(fs, &tree, relative, query.snapshots.trim()).await?,
+        "freed" => vec![freed(fs, table, relative, &query.snapshots).await?],
+        "due" => due(fs, top.inode, &query.days).await?,
+        by => groups(&tree, by).await?,
+    };
+    Listing::of(&rows)
+        .searched("name", |it| &*it.name)
+        .field("group", |it| it.group)
+        .field("bytes", |it| it.bytes)
+        .field("inodes", |it| it.inodes)
+        .page(query)
 }
 
-async fn usage(tree: &SessionTree, query: &Query) -> Result<Value> {
-    let by =
-        By::from_str_name(&query.by.to_uppercase()).ok_or_else(|| Error::invalid("expected owner, group or age"))?;
+#[derive(Default)]
+struct Row {
+    name: String,
+    group: u32,
+    bytes: i64,
+    inodes: i64,
+}
+
+impl Row {
+    fn of(name: String, group: u32, usage: Usage) -> Self {
+        Self { name, group, bytes: usage.allocated_bytes.cast_signed(), inodes: usage.inodes_count.cast_signed() }
+    }
+}
+
+/// The nearest snapshot of this name at or above a directory, and the directory's path in it.
+async fn snapshot<'a>(fs: &FileSystem, path: &'a Path, name: &str) -> Result<(Snapshot, &'a Path)> {
+    let named = Vec::from_iter(holdfast_mirror::snapshots(fs).await?.into_iter().filter(|it| it.name == name));
+    for above in path.ancestors() {
+        let directory = find(fs, InodeId::ROOT, above).await?.map(|it| it.inode.0);
+        if let Some(snapshot) = named.iter().find(|it| Some(it.directory) == directory) {
+            return Ok((snapshot.clone(), path.strip_prefix(above).map_err(Error::invalid)?));
+        }
+    }
+    Err(Error::invalid(format!("the directory is in no snapshot '{name}'")))
+}
+
+async fn growth(fs: &FileSystem, tree: &SessionTree, path: &Path, name: &str) -> Result<Vec<Row>> {
+    let (snapshot, within) = snapshot(fs, path, name).await?;
+    let past = match find(fs, snapshot.root(), within).await? {
+        Some(top) => Some(SessionTree::of_directory(fs, top.inode).await.map_err(Error::invalid)?),
+        None => None,
+    };
+    let (mut rows, top) = (BTreeMap::<String, Row>::new(), Path::new("/").join(path));
+    for (tree, sign) in [(tree, 1)].into_iter().chain(past.as_ref().map(|it| (it, -1))) {
+        let mut line = |path: &Path, _, usage| {
+            let counted = Row::of(path.to_string_lossy().into_owned(), 0, usage);
+            let row = rows.entry(counted.name.clone()).or_default();
+            *row =
+                Row { bytes: row.bytes + sign * counted.bytes, inodes: row.inodes + sign * counted.inodes, ..counted };
+        };
+        let detail = Detail { shows_files: false, depth_max: 1, may_overlap: false, counts_stores: false };
+        Counter::new(detail).count(tree, &top, &Unobserved, &mut line).await.map_err(Error::invalid)?;
+    }
+    Ok(rows.into_values().filter(|it| (it.bytes, it.inodes) != (0, 0)).collect())
+}
+
+async fn freed(fs: &FileSystem, mut table: Table, path: &Path, names: &str) -> Result<Row> {
+    let mut ids = Vec::new();
+    match snapshot(fs, path, names.trim()).await {
+        Ok((one, _)) => ids.push(one.id),
+        Err(_) => {
+            for name in names.split(',') {
+                ids.push(snapshot(fs, path, name.trim()).await?.0.id);
+            }
+        }
+    }
+    Ok(Row { name: names.to_owned(), bytes: table.freed_by_deleting(ids).await?.cast_signed(), ..Row::default() })
+}
+
+async fn due(fs: &FileSystem, directory: InodeId, days: &str) -> Result<Vec<Row>> {
+    let days: u32 =
+        if days.is_empty() { 0 } else { days.parse().map_err(|_| Error::invalid("expected whole days"))? };
+    let rules = &fs.summary().await?.purge_rules;
+    let rule = rules.iter().find(|it| it.directory == directory.0);
+    let purge = Purge { fs, rule: *rule.ok_or_else(|| Error::invalid("the directory has no purge rule"))?, rules };
+    let owners = purge.count_due(u64::from(days) * 86_400, &Unobserved).await.map_err(Error::invalid)?;
+    Ok(owners.into_iter().map(|(uid, usage)| Row::of(uid.to_string(), uid, usage)).collect())
+}
+
+async fn groups(tree: &SessionTree, by: &str) -> Result<Vec<Row>> {
+    let by = By::from_str_name(&by.to_uppercase()).ok_or_else(|| Error::invalid("expected owner, group or age"))?;
     let counter = GroupCounter::new(Grouping { by: by.into(), now_ns: Server.now_ns() }, false);
     counter.count(tree, b"/", &Unobserved).await.map_err(Error::invalid)?;
-    Listing::of(counter.totals())
-        .searched("name", |(group, _)| if by == By::Age { Grouping::age_name(group) } else { group.to_string() })
-        .field("group", |(group, _)| group)
-        .field("bytes", |(_, it)| it.allocated_bytes)
-        .field("inodes", |(_, it)| it.inodes_count)
-        .page(query)
+    let name = |group| if by == By::Age { Grouping::age_name(group) } else { group.to_string() };
+    Ok(counter.totals().into_iter().map(|(group, usage)| Row::of(name(group), group, usage)).collect())
 }
 
 async fn files(tree: &SessionTree, path: &str, query: &Query) -> Result<Value> {

@@ -28,6 +28,7 @@ pub(crate) fn render(name: &str, seen: &Observation, query: &Query) -> Result<Va
         "volumes" => volumes::listing(seen).page(query),
         "volume" => volumes::details(seen, query),
         "replications" => volumes::replications(seen, query),
+        "backups" => volumes::backups(seen, query),
         "tasks" => tasks(seen, query),
         "duties" => duties(seen, query),
         _ => Err(Error::NotFound),

@@ -118,6 +118,7 @@ export interface VolumeDetails extends Volume {
   created_ms: number;
   failure_domain: string | null;
   is_limited_by_metadata: boolean;
+  has_backups: boolean;
   compression: string;
   is_encrypted: boolean;
   classes: number;
@@ -224,6 +225,27 @@ export interface Rows {
     limit_bytes: number;
     used_inodes: number;
     limit_inodes: number;
+  };
+  backups: {
+    volume: string;
+    store: string;
+    state: string;
+    period_s: number;
+    age_s: number | null;
+    kept: number;
+    stored_bytes: number;
+  };
+  loads: {
+    volume: string;
+    client: number | null;
+    host: string;
+    user: string;
+    program: string;
+    directory: string | null;
+    operations_per_s: number;
+    read_bytes_per_s: number;
+    write_bytes_per_s: number;
+    latency_us: number;
   };
   clients: {
     id: number;

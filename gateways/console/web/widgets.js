@@ -8,8 +8,8 @@ import { href } from "./route.js";
 const TONES = {
   good: ["healthy", "active", "done", "ok", "online"],
   busy: ["running", "draining", "creating", "counting"],
-  warn: ["mending", "suspect", "blocked", "restoring", "denied", "unconfirmed", "retrying", "degraded"],
-  bad: ["danger", "out_of_reach", "failed", "failing", "unavailable", "full", "unreachable", "lost"],
+  warn: ["mending", "suspect", "blocked", "restoring", "denied", "unconfirmed", "retrying", "degraded", "overdue"],
+  bad: ["danger", "out_of_reach", "failed", "failing", "unavailable", "full", "unreachable", "lost", "damaged"],
 };
 
 /** @param {string} state */

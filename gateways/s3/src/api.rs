@@ -12,6 +12,7 @@ mod permissions;
 mod read;
 mod restore;
 mod settings;
+mod source;
 mod version_order;
 mod write;
 
@@ -56,6 +57,8 @@ pub(crate) struct Api(pub(crate) Arc<Gateway>);
 /// The result of the access check.
 struct Admitted {
     caller: Caller,
+    /// The same for `holdfast top`, while the bucket needs it.
+    source: Option<Arc<holdfast_client::Caller>>,
     bucket: Option<Arc<Bucket>>,
     /// The request reads or writes an object of an encrypted volume.
     is_encrypted: bool,
@@ -134,7 +137,8 @@ macro_rules! operations {
                         let (headers, trailers, delivery) = (request.headers, request.extensions.remove(), request.extensions.remove());
                         let (uri, access, origin) = (request.uri, request.extensions.remove(), request.extensions.remove());
                         let context = Context { gateway, admitted, uri, headers, trailers, delivery, access, origin, reply_headers: Mutex::default() };
-                        let output = Box::pin($module::$handler(&context $(, request.$field)?)).await?;
+                        let handling = Box::pin($module::$handler(&context $(, request.$field)?));
+                        let output = holdfast_client::on_behalf_of(context.admitted.source.clone(), handling).await?;
                         Ok(S3Response::with_headers(output, context.into_reply_headers()))
                     })
                 }
@@ -281,7 +285,9 @@ impl S3Access for Api {
         let annotations = request.extensions_mut().remove::<Annotations>();
         let version_order = request.extensions_mut().remove::<VersionOrder>().unwrap_or_default();
         let memory = Mutex::new(memory);
-        let admitted = Admitted { caller, bucket, is_encrypted, recorder, annotations, version_order, memory };
+        let source =
+            bucket.iter().any(|it| it.fs.needs_callers()).then(|| source::of(request, &caller.principal, address));
+        let admitted = Admitted { caller, source, bucket, is_encrypted, recorder, annotations, version_order, memory };
         request.extensions_mut().insert(Arc::new(admitted));
         Ok(())
     }

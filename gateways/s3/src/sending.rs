@@ -117,6 +117,7 @@ pub(crate) async fn send(gateway: &Arc<Gateway>, content: Content) -> Result<Str
     let mut reads = Reads::new(&gateway.cold, Some(content.reserve(gateway).await?));
     let first = Box::pin(content.piece(0, &mut reads)).await?;
     let (sender, mut receiver) = mpsc::channel(1);
-    tokio::spawn(Download { gateway: Arc::clone(gateway), content, reads, sent_bytes: 0, sender }.run(first));
+    let download = Download { gateway: Arc::clone(gateway), content, reads, sent_bytes: 0, sender };
+    tokio::spawn(holdfast_client::on_behalf_of(holdfast_client::Caller::current(), download.run(first)));
     Ok(StreamingBlob::wrap(stream::poll_fn(move |context| receiver.poll_recv(context))))
 }

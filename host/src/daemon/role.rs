@@ -19,11 +19,9 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::succession;
-use crate::alerts::Alerter;
-use crate::dedupe::Scheduler;
 use crate::directories::{State, is_storage_fault, stalls};
 use crate::format::SURVEY_LIMIT;
-use crate::purges::Purger;
+use crate::jobs;
 use crate::roles::{Lost, Refused, Role, RoleConfig, RoleKind, keyring_in};
 use crate::service::{Context, Group, Service, say};
 use crate::{recover, securing};
@@ -119,12 +117,10 @@ impl RoleService {
             json!({ "address": address, "directory": dir.to_string_lossy() }),
             format!("{kind} ready at {address}"),
         );
-        let mut scheduler = Group::default();
-        if config.kind == RoleKind::Volmgr {
-            scheduler.add(Scheduler::new(&address, dir), false);
-            scheduler.add(Purger::new(&address, dir), false);
-            config.alerts.iter().for_each(|to| scheduler.add(Alerter::new(&address, dir, to.clone()), false));
-        }
+        let scheduler = match config.kind {
+            RoleKind::Volmgr => jobs::start(&address, dir, config.alerts.clone()),
+            RoleKind::Metanode | RoleKind::Datanode => Group::default(),
+        };
         if let RoleConfig { kind: RoleKind::Volmgr, volmgrs: Some(others), .. } = config {
             tokio::spawn(report_second_cluster(address, others.clone(), self.keyring()?));
         }

@@ -206,6 +206,16 @@ fn add_jobs(registry: &mut Registry, status: &Status) {
         vec![("volume", (*volume).into()), ("peer", it.peer.clone()), ("direction", it.direction().into())]
     })
     .gauge("holdfast_replication_lag_seconds", "Age of a replica's data", |(_, it)| it.lag_s(now_s));
+    Gauges::of(registry, status.backups(), |(volume, _)| vec![("volume", (*volume).into())])
+        .gauge(
+            "holdfast_backup_age_seconds",
+            "Age of the latest restorable backup, or else of the schedule",
+            |(_, it)| it.age_s(now_s),
+        )
+        .gauge("holdfast_backup_overdue", "1 if a whole period has passed without a backup", |(_, it)| {
+            it.is_overdue(now_s).into()
+        })
+        .gauge("holdfast_backup_broken", "1 if the latest backup cannot be restored", |(_, it)| it.is_broken().into());
     Gauges::of(registry, status.deduplications(), |(volume, _)| vec![("volume", (*volume).into())])
         .gauge("holdfast_dedupe_running", "1 during a run", |(_, it)| it.running().is_some().into())
         .gauge("holdfast_dedupe_overdue", "1 if a scheduled run is overdue", |(_, it)| it.is_overdue(now_s).into())

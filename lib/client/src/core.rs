@@ -29,6 +29,7 @@ mod files;
 pub(crate) mod formats;
 mod handover;
 mod locks;
+pub(crate) mod meter;
 pub(crate) mod namespace;
 mod operations;
 mod ranges;
@@ -59,6 +60,7 @@ use holdfast_common::{FileOffset, Incarnation, InodeId, NodeId, Random, SessionI
 use holdfast_erasure::CodeMode;
 use holdfast_proto::meta::{Code, MutateResponse, ReadMap, ReadResponse, Rename, mutation};
 use locks::Locks;
+use meter::Meter;
 use namespace::Cache;
 use operations::Operations;
 use rate_limits::RateLimiter;
@@ -154,6 +156,7 @@ pub(crate) struct Core {
     pub(crate) rules: VolumeRules,
     pub(crate) handover: Handover,
     pub(crate) rate_limiter: RateLimiter,
+    pub(crate) meter: Meter,
     pub(crate) clock: WallClock,
 }
 
@@ -321,6 +324,7 @@ impl Core {
             rules: VolumeRules::default(),
             handover: Handover::default(),
             rate_limiter: RateLimiter::default(),
+            meter: Meter::default(),
             clock: WallClock::default(),
             settings,
         }

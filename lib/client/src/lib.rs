@@ -55,7 +55,7 @@ pub use holdfast_proto::lease::Lock;
 pub use holdfast_proto::volume::Remover;
 pub use holdfast_transport::begin;
 pub use mount::MountConfig;
-pub use shell::on_behalf_of;
+pub use shell::{Caller, on_behalf_of};
 pub use types::{
     Attributes, DirectoryEntry, DirectoryPage, FallocateMode, FileHandle, FileSystemStat, NewMode, NewNode, NodeKind,
     OpenMode, RenameMode, SetAttributes, SetTime, Whence, WriteAt, XattrMode,

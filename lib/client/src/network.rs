@@ -275,7 +275,6 @@ fn accept(volmgrs: &Volmgrs, cluster: ClusterId, volume: Volume) -> Result<Volum
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_proto::lease::Watch;
     use holdfast_transport::{ClientLimits, Identity, Refusal, Reply, Server, ServerLimits, Service};
 
     struct Answers;
@@ -316,7 +315,7 @@ mod tests {
         let (volmgrs, volume) = ("127.0.0.1:1".parse().unwrap(), ShowVolumeRequest::default());
         let network =
             RealNetwork { own: Lanes::of(None, client), shared: None, volmgrs, cluster: identity.cluster, volume };
-        for op in [None, Some(read_request::Op::Watch(Watch::default()))] {
+        for op in [None, Some(read_request::Op::Watch(Box::default()))] {
             let request = ReadRequest { op, ..ReadRequest::default() };
             network.read(server.local_addr(), request, Duration::from_secs(60)).await.unwrap();
         }

@@ -4,10 +4,12 @@
 //! sends is carried on by the caller's own future: no other task has to be woken for it. If that future is dropped, what is
 //! under way goes on as a task of the runtime, for a mutation that was sent must be answered (R8).
 
+mod callers;
 mod invalidating;
 mod limiting;
 
-pub use limiting::on_behalf_of;
+pub(crate) use callers::Measurement;
+pub use callers::{Caller, on_behalf_of};
 
 use crate::Error;
 use crate::core::Core;

@@ -33,7 +33,8 @@ impl Error {
     }
 
     /// Whether an object is missing, and not its bucket.
-    pub(crate) fn is_missing(&self) -> bool {
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
         let is_of_bucket = |code: &str| ["NoSuchBucket", "ContainerNotFound"].contains(&code);
         matches!(self, Self::Refused(StatusCode::NOT_FOUND, code, _) if !is_of_bucket(code))
     }

@@ -48,6 +48,15 @@ async fn find_bucket(store: &mut Store, prefix: &str, first: &str) -> Outcome<()
     }
 }
 
+/// Notes how requests must name the bucket. It only lists.
+pub async fn locate(store: &mut Store) -> Result<(), Error> {
+    if may_name_bucket(store) { find_bucket(store, PROBES, "").await.map_err(|(_, error)| error) } else { Ok(()) }
+}
+
+fn may_name_bucket(store: &Store) -> bool {
+    store.provider() == Provider::S3 && store.url.parse().is_ok_and(|it: StoreUrl| it.has_domain())
+}
+
 /// Tries each operation with objects of its own, and notes the server's properties in the store. Returns how the bucket keeps deleted objects.
 pub async fn examine(store: &mut Store, random: u64) -> Outcome<Option<Keeping>> {
     (store.is_virtual_hosted, store.is_versioned) = (false, false);
@@ -62,10 +71,9 @@ pub async fn examine(store: &mut Store, random: u64) -> Outcome<Option<Keeping>>
     };
     let mut tested = write_and_read(&bucket, &keys, &body).await;
     if tested.is_ok() {
-        let may_name_bucket = store.url.parse().is_ok_and(|it: StoreUrl| it.has_domain());
-        let listed = match store.provider() {
-            Provider::S3 if may_name_bucket => find_bucket(store, &prefix, &keys[0]).await,
-            _ => list(&bucket, &prefix, &keys[0]).await,
+        let listed = match may_name_bucket(store) {
+            true => find_bucket(store, &prefix, &keys[0]).await,
+            false => list(&bucket, &prefix, &keys[0]).await,
         };
         tested = listed.and(tested);
     }

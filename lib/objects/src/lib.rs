@@ -18,7 +18,7 @@ pub use claim::Claim;
 pub use cloud::CloudBucket;
 pub use element::Element;
 pub use error::{Error, Result};
-pub use examine::examine;
+pub use examine::{examine, locate};
 pub use holdfast_outbound::certificates_in;
 pub use key::{KeyError, decode_text, parse_key};
 pub use url::StoreUrl;

@@ -188,6 +188,7 @@ fn security(who: Who<'_>, request: &SecurityRequest) -> Verdict {
         Request::ListKeys(_) => (who.is_admin() || matches!(who.grant(), Some(Grant::Service(_))), "read S3 keys"),
         // Only a cluster that refuses open peers has volume keys.
         Request::GetVolumeKey(it) => (who.reads(it.volume), "read the key of this volume"),
+        Request::GetStore(_) => (who.is_admin() || who.is(Role::Volmgr), "read the key of a store"),
         Request::ReloadMasterKeys(_) | Request::Rewrap(_) => (who.is_admin(), "manage master keys"),
         Request::ListAudit(_) => (is_admin, "read the audit log"),
         Request::RevokeCredential(it) if it.is_erased && !it.all_tokens => {
@@ -321,7 +322,7 @@ fn read(who: Who<'_>, request: &ReadRequest) -> Verdict {
         | None => (who.reads(volume), "read this volume"),
         Some(Op::ListSessions(op)) if !op.client_key.is_empty() => (who.reads(volume), "read this volume"),
         // A gateway deletes no bucket that is mounted.
-        Some(Op::ListSessions(_)) => {
+        Some(Op::ListSessions(_) | Op::ListLoads(_)) => {
             (who.writes(volume) && who.0.limits() == Limits::default(), "list the clients of this volume")
         }
         Some(Op::Query(op)) if op.limited_to().is_some() => (who.reads(volume), "read this volume"),

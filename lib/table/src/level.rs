@@ -112,6 +112,8 @@ pub(crate) const INTERFERENCE_LEVEL: u32 = 25;
 pub(crate) const DEFAULT_QUOTA_LEVEL: u32 = 25;
 /// A lower limit of an account raises a barrier, and a reservation beyond it is not renewed.
 pub(crate) const LOWER_LIMITS_LEVEL: u32 = 25;
+/// Limits of users' rates, scheduled backups, and chunks that are written off.
+pub(crate) const BACKUPS_LEVEL: u32 = 25;
 /// Purge rules.
 pub(crate) const PURGE_RULES_LEVEL: u32 = 25;
 /// A directory's `.snapshots` has the snapshots of the directories above it.
@@ -123,6 +125,13 @@ pub(crate) fn kept_chunks_max(level: u32) -> usize {
 
 fn is_default_of_users(quota: &Quota) -> bool {
     quota.account.is_some_and(|it| it.kind() == AccountKind::DefaultUser)
+}
+
+fn needs_backups_level(change: &Change) -> bool {
+    match change {
+        Change::SetPolicy(it) => it.backups.is_some() || !it.user_rates().is_empty(),
+        other => matches!(other, Change::WriteOff(_)),
+    }
 }
 
 /// Whether a replica below [`TRASH_LEVEL`] would misread this change.
@@ -200,6 +209,7 @@ impl Table {
             Op::Transact(op) if !op.locked().is_empty() => LOCK_LEVEL,
             Op::Transact(_) => OBJECTS_LEVEL,
             Op::MarkSessions(_) => SESSION_POLICY_LEVEL,
+            Op::Manage(op) if op.change.as_ref().is_some_and(needs_backups_level) => BACKUPS_LEVEL,
             Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if it.raises_events()) => ACTORS_LEVEL,
             Op::Manage(op) if matches!(&op.change, Some(Change::SetPolicy(it)) if session_policy(it).is_some()) => {
                 SESSION_POLICY_LEVEL

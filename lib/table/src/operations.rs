@@ -32,7 +32,8 @@ pub(crate) mod transact;
 pub(crate) mod trash;
 pub(crate) mod uses;
 pub(crate) mod versions;
-pub(crate) mod xattr;
+pub(crate) mod write_off;
+mod xattr;
 
 use crate::queries::bucket::Store;
 use crate::state::ages::Stamper;

@@ -6,6 +6,7 @@ pub(crate) mod chunks;
 pub(crate) mod facts;
 pub(crate) mod inspect;
 pub(crate) mod keys;
+mod loads;
 pub(crate) mod memory;
 pub(crate) mod needs;
 pub(crate) mod personal;

@@ -169,6 +169,10 @@ impl Chunk {
         })
     }
 
+    pub(crate) fn is_written_off(&self) -> bool {
+        self.slots.is_empty()
+    }
+
     /// The length of the data that extents refer to.
     pub(crate) fn plain_bytes(&self) -> u32 {
         self.encoding.as_ref().map_or(self.length_bytes, |encoding| encoding.plain_bytes)

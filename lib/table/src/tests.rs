@@ -46,6 +46,7 @@ mod subtrees;
 mod tenure;
 mod trash;
 mod versions;
+mod write_off;
 
 use super::{COMMAND_VERSION, FEATURE_LEVEL, Table};
 use holdfast_common::limits::PAGE_BYTES;

@@ -43,9 +43,10 @@ use state::claims::Claims;
 use state::contests::Contests;
 use state::directories::Directories;
 use state::lease_table::LeaseTable;
+use state::loads::Loads;
 use state::locks::Locks;
 use state::quota_recalls::QuotaRecalls;
-use state::rates::RateShares;
+use state::rates::{RateShares, UserShares};
 use state::recalls::{ANSWER_TIMEOUT_MS, Pending, Recalls};
 use state::recovery::{Bypass, Recovery};
 use state::sessions::{LAPSE_MS, Sessions};
@@ -95,6 +96,8 @@ pub(crate) struct Leases {
     quotas: QuotaRecalls,
     census: Census,
     rates: RateShares,
+    user_rates: UserShares,
+    loads: Loads,
     outage: barrier::Outage,
     wakeups: Wakeups,
     sabotage: Sabotage,
@@ -232,6 +235,7 @@ impl Lessor<'_> {
             all.recalls.leave(session);
             all.locks.leave(session);
             all.rates.leave(session);
+            all.user_rates.leave(session);
             all.wakeups.wake(lane_of(session));
         }
         all.wakeups.wake_blocked();

@@ -117,6 +117,7 @@ impl<V: View> Reader<'_, V> {
                 Ok(())
             }
             op @ Op::ListSessions(_) => self.list_sessions(op, response),
+            op @ Op::ListLoads(_) => self.list_loads(op, response),
             op if reads_all(request) => {
                 // A frozen copy: nobody waits while it is read.
                 scan(&self.view.table(Table::clone), op, &holdfast_table::CheckProgress::default(), response);

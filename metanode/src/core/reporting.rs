@@ -220,6 +220,7 @@ pub(crate) fn table_report(
         replications: table.policy().replication_reports(),
         raises_events: table.policy().raises_events(),
         shortest_purge_s: table.purge_rules().map(|it| it.unused_s).min().unwrap_or(0),
+        backups: table.policy().backups.as_ref().map(|it| Box::new(it.reported())),
         fullest_quotas: if leads { table.fullest_quotas() } else { Vec::new() },
         dedupe: table.dedupe_state().map(Box::new),
         storage_version: table.storage().version,

@@ -7,7 +7,7 @@ use holdfast_proto::MetaRequest;
 use holdfast_proto::dedupe::change::Step;
 use holdfast_proto::meta::change_hold::Change;
 use holdfast_proto::meta::mutation::Op;
-use holdfast_proto::volume::{Account, Policy, manage};
+use holdfast_proto::volume::{Account, Policy, UserRates, manage};
 use holdfast_table::Table;
 
 /// `None` for a request that is not recorded. The volume managers record the beginning of an import.
@@ -38,16 +38,17 @@ pub(super) fn action_of(context: &Context<RealPlatform>, request: &MetaRequest) 
     }
 }
 
-/// The rounds of replication are left out: they would fill the log.
+/// The rounds of replication and of backups are left out: they would fill the log.
 fn managed(change: &manage::Change, table: &Table) -> Option<String> {
     use manage::Change::*;
     let account = |it: Account| format!("{:?} {}", it.kind(), it.id).to_lowercase();
     let snapshot = |verb, it: &holdfast_proto::volume::Snapshot| {
-        (!it.is_for_replication()).then(|| format!("{verb} snapshot {:?}", it.name))
+        (!it.is_for_replication() && it.origin() != holdfast_proto::Origin::Backup)
+            .then(|| format!("{verb} snapshot {:?}", it.name))
     };
     match change {
         SetPolicy(new) => {
-            let rates = changed_rates(table.policy(), new);
+            let (rates, backups) = (changed_rates(table.policy(), new), changed_backups(table.policy(), new));
             let [old, new] = [table.policy(), new].map(|it| {
                 let names = Vec::from_iter(it.replications.iter().map(|it| &it.name));
                 let settings = holdfast_proto::settings::ALL.iter();
@@ -55,13 +56,14 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
                     Vec::from_iter(settings.map(|setting| format!("{} {}", setting.label, setting.exact_text(it))));
                 format!("set mode {}, {} and replications {names:?}", it.mode().as_str_name(), settings.join(", "))
             });
-            let changes = Vec::from_iter((old != new).then_some(new).into_iter().chain(rates));
+            let changes = Vec::from_iter((old != new).then_some(new).into_iter().chain(rates).chain(backups));
             (!changes.is_empty()).then(|| changes.join("; "))
         }
         SetQuota(it) => {
             Some(format!("limit to {} bytes and {} inodes {}", it.limit_bytes, it.limit_inodes, account(it.account?)))
         }
         StoreSettings(_) | HoldMounted(_) => None,
+        WriteOff(it) => Some(format!("accept the loss of {} chunks", it.chunks.len())),
         RemoveQuota(it) => Some(format!("remove the quota of {}", account(*it))),
         TakeSnapshot(it) => snapshot("create", it),
         DeleteSnapshot(id) | RetireSnapshot(id) => {
@@ -89,6 +91,18 @@ fn managed(change: &manage::Change, table: &Table) -> Option<String> {
     }
 }
 
+fn changed_backups(old: &Policy, new: &Policy) -> Option<String> {
+    let (old, new) =
+        (old.backups.as_ref().and_then(|it| it.schedule.as_ref()), new.backups.as_ref()?.schedule.as_ref());
+    (old != new).then(|| match new {
+        Some(it) => format!(
+            "keep {} backups, made every {} s, in store {:?} for key {:?}",
+            it.keep_count, it.period_s, it.store, it.recipient
+        ),
+        None => "end the scheduled backups".to_owned(),
+    })
+}
+
 fn changed_rates(old: &Policy, new: &Policy) -> Vec<String> {
     let Some(given) = &new.rates else { return Vec::new() };
     let clients = old.rates.iter().chain([given]).flat_map(|it| &it.clients);
@@ -96,7 +110,10 @@ fn changed_rates(old: &Policy, new: &Policy) -> Vec<String> {
     let of_clients = names
         .into_iter()
         .map(|name| (format!("client {name:?}"), [old, new].map(|it| it.client_rates(name).unwrap_or_default())));
-    let all = of_clients.chain([("all clients".to_owned(), [old, new].map(Policy::total_rates))]);
+    let uids = std::collections::BTreeSet::from_iter(old.user_rates().iter().chain(&given.users).map(|it| it.uid));
+    let of_users =
+        uids.into_iter().map(|uid| (format!("user {uid}"), [old, new].map(|it| UserRates::find(it.user_rates(), uid))));
+    let all = of_clients.chain(of_users).chain([("all clients".to_owned(), [old, new].map(Policy::total_rates))]);
     all.filter(|(_, [old, new])| old != new)
         .map(|(subject, [_, new])| {
             let [read, written, operations] =

@@ -7,10 +7,12 @@ mod parts;
 mod report;
 mod shards;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use holdfast_proto::control::Volume;
+use holdfast_proto::meta::ChunkPart;
+use holdfast_proto::meta::chunk_file::Place;
 use holdfast_proto::stores::is_store;
 
 use self::report::confirmed;
@@ -55,6 +57,7 @@ pub async fn check(
         listings: BTreeMap::new(),
     };
     let (started, mut first_look, mut next) = (Instant::now(), disks(PAGE_SHARDS), Some(0));
+    let mut written_off = Vec::new();
     // The scan goes on while these wait for their second look.
     let mut suspects: VecDeque<(Instant, Vec<Finding>)> = VecDeque::new();
     while let Some(after) = next {
@@ -69,11 +72,12 @@ pub async fn check(
             report.add(look_again(&mut table, disks(SECOND_LOOK_SHARDS), &first).await?, findings_max);
         }
         report.count(&chunks);
+        written_off.extend(chunks.iter().filter(|it| it.is_written_off()).map(parts::all_lost));
         observer(Event::Checked(report.chunks_count, chunks_count, started.elapsed()));
     }
     drop(first_look);
     // The findings are useful even without file names.
-    if let Err(error) = Box::pin(name_files(&mut table, disks(SECOND_LOOK_SHARDS), &mut report)).await {
+    if let Err(error) = Box::pin(name_files(&mut table, disks(SECOND_LOOK_SHARDS), written_off, &mut report)).await {
         report.lacks_verdicts = report.unreadable_count() > 0;
         observer(Event::Warning(format!("cannot list all affected files: {error}")));
     }
@@ -128,8 +132,9 @@ async fn look_again(table: &mut Table, mut disks: Disks<'_>, first: &[Finding]) 
     Ok(confirmed(first, live, &second))
 }
 
-async fn name_files(table: &mut Table, disks: Disks<'_>, report: &mut Report) -> Result<()> {
-    let mut parts = Vec::new();
+/// `parts` are those of the chunks that are written off.
+async fn name_files(table: &mut Table, disks: Disks<'_>, mut parts: Vec<ChunkPart>, report: &mut Report) -> Result<()> {
+    let written_off = BTreeSet::from_iter(parts.iter().map(|it| it.chunk));
     for finding in report.findings.iter().filter(|finding| !finding.is_readable()) {
         let (bad_pages, id) = (disks.bad_pages(table, finding).await, finding.chunk.chunk);
         let may_return = |disk| parts::may_return(disks.cluster, disk);
@@ -140,13 +145,20 @@ async fn name_files(table: &mut Table, disks: Disks<'_>, report: &mut Report) ->
         }
         parts.extend(parts::of(finding, &bad_pages, may_return));
     }
+    parts.sort_by_key(|it| (it.chunk, it.start));
     // A chunk whose parts are in two requests has each of its names twice. The worse verdict counts.
     for page in parts.chunks(FILES_PAGE_PARTS) {
         let Some(names) = table.names_in(page).await? else {
             (report.lacks_verdicts, report.files) = (true, BTreeMap::new());
             break;
         };
-        names.into_iter().for_each(|name| report.files.entry(name.chunk).or_default().push(name));
+        for name in names {
+            if name.place() == Place::Snapshot && written_off.contains(&name.chunk) {
+                report.accepted.insert(name.path);
+            } else {
+                report.files.entry(name.chunk).or_default().push(name);
+            }
+        }
     }
     let unjudged = report.findings.iter().filter(|finding| finding.is_readable());
     for chunks in Vec::from_iter(unjudged.map(|finding| finding.chunk.chunk)).chunks(FILES_PAGE_CHUNKS) {

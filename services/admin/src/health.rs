@@ -1,5 +1,6 @@
 //! Cluster health: a snapshot of the cluster, and the problems found in it.
 
+mod backups;
 mod clients;
 mod clocks;
 mod dedupe;
@@ -81,6 +82,7 @@ impl Status {
             .with(of_setup)
             .with_late_replications()
             .with_overdue_deduplications()
+            .with_backup_problems()
     }
 
     fn with(mut self, problems: Vec<Problem>) -> Self {

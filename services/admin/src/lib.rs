@@ -26,6 +26,7 @@ pub mod survival;
 mod table;
 pub mod tasks;
 pub mod text;
+pub mod top;
 pub mod volume;
 mod volume_changes;
 

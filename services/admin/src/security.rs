@@ -125,6 +125,11 @@ impl Admin {
         body(self.security.clone().list_keys(request).await)
     }
 
+    /// An object store with its key. Only for administrators and volume managers.
+    pub async fn opened_store(&self, name: &str) -> Result<holdfast_proto::store::Store> {
+        body(self.security.clone().get_store(rpc::StoreRequest { name: name.to_owned() }).await)
+    }
+
     /// Creates or replaces a policy, group, role or issuer, or the policies of a key.
     pub async fn define(&self, definition: rpc::Definition) -> Result<()> {
         let random = || holdfast_common::random_bytes::<32>().map_err(CredentialError::from);

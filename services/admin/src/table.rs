@@ -325,6 +325,11 @@ impl Table {
         Ok(self.ask(Op::ListSessions(ListSessions::default())).await?.sessions)
     }
 
+    /// The clients' loads of the last second. They begin to count with the first call, and stop soon after the last.
+    pub async fn loads(&mut self) -> Result<Vec<holdfast_proto::activity::Load>> {
+        Ok(self.ask(Op::ListLoads(Default::default())).await?.loads)
+    }
+
     /// File locks of all clients, by inode.
     pub async fn locks(&mut self) -> Result<Vec<Lock>> {
         let mut all: Vec<Lock> = Vec::new();

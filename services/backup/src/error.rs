@@ -78,6 +78,22 @@ pub enum Error {
     NotInBackup(String),
     #[error("the archive refers to a file that the target lacks")]
     Missing,
+    #[error("cannot use the store: {0}")]
+    Store(holdfast_objects::Error),
+    #[error("cannot get the store's settings: {0}")]
+    StoreSettings(Box<holdfast_admin::Error>),
+    #[error("the store is read-only, because this cluster does not own its prefix; see 'holdfast store set --help'")]
+    ReadOnlyStore,
+    #[error("the schedule has changed, or another job has taken over")]
+    Replaced,
+    #[error("{0}")]
+    Key(String),
+    #[error("the backups are encrypted; give the file of their key with --backup-key")]
+    KeyNeeded,
+    #[error("backup {0} is encrypted with another key than those of --backup-key")]
+    OtherKey(u64),
+    #[error("backup {0} cannot be restored without backup {1}, which the store lacks")]
+    BaseMissing(u64, u64),
 }
 
 impl From<holdfast_client::Error> for Error {
@@ -103,6 +119,11 @@ impl Error {
         matches!(self, Self::Read(_) | Self::Truncated(_) | Self::Damaged { .. } | Self::Invalid(_))
     }
 
+    /// Whether a file's data cannot be read from the volume.
+    pub(crate) fn is_of_file(&self) -> bool {
+        matches!(self, Self::At { cause, .. } if matches!(**cause, Self::Volume(_)))
+    }
+
     pub(crate) fn at(self, path: &[u8]) -> Self {
         Self::At { path: shown(path), cause: Box::new(self) }
     }
@@ -111,4 +132,10 @@ impl Error {
 /// A relative path for a message.
 pub(crate) fn shown(path: &[u8]) -> String {
     show_path(as_path(if path.is_empty() { b"." } else { path }))
+}
+
+impl From<holdfast_objects::Error> for Error {
+    fn from(error: holdfast_objects::Error) -> Self {
+        Self::Store(error)
+    }
 }

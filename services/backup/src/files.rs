@@ -3,10 +3,12 @@
 use crate::archive::{Item, Position, Reader, Record, Start};
 use crate::error::{Error, Result};
 use crate::progress::Progress;
+use holdfast_proto::backup::Checkpoint;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 
 /// Where an archive goes.
 pub enum Destination {
@@ -14,6 +16,8 @@ pub enum Destination {
     Stream(File),
     /// A file, or with a size, numbered parts. An interrupted archive of the same backup is continued.
     Files(PathBuf, Option<u64>),
+    /// The parts of a scheduled backup.
+    Upload(Output),
 }
 
 /// The records that an earlier attempt has written.
@@ -24,6 +28,17 @@ pub(crate) struct Prefix {
 }
 
 impl Prefix {
+    /// The records before a checkpoint.
+    pub(crate) fn before(checkpoint: &Checkpoint) -> Self {
+        let digest = checkpoint.records_hash[..].try_into().unwrap_or_default();
+        Self { records_count: checkpoint.records_count, digest }
+    }
+
+    /// The inverse of [`Self::before`].
+    pub(crate) fn added_to(self, checkpoint: Checkpoint) -> Checkpoint {
+        Checkpoint { records_count: self.records_count, records_hash: self.digest.to_vec().into(), ..checkpoint }
+    }
+
     pub(crate) fn add(&mut self, record: &Record) {
         self.records_count += 1;
         // The settings may have changed meanwhile.
@@ -33,11 +48,20 @@ impl Prefix {
     }
 }
 
-/// Flushing the sink makes files durable.
-pub(crate) struct Output {
+/// An open destination. Flushing the sink makes files durable.
+pub struct Output {
     pub(crate) sink: Box<dyn Write + Send>,
     pub(crate) position: Position,
     pub(crate) kept: Prefix,
+    /// For a sink that cannot be read back.
+    pub(crate) checkpoints: Option<Box<Checkpoints>>,
+}
+
+pub(crate) struct Checkpoints {
+    /// That of the position, unless the archive begins there.
+    pub(crate) resumed: Option<Checkpoint>,
+    /// Gets one for each record but the first, perhaps before the sink gets its bytes.
+    pub(crate) sender: mpsc::Sender<Checkpoint>,
 }
 
 impl Destination {
@@ -45,9 +69,10 @@ impl Destination {
     pub(crate) fn open(self, start: &Start, progress: &Progress) -> Result<Option<Output>> {
         let mut parts = match self {
             Self::Files(path, part_bytes) => Parts { path, part_bytes, offset: 0, file: None },
+            Self::Upload(output) => return Ok(Some(output)),
             Self::Stream(file) => {
                 let (position, kept) = Default::default();
-                return Ok(Some(Output { sink: Box::new(Stream(file)), position, kept }));
+                return Ok(Some(Output { sink: Box::new(Stream(file)), position, kept, checkpoints: None }));
             }
         };
         let (paths, sizes): (Vec<_>, Vec<_>) = parts.existing().unzip();
@@ -81,7 +106,7 @@ impl Destination {
         }
         let position = reader.into_checkpoint();
         parts.offset = position.offset;
-        Ok(Some(Output { sink: Box::new(parts), position, kept }))
+        Ok(Some(Output { sink: Box::new(parts), position, kept, checkpoints: None }))
     }
 }
 
@@ -204,7 +229,7 @@ mod tests {
                 destination.open(&start(snapshot, None), &Progress::default())
             };
             open(1).unwrap().unwrap().sink.write_all(&whole[..length]).unwrap();
-            let Output { sink, position, kept } = open(1).unwrap().unwrap();
+            let Output { sink, position, kept, .. } = open(1).unwrap().unwrap();
             assert!(position.offset + 8192 > length as u64, "only the last file is written again");
             write(&mut Writer::resume(sink, position, false), &records[usize::try_from(kept.records_count).unwrap()..]);
             assert!(open(1).unwrap().is_none());

@@ -11,15 +11,18 @@ mod create;
 mod error;
 mod files;
 mod inspect;
+mod lost;
 mod progress;
 mod reading;
 mod restore;
+pub mod scheduled;
 mod selection;
 
 pub use catalog::{Catalog, Listed};
 pub use create::{Backup, keep_as_base};
 pub use error::{Error, Result};
 pub use files::{Destination, concatenate};
+pub use lost::{LostFile, Recovery, Repair};
 pub use progress::{Progress, Totals};
 pub use reading::Archives;
 pub use restore::{Restore, Restored, pending_locks};

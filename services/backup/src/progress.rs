@@ -28,6 +28,11 @@ impl Progress {
         Self { totals: Arc::default(), limit: Some(Arc::new(job)) }
     }
 
+    /// For work that continues that of an earlier attempt.
+    pub(crate) fn from_totals(totals: Totals) -> Self {
+        Self { totals: Arc::new(totals.into()), limit: None }
+    }
+
     /// Blocks the thread, which must be one of `spawn_blocking`.
     pub(crate) fn pace(&self, bytes: usize) {
         if let Some(job) = &self.limit {

@@ -3,7 +3,7 @@
 //! Each file gets all of its nodes under its final name. All but the last count as partial, so a restore applies them in order.
 
 use crate::archive::{Identity, Item, Link, Node, Place, Record, Start};
-use crate::catalog::{Catalog, Id};
+use crate::catalog::{Catalog, Id, Listed};
 use crate::error::{Error, Result};
 use crate::inspect::{STORE, escaped_at_top, is_store_record, store_of_versions};
 use bytes::Bytes;
@@ -40,6 +40,11 @@ pub struct Selection {
 
 fn place(below: Bytes) -> Place {
     Place { anchor: Bytes::new(), below }
+}
+
+fn nodes_of(file: &Listed, path: &Bytes) -> impl Iterator<Item = (u64, Wanted)> {
+    let wanted = |is_last| Wanted { path: path.clone(), is_last, largest_bytes: file.largest_bytes };
+    file.nodes.iter().map(move |number| (*number, wanted(file.nodes.last() == Some(number))))
 }
 
 /// It has no settings, and no incremental archive can follow it.
@@ -135,10 +140,7 @@ impl Selection {
                     tail.push_back(Record::Link(Link { place: place(path), source, kind, attributes: None }));
                 }
                 (None, Entry::Vacant(first)) => {
-                    for number in &it.nodes {
-                        let (path, is_last) = (path.clone(), it.nodes.last() == Some(number));
-                        wanted.insert(*number, Wanted { path, is_last, largest_bytes: it.largest_bytes });
-                    }
+                    wanted.extend(nodes_of(it, &path));
                     first.insert(path);
                 }
             }
@@ -146,6 +148,17 @@ impl Selection {
         let top = catalog.inodes[top].directory.clone().ok_or(Error::Missing)?;
         tail.push_back(Record::End(Box::new(Node { place: Place::default(), ..*top })));
         Ok(Self { head, wanted, tail, nodes_count: 0, passes_data: false, own_keys, awaited: Some(last.identity) })
+    }
+
+    /// Regular files alone, each named by its position in the list.
+    pub(crate) fn of_files(catalog: &Catalog, files: &[Id]) -> Result<Self> {
+        let (last, mut wanted) = (catalog.last.as_ref().ok_or(Error::Stopped)?, BTreeMap::new());
+        for (position, inode) in files.iter().enumerate() {
+            wanted.extend(nodes_of(&catalog.inodes[*inode], &position.to_string().into()));
+        }
+        let (head, tail) = ([start_of(last, b"", false)].into(), [Record::End(Box::default())].into());
+        let (own_keys, awaited) = (BTreeSet::new(), Some(last.identity));
+        Ok(Self { head, wanted, tail, nodes_count: 0, passes_data: false, own_keys, awaited })
     }
 
     /// The keys that name the top itself, and whose versions it therefore lacks.

@@ -73,9 +73,14 @@ pub async fn read(fs: &FileSystem, snapshot: &Snapshot) -> Result<Settings> {
         settings.quota_bytes = fs.quota_bytes().await?;
         let summary = fs.summary().await?;
         settings.dedupe = summary.dedupe.and_then(|it| it.schedule);
-        settings.policy = summary.policy.map(|it| Policy { version: 0, replica: None, replications: Vec::new(), ..it });
+        settings.policy = summary.policy.map(portable);
     }
     Ok(settings)
+}
+
+/// Without what ties it to one volume.
+fn portable(policy: Policy) -> Policy {
+    Policy { version: 0, replica: None, replications: Vec::new(), backups: None, ..policy }
 }
 
 /// Those of one directory, under their paths in it.
@@ -123,7 +128,7 @@ pub async fn read_with_inherited(fs: &FileSystem, snapshot: &Snapshot) -> Result
     if let Some(given) = inherited.policy.filter(|_| is_whole) {
         let mut merged = policy;
         merge_policy(&mut merged, &given, Precedence::Own);
-        own.policy = Some(Policy { version: 0, replica: None, replications: Vec::new(), ..merged });
+        own.policy = Some(portable(merged));
         own.dedupe = own.dedupe.or(inherited.dedupe);
         merge(&mut own.quota_bytes, inherited.quota_bytes, true, Precedence::Own);
     }
@@ -198,7 +203,7 @@ fn merge_policy(own: &mut Policy, given: &Policy, precedence: Precedence) {
             (setting.set)(own, value);
         }
     }
-    // The limits of single clients stay with the volume that those use.
+    // The limits of single clients and users stay with the volume that those use.
     let mut total = own.total_rates();
     merge(&mut total, given.total_rates(), is_open(Replica::OWN_RATES), precedence);
     own.set_total_rates(total);

@@ -1,7 +1,8 @@
-//! Backup archives, and the bookmarks of copies.
+//! Backup archives, the manifests and key files of scheduled backups, and the bookmarks of copies.
 //! Checksums stop most changes early, so the bytes are also taken as a record, which gets a valid one.
 
 use holdfast_backup::archive::{Identity, Item, Node, Reader, Record, Start, VERSION, Writer};
+use holdfast_backup::scheduled::{Chains, Entry, Keys, decode_manifest, parse_manifest_key};
 use holdfast_mirror::resumed_cookie;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::volume::Bookmark;
@@ -15,12 +16,24 @@ struct Envelope {
 
 pub(crate) fn run(bytes: &[u8]) {
     check(bytes);
+    check_scheduled(bytes);
     if let Ok(bookmark) = Bookmark::decode(bytes) {
         check_position(&bookmark.position);
     }
     if let Some(record) = Envelope::decode(bytes).ok().and_then(|it| it.record) {
         check(&around(record));
     }
+}
+
+fn check_scheduled(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    drop(Keys::parse(&text));
+    let entry = parse_manifest_key(&text).unwrap_or(Entry { volume: 0, number: 2, volume_name: String::new() });
+    let Ok(manifest) = decode_manifest(&entry, &[blake3::hash(bytes).as_bytes(), bytes].concat()) else { return };
+    assert_eq!((manifest.volume, manifest.number), (entry.volume, entry.number));
+    let chains = Chains::from_iter([manifest]);
+    assert!(chains.restorable().all(|it| it.base == 0));
+    assert!(chains.chain(entry.number).iter().flatten().all(|it| it.base == 0));
 }
 
 /// An incremental archive with this record. Its data is zeros, and is missing if it is long.

@@ -37,7 +37,7 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
                 .map(|receiver| Box::new(Replica { receiver, shown: input.number(), ..Replica::default() })),
             rates: input
                 .maybe()
-                .map(|rate| Box::new(RatePolicy { total: Some([rate; 3].into()), clients: Vec::new() })),
+                .map(|rate| Box::new(RatePolicy { total: Some([rate; 3].into()), ..RatePolicy::default() })),
             ..Policy::default()
         }),
         3 => Change::SetQuota(Quota {
@@ -90,6 +90,7 @@ pub(crate) fn manage(input: &mut Input<'_>) -> Manage {
             names: input.list(3, name),
             copies_records: input.is_set(),
         }),
+        _ if input.is_set() => Change::WriteOff(holdfast_proto::volume::WriteOff { chunks: vec![input.number()] }),
         _ if input.is_set() => Change::SetPurgeRule(PurgeRule { directory: input.inode(), unused_s: input.number() }),
         _ => return Manage::default(),
     };

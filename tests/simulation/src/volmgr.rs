@@ -153,6 +153,7 @@ fn response_of(response: VolmgrResponse) -> Response {
         | VolmgrResponse::Keys(_)
         | VolmgrResponse::Shutdown(_)
         | VolmgrResponse::VolumeKey(_)
+        | VolmgrResponse::Store(_)
         | VolmgrResponse::Audit(_)
         | VolmgrResponse::Report(_) => Response::Done,
     }

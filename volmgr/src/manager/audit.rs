@@ -170,6 +170,7 @@ fn security_action_of(state: &ClusterState, request: &SecurityRequest) -> Option
         | Request::DescribeLogin(_)
         | Request::RelayLogin(_)
         | Request::GetVolumeKey(_)
+        | Request::GetStore(_)
         | Request::ReloadMasterKeys(_)
         | Request::Delegate(_)
         | Request::ListCredentials(_)

@@ -283,7 +283,10 @@ impl Recovery {
             // A volume manager may fetch the CA keys.
             VolmgrRequest::Security(SecurityRequest::CreateToken(it)) => it.roles.contains(&Role::Volmgr.into()),
             VolmgrRequest::Security(it) => {
-                matches!(it, SecurityRequest::ListKeys(_) | SecurityRequest::GetVolumeKey(_))
+                matches!(
+                    it,
+                    SecurityRequest::ListKeys(_) | SecurityRequest::GetVolumeKey(_) | SecurityRequest::GetStore(_)
+                )
             }
             _ => false,
         };

@@ -63,4 +63,5 @@ responses! {
     /// Empty: the server then asks the issuer.
     Relayed(holdfast_proto::security::RelayLoginResponse),
     VolumeKey(Secret),
+    Store(holdfast_proto::store::Store),
 }

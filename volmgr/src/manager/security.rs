@@ -113,7 +113,9 @@ impl Security {
             Request::Undefine(it) => {
                 return Ok(state.security().definitions.get(&it.path).map(|_| Change::Undefine(it.path.clone())));
             }
-            Request::ListKeys(_) | Request::GetVolumeKey(_) | Request::ReloadMasterKeys(_) => return Ok(None),
+            Request::ListKeys(_) | Request::GetVolumeKey(_) | Request::GetStore(_) | Request::ReloadMasterKeys(_) => {
+                return Ok(None);
+            }
             Request::Rewrap(it) => match keys.plan_rewrapping(facts, it.master, entropy)? {
                 Some(rewrapping) => Change::Rewrap(rewrapping),
                 None => return keys.plan_sealing(facts, Some(it.master), entropy),
@@ -296,6 +298,7 @@ impl Security {
             Request::GetVolumeKey(it) => {
                 VolmgrResponse::VolumeKey(keys.volume_key(facts.me, state, VolumeId(it.volume))?)
             }
+            Request::GetStore(it) => VolmgrResponse::Store(keys.opened_store(facts, &it.name)?),
             Request::ListAudit(_) => VolmgrResponse::Audit(AuditList { records: security.audit.records() }),
             Request::Report(it) => {
                 let claims = subject(state, "", peer)?;

@@ -116,6 +116,7 @@ fn method_at(path: &str) -> Option<Method> {
         "security.Security/RelayLogin" => |it| Message::decode(it).map(S::RelayLogin).map(V::Security),
         "security.Security/LogIn" => |it| Message::decode(it).map(S::LogIn).map(V::Security),
         "security.Security/GetVolumeKey" => |it| Message::decode(it).map(S::GetVolumeKey).map(V::Security),
+        "security.Security/GetStore" => |it| Message::decode(it).map(S::GetStore).map(V::Security),
         "security.Security/ReloadMasterKeys" => |it| Message::decode(it).map(S::ReloadMasterKeys).map(V::Security),
         "security.Security/Rewrap" => |it| Message::decode(it).map(S::Rewrap).map(V::Security),
         _ => return None,

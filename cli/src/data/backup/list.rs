@@ -12,24 +12,27 @@ use holdfast_volume::feed::with_key;
 use serde_json::json;
 
 use super::input::{InputArgs, archived};
-use crate::common::admin::print_all;
+use crate::common::admin::{AdminArgs, print_all};
 use crate::common::objects::shown;
 use crate::common::output::{listing, row, show_path, show_size, show_time_ns, with_path};
 
 const LIST_HELP: &str = "\
-Shows the files as they are after the last archive. It needs no cluster.
+Shows the files as they are after the last archive. With --from alone, it shows the scheduled
+backups in a store. Only the name of a store needs a cluster.
 
 Examples:
-  holdfast backup list monday.tar tuesday.tar --path projects/report";
+  holdfast backup list monday.tar tuesday.tar --path projects/report
+  holdfast backup list --from https://s3.example.com/bucket/holdfast --key-file store.key
+  holdfast backup list --from vault --backup photos@42 --backup-key backup.key";
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = LIST_HELP)]
 pub(crate) struct ListArgs {
-    #[command(flatten)]
-    input: InputArgs,
     /// Only this file, directory or S3 key, relative to the top of the backup
     #[arg(long, value_name = "PATH")]
     path: Option<PathBuf>,
+    #[command(flatten)]
+    input: InputArgs,
 }
 
 fn kind_of(it: &Listed) -> &'static str {
@@ -41,8 +44,12 @@ fn kind_of(it: &Listed) -> &'static str {
     }
 }
 
-pub(super) async fn run(args: ListArgs, json: bool) -> Result<()> {
-    let catalog = args.input.catalog(json).await?;
+pub(super) async fn run(args: ListArgs, admin: &AdminArgs) -> Result<()> {
+    let (stored, json) = (&args.input.stored, admin.json);
+    if let (Some(from), None, None) = (&stored.from, &stored.backup, &args.path) {
+        return Box::pin(stored.list(from, admin)).await;
+    }
+    let catalog = args.input.find(admin, None).await?.catalog(json).await?;
     let mut all = catalog.list(&archived(&catalog, &args.path.unwrap_or_default()))?;
     let role = |(path, it): &(Bytes, &Listed)| Role::of(path, it.kind == Kind::Directory);
     all.retain(|entry| !entry.0.is_empty() && !matches!(role(entry), Role::Container(_)));

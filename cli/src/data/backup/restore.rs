@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::input::InputArgs;
 use super::report::{paced, summary, watch, with_totals};
-use crate::common::admin::{cell, connect, print};
+use crate::common::admin::{AdminArgs, cell, connect, print};
 use crate::common::job;
 use crate::common::location::PlaceArg;
 use crate::common::output::{listing, show_path, show_time_ns};
@@ -25,10 +25,16 @@ const RESTORE_HELP: &str = "\
 A full backup needs an empty volume, or an empty or new directory. Incremental backups follow in
 order, in the same command or in later ones. If the command is interrupted, run it again.
 
+With --lost, a file that may have changed since the backup stays as it is, and gets the backup's
+version beside it, as NAME.restored.
+
 Examples:
   holdfast backup restore restored monday.tar tuesday.tar
   holdfast backup restore demo/recovered /backup/monday.tar.* --no-settings --no-locks
   holdfast backup restore demo/recovered monday.tar tuesday.tar --path projects/report
+  holdfast backup restore photos --from https://s3.example.com/bucket/holdfast --key-file store.key --backup-key backup.key
+  holdfast backup restore demo/recovered --from vault --backup photos@42 --path projects/report
+  holdfast backup restore photos --lost
   restic dump latest /monday.tar | holdfast backup restore restored";
 
 #[derive(clap::Args, Debug)]
@@ -36,8 +42,6 @@ Examples:
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     at: PlaceArg,
-    #[command(flatten)]
-    input: InputArgs,
     /// Restore only this file or S3 key, or the contents of this directory, with their older versions; without settings
     #[arg(long = "path", value_name = "PATH")]
     only: Option<PathBuf>,
@@ -56,6 +60,14 @@ pub(crate) struct RestoreArgs {
     /// Restore the backup of an encrypted volume into one that is not encrypted
     #[arg(long)]
     allow_unencrypted: bool,
+    /// Restore only the files whose data is lost, in place [default source: the volume's scheduled backups]
+    #[arg(long, conflicts_with_all = ["only", "force", "no_settings", "no_locks"])]
+    lost: bool,
+    /// With --lost, also read all shards to find them, as fsck does
+    #[arg(long, requires = "lost")]
+    verify_data: bool,
+    #[command(flatten)]
+    input: InputArgs,
 }
 
 /// A name from an archive, without control characters.
@@ -68,9 +80,9 @@ fn json_of(start: &Start) -> Value {
     json!({ "source": start.source, "snapshot": start.name, "since": since, "created_ns": start.identity.created_ns })
 }
 
-pub(super) async fn verify(input: InputArgs, json: bool) -> Result<()> {
-    let (done, mut verified) = (Progress::default(), Vec::<Start>::new());
-    let mut archives = input.open(None, &done).await?;
+pub(super) async fn verify(input: InputArgs, admin: &AdminArgs) -> Result<()> {
+    let (done, mut verified, json) = (Progress::default(), Vec::<Start>::new(), admin.json);
+    let mut archives = input.find(admin, None).await?.open(None, &done).await?;
     let work = async {
         while let Some(start) = archives.upcoming() {
             // The reader checks each later archive against its predecessor.
@@ -97,18 +109,26 @@ pub(super) async fn verify(input: InputArgs, json: bool) -> Result<()> {
     print(json, with_totals(json!({ "archives": Value::from_iter(verified.iter().map(json_of)) }), &done), text)
 }
 
-pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, json: bool) -> Result<()> {
-    let (done, job) = (paced(args.rate), job::unlimited());
+pub(super) async fn run(sessions: &Sessions, args: RestoreArgs, options: &AdminArgs) -> Result<()> {
+    let (done, job, json) = (paced(args.rate), job::unlimited(), options.json);
+    if args.lost {
+        let place = sessions.locate_for_job(&args.at.path).await?;
+        return Box::pin(super::lost::restore(&place, &args.input, args.verify_data, &done, json)).await;
+    }
+    let input = match args.input.is_stored() {
+        true => args.input.find_for(&sessions.locate(&args.at.path).await?).await?,
+        false => args.input.find(options, None).await?,
+    };
     sessions.defer_changes();
     let selection = match &args.only {
         Some(path) => {
             let place = sessions.locate(&args.at.path).await?;
             let has_versions = place.name().is_empty() || is_versioned(&place.fs, InodeId::ROOT).await?;
-            Some(args.input.select(path, has_versions, json).await?)
+            Some(input.select(path, has_versions, json).await?)
         }
         None => None,
     };
-    let archives = args.input.open(selection, &done).await?;
+    let archives = input.open(selection, &done).await?;
     let first = archives.upcoming().context("the input has no archive")?;
     let place = sessions.locate_for_job(&args.at.path).await?;
     ensure!(

@@ -69,7 +69,7 @@ async fn delete(place: &Place, snapshots: &[Snapshot], args: &DeleteArgs, json: 
         found => found.ok(),
     };
     let effect = match freed_bytes {
-        Some(0) => "frees nothing, because files or other snapshots keep the same data".to_owned(),
+        Some(0) => "frees nothing, because no data is kept only there".to_owned(),
         Some(bytes) => format!("frees about {} of file data in the background", show_size(bytes)),
         None => "frees the data that only they keep, if any".to_owned(),
     };

@@ -1,53 +1,31 @@
 //! A store's settings, and their test before the cluster gets them.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use clap::{Args, ValueEnum};
+use clap::Args;
 use holdfast_admin::Admin;
-use holdfast_objects::{Claim, CloudBucket, StoreUrl, certificates_in, decode_text, examine, parse_key};
+use holdfast_objects::{Claim, CloudBucket, StoreUrl, examine};
 use holdfast_proto::control::Cluster;
 use holdfast_proto::definitions::Kind;
 use holdfast_proto::security::Definition;
-use holdfast_proto::store::{Key, Policy, Provider, Store};
+use holdfast_proto::store::{Policy, Store};
 use holdfast_proto::stores::STORES_PROTOCOL_LEVEL;
-use serde_json::json;
 
+use super::connection::{Connection, DEFAULT_REGION, NO_KEY, explained};
 use crate::common::output::{parse_duration, parse_quota};
 
 const DEFAULT_POLICY: Policy =
     Policy { bytes_per_s: 0, gather_s: 3600, repack_after_s: 30 * 86_400, repack_waste_percent: 50 };
 /// The owner in a claim that belongs to no cluster.
 const NOBODY: u64 = u64::MAX;
-const NO_KEY: &str = "no key; give --key-file or --host-credentials, or set HOLDFAST_STORE_ACCESS_KEY_ID and HOLDFAST_STORE_SECRET_ACCESS_KEY";
 /// Longest wait for the datanodes' first checks.
 const CHECK_WAIT: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Api {
-    S3,
-    Google,
-    Azure,
-}
-
 #[derive(Args, Debug)]
 pub(crate) struct Settings {
-    /// File with the key, as its provider hands it out, or with its ID and secret each on a line
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
-    /// Use no key: this command and each datanode use their host's role or workload identity; needs a secure cluster
-    #[arg(long, conflicts_with = "key_file")]
-    host_credentials: bool,
-    /// API of the server [default: by the form of the key, or else by the URL]
-    #[arg(long, value_name = "NAME")]
-    provider: Option<Api>,
-    /// PEM certificates to trust for this store, beside the system's; 'none' removes them
-    #[arg(long, value_name = "FILE")]
-    ca_file: Option<PathBuf>,
-    /// Region of the bucket [default: us-east-1]
-    #[arg(long, value_name = "NAME")]
-    region: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
     /// Most data to move per second in the background, such as 50M [default: none]
     #[arg(long, value_name = "SIZE", value_parser = parse_quota)]
     rate: Option<u64>,
@@ -65,61 +43,11 @@ pub(crate) struct Settings {
     take_over: bool,
 }
 
-fn read(path: &Path) -> Result<String> {
-    Ok(decode_text(&std::fs::read(path).with_context(|| path.display().to_string())?))
-}
-
 fn random() -> Result<u64> {
     Ok(u64::from_le_bytes(holdfast_common::random_bytes()?))
 }
 
 impl Settings {
-    /// With the provider whose form it has.
-    fn key(&self) -> Result<Option<(Key, Option<Provider>)>> {
-        if self.host_credentials {
-            return Ok(Some((Key { is_ambient: true, ..Key::default() }, None)));
-        }
-        let variable = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
-        let own = |name| variable(&format!("HOLDFAST_STORE_{name}"));
-        let (text, source) = match (&self.key_file, own("ACCESS_KEY_ID"), own("SECRET_ACCESS_KEY")) {
-            (Some(path), ..) => (read(path)?, path.display().to_string()),
-            (None, None, None) => return Ok(None),
-            (None, id, secret) => {
-                let fields =
-                    json!({ "AccessKeyId": id, "SecretAccessKey": secret, "SessionToken": own("SESSION_TOKEN") });
-                (fields.to_string(), "the environment".to_owned())
-            }
-        };
-        let parsed = parse_key(&text, variable("AWS_PROFILE").as_deref());
-        parsed.map(|(key, provider)| Some((key, Some(provider)))).with_context(|| format!("invalid key in {source}"))
-    }
-
-    /// Sets the ways in which datanodes reach the bucket.
-    fn connect(&self, store: &mut Store) -> Result<()> {
-        store.region = self.region.clone().unwrap_or_else(|| store.region.clone());
-        store.authorities = match self.ca_file.as_deref() {
-            None => store.authorities.clone(),
-            Some(path) if path == "none" => String::new(),
-            Some(path) => {
-                certificates_in(&read(path)?).map_err(|why| anyhow!("cannot use {}: {why}", path.display()))?
-            }
-        };
-        let (key, form) = self.key()?.unzip();
-        let by_url = store.url.parse().ok().map(|it: StoreUrl| it.provider()).filter(|it| *it != Provider::S3);
-        let named = self.provider.map(|it| match it {
-            Api::S3 => Provider::S3,
-            Api::Google => Provider::Google,
-            Api::Azure => Provider::Azure,
-        });
-        if let Some(form) = form {
-            // Azure has no S3 API, so two words are an account and its key.
-            let form = form.map(|it| by_url.filter(|it| *it == Provider::Azure).unwrap_or(it));
-            store.set_provider(named.or(form).or(by_url).unwrap_or(store.provider()));
-        }
-        store.key = key;
-        Ok(())
-    }
-
     fn policy(&self, former: Policy) -> Policy {
         Policy {
             bytes_per_s: self.rate.unwrap_or(former.bytes_per_s),
@@ -131,7 +59,7 @@ impl Settings {
 
     pub(super) async fn restore_claim(&self, admin: &Admin, store: &Store) -> Result<()> {
         let mut store = store.clone();
-        self.connect(&mut store)?;
+        self.connection.connect(&mut store)?;
         ensure!(store.key.is_some(), NO_KEY);
         let bucket = CloudBucket::new(&store)?;
         let Cluster { cluster, store_owner, .. } = admin.cluster().await?;
@@ -148,11 +76,11 @@ impl Settings {
         former: Option<Store>,
         url: Option<&StoreUrl>,
     ) -> Result<()> {
-        let mut store = former.unwrap_or_else(|| Store { region: "us-east-1".to_owned(), ..Store::default() });
+        let mut store = former.unwrap_or_else(|| Store { region: DEFAULT_REGION.to_owned(), ..Store::default() });
         store.policy = Some(self.policy(store.policy.unwrap_or(DEFAULT_POLICY)));
         store.url = url.map_or(store.url, ToString::to_string);
-        self.connect(&mut store)?;
-        let needs_test = url.is_some() || self.region.is_some() || self.provider.is_some() || self.ca_file.is_some();
+        self.connection.connect(&mut store)?;
+        let needs_test = url.is_some() || self.connection.changes_the_way();
         if store.key.is_some() {
             Box::pin(test(&mut store, &admin.cluster().await?, self.take_over)).await?;
         } else if needs_test || self.take_over {
@@ -175,19 +103,6 @@ impl Settings {
         }
         Ok(())
     }
-}
-
-/// Adds the option that an error calls for.
-fn explained(error: &holdfast_objects::Error) -> String {
-    let text = error.to_string();
-    let hints = [
-        ("UnknownIssuer", "; for a private CA or a self-signed certificate, give --ca-file"),
-        ("AuthorizationHeaderMalformed", "; see --region"),
-        ("SecondLevelDomainForbidden", "; name the bucket in the host, as in https://BUCKET.HOST/PREFIX"),
-        ("PathStyleDomainForbidden", "; name the bucket in the host, as in https://BUCKET.HOST/PREFIX"),
-    ];
-    let hint = hints.iter().find(|(code, _)| text.contains(code)).map_or("", |(_, hint)| hint);
-    if hint.is_empty() { text } else { format!("{}{hint}", text.trim_end_matches('.')) }
 }
 
 /// Claims the prefix of a new store, and tries each operation.

@@ -1,6 +1,5 @@
 //! `holdfast trash rule`: sets, lists and removes purge rules, and shows the files that they will take.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -146,37 +145,26 @@ async fn list(place: &Place) -> Result<List> {
 }
 
 /// The files that are due, by owner.
-#[derive(Default)]
-struct Due(RefCell<BTreeMap<u32, Usage>>);
-
-impl Visitor for Due {
-    fn visit(&self, Found { entry, .. }: Found<'_>) -> io::Result<bool> {
-        let uid = entry.listed.facts.as_ref().map_or(0, |it| it.uid);
-        self.0.borrow_mut().entry(uid).or_default().include(entry.listed.usage.unwrap_or_default());
-        Ok(false)
-    }
-}
+struct Due(BTreeMap<u32, Usage>);
 
 impl Due {
     async fn count(purge: Purge<'_>, ahead_s: u64, json: bool) -> Result<Self> {
-        let due = Self::default();
-        purge.visit_due(b".", ahead_s, &Walks::begin(Purpose::Count, json), &due).await?;
-        Ok(due)
+        Ok(Self(purge.count_due(ahead_s, &Walks::begin(Purpose::Count, json)).await?))
     }
 
     fn total(&self) -> Usage {
         let mut total = Usage::default();
-        self.0.borrow().values().for_each(|usage| total.include(*usage));
+        self.0.values().for_each(|usage| total.include(*usage));
         total
     }
 
     fn json(&self) -> Value {
         let of = |(uid, it): (&u32, &Usage)| json!({ "uid": uid, "name": user_name(*uid), "files": it.inodes_count, "allocated_bytes": it.allocated_bytes });
-        self.0.borrow().iter().map(of).collect()
+        self.0.iter().map(of).collect()
     }
 
     fn text(&self) -> Option<String> {
-        let owners = self.0.borrow();
+        let owners = &self.0;
         let rows = owners.iter().map(|(uid, it)| row![user_name(*uid), it.inodes_count, show_size(it.allocated_bytes)]);
         (!owners.is_empty()).then(|| listing(["OWNER", "FILES", "SIZE"], rows))
     }

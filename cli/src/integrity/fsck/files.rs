@@ -56,6 +56,13 @@ pub(super) fn text_of(report: &Report) -> String {
         let snapshot = |(path, count)| format!("snapshot {} has {count} of them", escaped(path));
         lines.extend(snapshots_of(&files).into_iter().map(snapshot));
     }
+    if !report.acceptable_chunks().is_empty() {
+        lines.push("to keep the snapshots without their lost files, run this command with --accept-loss".to_owned());
+    }
+    if !report.accepted.is_empty() {
+        let count = counted(report.accepted.len() as u64, "file");
+        lines.push(format!("the loss of {count} in snapshots has been accepted; --json lists all"));
+    }
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
@@ -79,6 +86,7 @@ pub(super) fn add_json(report: &Report, to: &mut Value) {
         ("unreadable_files_count", json!(lost.len() + offline.len())),
         ("unreadable_snapshots", json!(snapshots)),
         ("lost_files", lost.iter().map(entry).collect()),
+        ("accepted_lost_files", report.accepted.iter().map(|path| lossy(path)).collect()),
         ("offline_files", offline.iter().map(entry).collect()),
         ("files_to_rewrite", intact.iter().map(entry).collect()),
     ];

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::duties;
 use crate::common::admin::cell;
-use crate::common::lag;
 use crate::common::output::{listing, row};
+use crate::common::{backups, lag};
 use crate::maintenance::cluster::{self, levels};
 use crate::maintenance::inventory::{node_json, nodes_text};
 use crate::maintenance::tasks;
@@ -33,6 +33,7 @@ pub(super) fn text_of(status: &Status) -> String {
         (!volumes.is_empty()).then(|| volumes_text(volumes)),
         chunks::matrix_of(volumes),
         lag::text_of(status),
+        status.backups().next().map(|_| backups::table(status.backups(), status.now_s())),
         (!tasks.is_empty()).then(|| tasks::table_of(tasks)),
     ];
     sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
@@ -59,6 +60,7 @@ pub(super) fn json_of(status: &Status) -> Value {
         "nodes": status.cluster.nodes.iter().map(node_json).collect::<Vec<_>>(),
         "volumes": status.volumes.iter().map(volume::json_of).collect::<Vec<_>>(),
         "replications": status.replications().map(|(volume, it)| lag::json_of(volume, it, status.now_s())).collect::<Value>(),
+        "backups": status.backups().map(|(volume, it)| backups::json_of(volume, it, status.now_s())).collect::<Value>(),
         "tasks": status.tasks.iter().map(tasks::json_of).collect::<Vec<_>>(),
         "security": status.cluster.security.as_ref().map(crate::security::report::json_of),
         "levels": status.cluster.levels.as_ref().map(levels::json_of),

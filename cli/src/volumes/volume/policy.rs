@@ -115,6 +115,12 @@ pub(super) fn facts(summary: Option<Summary>) -> Vec<Fact> {
     }
     facts.extend([
         fact("rate limits", rates::text(policy.total_rates()), "rate_limits", rates::json_of(policy.total_rates())),
+        fact(
+            "user limits",
+            rates::users_text(policy.user_rates()),
+            "user_limits",
+            rates::users_json(policy.user_rates()),
+        ),
         fact("trash items", trash_count.to_string(), "trash_items", trash_count.into()),
         fact("trash size", show_size(trash_bytes), "trash_bytes", trash_bytes.into()),
         fact("snapshots", snapshots_count.to_string(), "snapshots", snapshots_count.into()),

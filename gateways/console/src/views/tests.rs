@@ -119,7 +119,7 @@ fn clients_are_collected_in_bounded_rounds_and_never_from_sleeping_tables() {
     for _ in 0..5 {
         let due = clients.next_round(&seen);
         assert!(due.len() == ROUND_TABLES_MAX && due.iter().all(|volume| !volume.asleep));
-        due.into_iter().for_each(|volume| clients.note(volume, Some(vec![SessionInfo::default()])));
+        due.into_iter().for_each(|volume| clients.note(volume, Some(vec![SessionInfo::default()]), Vec::new()));
     }
     let page = clients.page(&seen, &Query::default()).unwrap();
     assert_eq!((&page["total"], &page["note"]), (&json!(5000), &Value::Null));

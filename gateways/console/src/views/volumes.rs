@@ -1,4 +1,4 @@
-//! Volumes and their replications, as the volume managers know them. Pure.
+//! Volumes with their replications and backups, as the volume managers know them. Pure.
 
 use holdfast_admin::classes::classes_of;
 use holdfast_admin::survival::{self, Survival};
@@ -46,6 +46,7 @@ pub(super) fn details(seen: &Observation, query: &Query) -> Result<Value> {
         .field("is_encrypted", |it| storage_of(it).is_encrypted)
         .field("classes", |it| storage_of(it).live_classes().count())
         .field("metanodes", |it| it.metanodes.iter().map(|it| it.node).collect::<Value>())
+        .field("has_backups", |it| it.backups.is_some())
         .field("applied", |it| it.applied)
         .field("leader", |it| it.leader_node);
     Ok(fields.render(seen.volume(query.volume.as_deref().unwrap_or_default())?))
@@ -74,5 +75,23 @@ pub(super) fn replications(seen: &Observation, query: &Query) -> Result<Value> {
         .field("max_lag_s", |(_, it)| it.freshness.unwrap_or_default().max_lag_s)
         .field("lag_s", |(_, it)| it.lag_s(now_s))
         .field("is_late", |(_, it)| it.is_late(now_s))
+        .page(query)
+}
+
+pub(super) fn backups(seen: &Observation, query: &Query) -> Result<Value> {
+    let now_s = seen.status.now_s();
+    Listing::of(seen.status.backups().filter(|(volume, _)| query.covers_volume(volume)))
+        .searched("volume", |(volume, _)| volume)
+        .searched("store", |(_, it)| it.schedule.as_ref().map(|it| &*it.store))
+        .searched("state", |(_, it)| match it.running {
+            _ if it.is_broken() => "damaged",
+            _ if it.is_overdue(now_s) => "overdue",
+            Some(_) => "running",
+            None => "ok",
+        })
+        .field("period_s", |(_, it)| it.schedule.as_ref().map_or(0, |it| it.period_s))
+        .field("age_s", |(_, it)| it.good_age_s(now_s))
+        .field("kept", |(_, it)| it.inventory.unwrap_or_default().restorable_count)
+        .field("stored_bytes", |(_, it)| it.inventory.unwrap_or_default().stored_bytes)
         .page(query)
 }

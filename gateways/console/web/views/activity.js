@@ -1,8 +1,8 @@
-// Clients, background tasks and the audit log.
+// Clients and their activity, background tasks, backups and the audit log.
 
 /** @import { Rows, View } from "../types.js" */
 /** @import { Table } from "../table.js" */
-import { NONE, capitalized, counted, duration, time } from "../format.js";
+import { NONE, capitalized, counted, duration, latency, number, rate, size, time } from "../format.js";
 import { table } from "../table.js";
 import { badge, link, message, meter, muted, toneOf } from "../widgets.js";
 
@@ -20,6 +20,26 @@ export const CLIENTS = {
     ["Since", "since_ms", (it) => time(it.since_ms)],
     ["ID", "id", (it) => it.id, "number"],
     ["Protocol level", "protocol_level", (it) => it.protocol_level ?? NONE, "number"],
+  ],
+};
+
+/** @type {Table<"loads">} */
+export const LOADS = {
+  name: "loads",
+  title: "Activity",
+  sort: "",
+  empty: "No client is busy.",
+  key: (it) => JSON.stringify([it.volume, it.client, it.host, it.user, it.program, it.directory]),
+  columns: [
+    ["Volume", "volume", (it) => link("volume", it.volume), "text"],
+    ["Host", "host", (it) => it.host || NONE],
+    ["User", "user", (it) => it.user || NONE],
+    ["Program", "program", (it) => it.program || NONE],
+    ["Directory", "directory", (it) => it.directory ?? NONE, "text"],
+    ["Ops/s", "operations_per_s", (it) => number(it.operations_per_s), "number"],
+    ["Read", "read_bytes_per_s", (it) => rate(it.read_bytes_per_s), "number"],
+    ["Written", "write_bytes_per_s", (it) => rate(it.write_bytes_per_s), "number"],
+    ["Latency", "latency_us", (it) => latency(it.latency_us), "number"],
   ],
 };
 
@@ -67,6 +87,24 @@ const DUTIES = {
   ],
 };
 
+/** @type {Table<"backups">} */
+export const BACKUPS = {
+  name: "backups",
+  title: "Scheduled backups",
+  sort: "volume",
+  empty: "No volume is backed up. See 'holdfast backup schedule --help'.",
+  key: (it) => it.volume,
+  columns: [
+    ["Volume", "volume", (it) => link("volume", it.volume), "text"],
+    ["Store", "store", (it) => it.store],
+    ["State", "state", (it) => badge(it.state)],
+    ["Last good backup", "age_s", (it) => ago(it.age_s)],
+    ["Every", "period_s", (it) => duration(it.period_s), "number"],
+    ["Kept", "kept", (it) => number(it.kept), "number"],
+    ["Stored", "stored_bytes", (it) => size(it.stored_bytes), "number"],
+  ],
+};
+
 /** @type {Table<"audit">} */
 const AUDIT = {
   name: "audit",
@@ -85,10 +123,10 @@ const AUDIT = {
 };
 
 /** @type {() => View} */
-export const clients = () => ({ title: "Clients", content: table(CLIENTS) });
+export const clients = () => ({ title: "Clients", content: [table(CLIENTS), table(LOADS, { size: "10" })] });
 
 /** @type {() => View} */
-export const tasks = () => ({ title: "Tasks", content: [table(TASKS), table(DUTIES)] });
+export const tasks = () => ({ title: "Tasks", content: [table(TASKS), table(DUTIES), table(BACKUPS)] });
 
 /** @type {() => View} */
 export const audit = () => ({ title: "Audit log", content: table(AUDIT) });

@@ -9,7 +9,7 @@ import { parameter } from "../route.js";
 import { redraw, use } from "../store.js";
 import { table } from "../table.js";
 import { badge, card, failure, limitMeter, meter, placeholder, tile } from "../widgets.js";
-import { CLIENTS } from "./activity.js";
+import { BACKUPS, CLIENTS, LOADS } from "./activity.js";
 import { problemList, redundancy } from "./health.js";
 import { space } from "./space.js";
 import { lag } from "./volumes.js";
@@ -128,7 +128,9 @@ export function volume() {
       table(QUOTAS, ofTable, reloadButton()),
       isAdmin() && space(name),
       data.lag_s !== null && table(REPLICATIONS, scope),
+      data.has_backups && table(BACKUPS, scope),
       table(CLIENTS, scope),
+      table(LOADS, { ...scope, size: "10" }),
     ],
   };
 }

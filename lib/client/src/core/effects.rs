@@ -176,7 +176,6 @@ pub(crate) enum Response {
 
 /// Event that steps the core.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "it is passed once, and a box would cost each call an allocation")]
 pub(crate) enum Input {
     /// The memory budget changes.
     Resize(Budget),

@@ -5,7 +5,7 @@
 //! The users in debt earn at equal rates.
 
 use super::Moment;
-use holdfast_proto::volume::{RateReport, Rates, Rules};
+use holdfast_proto::volume::{RateReport, Rates, Rules, UserRates};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -120,10 +120,52 @@ impl Bucket {
     }
 }
 
-/// A call's place in each bucket.
+/// A bucket for each part of a [`Cost`].
+#[derive(Debug, Default)]
+struct Buckets {
+    each: [Bucket; 3],
+    /// Of the last period.
+    demand: Rates,
+}
+
+impl Buckets {
+    fn set_rates(&mut self, rates: Rates) {
+        for (bucket, rate) in self.each.iter_mut().zip(rates.each()).filter(|(bucket, rate)| bucket.rate != *rate) {
+            bucket.rate = rate;
+            bucket.earn(bucket.distance_to(u128::MAX).saturating_sub(bucket.tokens(DELAY_MAX)));
+        }
+    }
+
+    fn advance(&mut self, passed: Duration) {
+        for bucket in &mut self.each {
+            bucket.earn(bucket.tokens(passed));
+            let saved = bucket.express + bucket.tokens(passed) / EXPRESS_DIVISOR;
+            bucket.express = saved.min(bucket.tokens(EXPRESS_BURST) / EXPRESS_DIVISOR);
+        }
+    }
+
+    fn charge(&mut self, user: User, cost: Cost) -> [u128; 3] {
+        std::array::from_fn(|at| self.each[at].charge(user, cost[at]))
+    }
+
+    fn time_until(&mut self, places: [u128; 3]) -> Duration {
+        self.each.iter_mut().zip(places).map(|(bucket, place)| bucket.time_until(place)).max().unwrap_or_default()
+    }
+
+    fn end_period(&mut self, period: Duration) {
+        let demands = self.each.each_mut().map(|bucket| {
+            let rate = u128::from(std::mem::take(&mut bucket.used)) * UNIT / period.as_nanos();
+            if std::mem::take(&mut bucket.has_delayed) { u64::MAX } else { u64::try_from(rate).unwrap_or(u64::MAX) }
+        });
+        self.demand = demands.into();
+    }
+}
+
+/// A call's place in the buckets of its client, and in those of its user.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    places: [u128; 3],
+    user: User,
+    places: [[u128; 3]; 2],
     deadline: Moment,
 }
 
@@ -132,16 +174,22 @@ pub(crate) struct RateLimiter {
     own: Rates,
     assigned: Rates,
     shared: Rates,
-    buckets: [Bucket; 3],
+    all: Buckets,
+    /// For the users who have limits of their own.
+    by_user: BTreeMap<User, Buckets>,
     earned_at: Moment,
     period_start: Moment,
-    demand: Rates,
 }
 
 impl RateLimiter {
-    /// The limits in force, in the order of a [`Cost`].
+    /// The client's limits in force, in the order of a [`Cost`].
     pub(crate) fn limits(&self) -> [u64; 3] {
-        self.buckets.each_ref().map(|bucket| bucket.rate)
+        self.all.each.each_ref().map(|bucket| bucket.rate)
+    }
+
+    /// Whether a call may have to wait.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.limits() != [0; 3] || !self.by_user.is_empty()
     }
 
     pub(crate) fn set_own(&mut self, own: Rates, now: Moment) {
@@ -155,55 +203,58 @@ impl RateLimiter {
         self.apply(now);
     }
 
+    pub(super) fn heed_users(&mut self, shares: &[UserRates], now: Moment) {
+        self.advance(now);
+        self.by_user.retain(|user, _| shares.iter().any(|it| Some(it.uid) == *user));
+        for share in shares {
+            self.by_user.entry(Some(share.uid)).or_default().set_rates(share.rates.unwrap_or_default());
+        }
+    }
+
     fn apply(&mut self, now: Moment) {
         self.advance(now);
-        let limits = self.assigned.or(self.own).within(self.shared).each();
-        for (bucket, rate) in self.buckets.iter_mut().zip(limits).filter(|(bucket, rate)| bucket.rate != *rate) {
-            bucket.rate = rate;
-            bucket.earn(bucket.distance_to(u128::MAX).saturating_sub(bucket.tokens(DELAY_MAX)));
-        }
+        self.all.set_rates(self.assigned.or(self.own).within(self.shared));
     }
 
     fn advance(&mut self, now: Moment) {
         let passed = now.since(self.earned_at);
         self.earned_at = self.earned_at.max(now);
-        for bucket in &mut self.buckets {
-            bucket.earn(bucket.tokens(passed));
-            let saved = bucket.express + bucket.tokens(passed) / EXPRESS_DIVISOR;
-            bucket.express = saved.min(bucket.tokens(EXPRESS_BURST) / EXPRESS_DIVISOR);
-        }
+        self.by_user.values_mut().chain([&mut self.all]).for_each(|it| it.advance(passed));
     }
 
     pub(crate) fn charge(&mut self, user: User, cost: Cost, now: Moment) -> Ticket {
         self.advance(now);
-        Ticket { places: std::array::from_fn(|at| self.buckets[at].charge(user, cost[at])), deadline: now + DELAY_MAX }
+        let of_user = self.by_user.get_mut(&user).map_or([0; 3], |it| it.charge(user, cost));
+        Ticket { user, places: [self.all.charge(user, cost), of_user], deadline: now + DELAY_MAX }
     }
 
     /// For an operation that the cache has answered.
     pub(crate) fn refund_operation(&mut self, user: User) {
-        let [.., operations] = &mut self.buckets;
-        operations.refund(user);
+        for Buckets { each: [.., operations], .. } in self.by_user.get_mut(&user).into_iter().chain([&mut self.all]) {
+            operations.refund(user);
+        }
     }
 
     /// The time that a call still has to wait under the current limits.
     pub(crate) fn delay(&mut self, ticket: &Ticket, now: Moment) -> Duration {
         self.advance(now);
-        let delays = self.buckets.iter_mut().zip(ticket.places).map(|(bucket, place)| bucket.time_until(place));
-        delays.max().unwrap_or_default().min(ticket.deadline.since(now))
+        let [of_client, of_user] = ticket.places;
+        let for_user = self.by_user.get_mut(&ticket.user).map_or(Duration::ZERO, |it| it.time_until(of_user));
+        self.all.time_until(of_client).max(for_user).min(ticket.deadline.since(now))
     }
 
-    /// Nothing while no limit applies.
-    pub(super) fn report(&mut self, now: Moment) -> Option<Box<RateReport>> {
+    /// The client's report while a limit of its own applies, and the demands of the limited users who have any.
+    pub(super) fn report(&mut self, now: Moment) -> (Option<Box<RateReport>>, Vec<UserRates>) {
         let period = now.since(self.period_start);
         if period >= DEMAND_PERIOD {
-            let demands = self.buckets.each_mut().map(|bucket| {
-                let rate = u128::from(std::mem::take(&mut bucket.used)) * UNIT / period.as_nanos();
-                if std::mem::take(&mut bucket.has_delayed) { u64::MAX } else { u64::try_from(rate).unwrap_or(u64::MAX) }
-            });
-            let most = self.assigned.or(self.own).or([u64::MAX; 3].into()).each();
-            (self.demand, self.period_start) = ([0, 1, 2].map(|at: usize| demands[at].min(most[at])).into(), now);
+            self.by_user.values_mut().chain([&mut self.all]).for_each(|it| it.end_period(period));
+            let (demands, most) = (self.all.demand.each(), self.assigned.or(self.own).or([u64::MAX; 3].into()).each());
+            (self.all.demand, self.period_start) = ([0, 1, 2].map(|at: usize| demands[at].min(most[at])).into(), now);
         }
-        (self.limits() != [0; 3]).then(|| Box::new(RateReport { own: self.own.if_any(), demand: Some(self.demand) }))
+        let report = || Box::new(RateReport { own: self.own.if_any(), demand: Some(self.all.demand) });
+        let demand =
+            |(user, it): (&User, &Buckets)| Some(UserRates { uid: (*user)?, rates: Some(it.demand.if_any()?) });
+        ((self.limits() != [0; 3]).then(report), self.by_user.iter().filter_map(demand).collect())
     }
 }
 
@@ -255,6 +306,19 @@ mod tests {
     }
 
     #[test]
+    fn the_limit_of_a_user_delays_no_other_and_ends_with_its_removal() {
+        let mut limiter = RateLimiter::default();
+        limiter.heed_users(&[UserRates { uid: 1, rates: Some([0, 0, 1].into()) }], START);
+        let tickets = [1, 1, 1, 2, 2].map(|user| limiter.charge(Some(user), [0, 0, 1], START));
+        let delays = |limiter: &mut RateLimiter| tickets.each_ref().map(|it| limiter.delay(it, START).as_secs());
+        assert_eq!(delays(&mut limiter), [0, 1, 2, 0, 0]);
+        let demand = UserRates { uid: 1, rates: Some([0, 0, u64::MAX].into()) };
+        assert_eq!(limiter.report(START + DEMAND_PERIOD), (None, vec![demand]));
+        limiter.heed_users(&[], START);
+        assert_eq!((delays(&mut limiter), limiter.is_limited()), ([0; 5], false));
+    }
+
+    #[test]
     fn a_refund_goes_to_the_user_who_was_charged() {
         let mut limiter = RateLimiter::default();
         limiter.set_own([0, 0, 1].into(), START);
@@ -280,6 +344,6 @@ mod tests {
         let mut limiter = limited();
         let [_, _, last] = [[0, 30, 1], [5, 0, 1], [5, 0, 1]].map(|cost| limiter.charge(None, cost, START));
         limiter.delay(&last, START);
-        assert_eq!(limiter.report(START + Duration::from_secs(1)).unwrap().demand, Some([100, 30, 3].into()));
+        assert_eq!(limiter.report(START + Duration::from_secs(1)).0.unwrap().demand, Some([100, 30, 3].into()));
     }
 }

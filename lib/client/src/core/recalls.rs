@@ -141,7 +141,8 @@ impl Core {
             Watch { term, number, heard, attach, barriers: Some(self.rules.barriers()), ..Watch::default() };
         (watch.references, watch.programs) = (self.recalls.references.clone(), self.uncached_programs());
         if self.recalls.is_attached() {
-            watch.rates = self.rate_limiter.report(self.now);
+            (watch.rates, watch.user_demands) = self.rate_limiter.report(self.now);
+            watch.loads = self.meter.report(self.now);
             watch.blocked = self.recalls.blocked().map(|it| it.stamp).collect();
             watch.is_leaving = self.rules.is_leaving();
             watch.kept = self.cache.take_releases(PAGE_MAX);
@@ -155,7 +156,7 @@ impl Core {
         }
         let is_held = watch.may_wait;
         self.recalls.request =
-            Some((self.ask(read_request::Op::Watch(watch), Asker::Watch { sent: self.now }), is_held));
+            Some((self.ask(read_request::Op::Watch(watch.into()), Asker::Watch { sent: self.now }), is_held));
     }
 
     pub(super) fn watched(&mut self, sent: Moment, answer: ReadResult) {
@@ -172,6 +173,8 @@ impl Core {
         if watched.term > self.recalls.term {
             return self.enter_term(watched.term);
         }
+        self.rate_limiter.heed_users(&watched.user_rates, self.now);
+        self.meter.heed(watched.wants_loads, self.now);
         if watched.lacks_predecessor {
             self.files.outdate_all_pages();
         }

@@ -38,7 +38,6 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(1);
 const FOREIGN_SEQUENCE: u64 = 1 << 59;
 
 #[derive(Clone, Debug)]
-#[expect(clippy::large_enum_variant, reason = "each request is boxed as a whole")]
 pub(crate) enum Body {
     Mutation(mutation::Op),
     Question(read_request::Op, Option<Extras>),

@@ -135,7 +135,7 @@ impl FileSystem {
         offset: u64,
         length_bytes: u32,
     ) -> Result<Vec<Bytes>, Error> {
-        self.pace_read(handle, offset, length_bytes).await;
+        let _measurement = self.pace_read(handle, offset, length_bytes).await;
         self.mounted.count_transfer(length_bytes.into());
         let mut first_advice = Advice::default();
         let Mounted { shell, reader, .. } = &*self.mounted;
@@ -231,7 +231,7 @@ impl FileSystem {
         kill_suid_sgid: bool,
         may_lock_page: bool,
     ) -> Result<(), Error> {
-        self.pace_write(data.len()).await;
+        let _measurement = self.pace_write(handle, data.len()).await;
         let mtime_ns = self.mounted.shell.runtime.wall_ns();
         self.mounted.count_transfer(data.len() as u64);
         let mut attempts_count = 1;
@@ -265,12 +265,14 @@ impl FileSystem {
     /// close(2): commits the file, unless asynchronous directory operations defer that. Reports a lost write, and leaves it for
     /// fsync(2) to report again, because the result of a close is often ignored (R22).
     pub async fn flush(&self, handle: FileHandle) -> Result<(), Error> {
+        let _measurement = self.measure_flush(handle);
         self.run(Call::Flush { handle, closing: true }).await.map(|_| ())
     }
 
     /// fsync(2) and fdatasync(2): what was written is durable, and so are its size and name. Tells of a lost write once, also of
     /// one that was lost before the handle was opened if no fsync has told it.
     pub async fn fsync(&self, handle: FileHandle) -> Result<(), Error> {
+        let _measurement = self.measure_flush(handle);
         match self.run(Call::Flush { handle, closing: false }).await? {
             Answer::Told(_, error) => Err(error),
             _ => Ok(()),

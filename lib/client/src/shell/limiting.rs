@@ -3,8 +3,9 @@
 //! A delayed request of the kernel holds locks that an invalidation may need, and slots that other requests with such locks need.
 //! So all calls pass while an invalidation is blocked, and later ones pay for them.
 
+use super::callers::user;
 use super::{Inner, Running, Shell};
-use crate::core::rate_limits::{Cost, Ticket, User};
+use crate::core::rate_limits::{Cost, Ticket};
 use crate::kernel::Invalidation;
 use crate::runtime::within;
 use holdfast_metrics::{Layer, Stopwatch};
@@ -23,25 +24,11 @@ const NOTIFYING_LOOKS_MAX: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct Limiter {
-    /// Saves a client without limits the core's lock.
+    /// These two save a client the core's lock while it has no limits, and counts no calls.
     is_limited: AtomicBool,
+    is_metered: AtomicBool,
     exemptions_count: AtomicUsize,
     exempted: Notify,
-}
-
-tokio::task_local! {
-    static USER: User;
-}
-
-/// Runs work whose calls take this user's share of the rate limits. All other calls together have one share.
-/// It is not part of the stable API.
-#[doc(hidden)]
-pub fn on_behalf_of<F: Future>(uid: Option<u32>, work: F) -> impl Future<Output = F::Output> {
-    USER.scope(uid, work)
-}
-
-fn user() -> User {
-    USER.try_get().ok().flatten()
 }
 
 /// No call is delayed until this is dropped.
@@ -61,9 +48,9 @@ impl Running<'_> {
 
 impl Shell {
     pub(super) fn publish_limits(&self, inner: &mut Inner) {
-        let limits = inner.core.rate_limiter.limits();
-        inner.rate_gauges.set(limits);
-        self.limiter.is_limited.store(limits != [0; 3], Ordering::Relaxed);
+        inner.rate_gauges.set(inner.core.rate_limiter.limits());
+        self.limiter.is_limited.store(inner.core.rate_limiter.is_limited(), Ordering::Relaxed);
+        self.limiter.is_metered.store(inner.core.meter.is_on(), Ordering::Relaxed);
     }
 
     pub(crate) fn set_own_limits(&self, limits: [u64; 3]) {
@@ -75,6 +62,10 @@ impl Shell {
 
     pub(crate) fn is_limited(&self) -> bool {
         self.limiter.is_limited.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_metered(&self) -> bool {
+        self.limiter.is_metered.load(Ordering::Relaxed)
     }
 
     pub(crate) fn exempt(&self) -> Exemption<'_> {

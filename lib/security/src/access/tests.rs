@@ -108,6 +108,7 @@ fn requests_about_credentials() {
     table! { SecurityRequest, |request, allowed| check(Action::Volmgr(&VolmgrRequest::Security(request)), allowed);
         Enable | CreateKey | RevokeKey | Define | Undefine | ReloadMasterKeys | Rewrap => ADMINS,
         GetVolumeKey { volume: VOLUME } => READERS,
+        GetStore => "open admin volmgr",
         ListKeys => "open admin service rival",
         Enable { is_new: true } | Require | Rotate | CreateToken | ListAudit => "admin",
         CreateCredential | RenewCredential { name: "web".into() } | RevokeCredential | ListCredentials => "admin",
@@ -165,7 +166,7 @@ fn a_service_manages_only_snapshots_and_initial_settings_and_only_in_its_volume(
         SetPolicy { version: 1 } | SetPolicy { mode: 1 } | SetPolicy { has_feed: true } => false,
         SetSchedule { directory: 1 } | SetSchedule { directory: 2, keep_count: 1 } => false,
         SetQuota | RemoveQuota | Restore | Purge | CountQuota | MergeHistory | Dedupe | Tick | NoteUses => false,
-        StoreSettings | RetireSnapshot | RemoveNames | CopyNames | SetPurgeRule => false,
+        StoreSettings | RetireSnapshot | RemoveNames | CopyNames | SetPurgeRule | WriteOff => false,
     }
 }
 
@@ -210,7 +211,7 @@ fn reads() {
         Open { writes: true } | Watch { attach: holding(Rights::WRITE) } => WRITERS,
         Acquire => WRITERS,
         Resolve | ListKeys | ReadEvents | Query => "open admin client read-only",
-        ListSessions => "open admin client",
+        ListSessions | ListLoads => "open admin client",
         ListSessions { client_key: "key".into() } => READERS,
         ListChunks | CheckTable | FindFiles | ListLocks | ListHolds | TryDeletion => ADMINS,
     }

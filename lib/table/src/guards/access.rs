@@ -264,6 +264,7 @@ impl Access<'_> {
             | Op::CheckTable(_)
             | Op::FindFiles(_)
             | Op::ListSessions(_)
+            | Op::ListLoads(_)
             | Op::ListLocks(_)
             | Op::ListHolds(_)
             | Op::TryDeletion(_) => Err(Denial::OUTSIDE),

@@ -69,6 +69,7 @@ impl Table {
             Change::ReleaseSnapshot(hold) => self.volume.release_snapshot(hold, session)?,
             Change::SetSchedule(schedule) => self.set_schedule(schedule, now_ns)?,
             Change::SetPurgeRule(rule) => self.set_purge_rule(*rule, now_ns)?,
+            Change::WriteOff(op) => self.write_off(op)?,
             Change::Restore(op) => return self.restore_name(op, now_ns),
             Change::RemoveNames(op) => return self.remove_names(op, session, now_ns),
             Change::CopyNames(op) => return self.copy_names(op, session, now_ns),

@@ -155,21 +155,16 @@ impl Table {
         if !is_valid_payer(&op.payer) || !(op.payer.is_empty() || self.has_rules()) {
             return Err(Code::Invalid.into());
         }
-        let (holder, free_bytes) = (
-            (session, self.sessions.known(session)?.reserved_bytes),
-            self.quotas.free_for(&op.payer, self.sessions.reservations()),
-        );
-        let held_bytes = self.sessions.reservations().held(session, holder.1, &op.payer);
-        if self.feature_level() >= LOWER_LIMITS_LEVEL
-            && !self.quotas.has_room(op, self.sessions.reservations(), held_bytes)
-        {
-            return Err(Code::Quota.into());
-        }
-        let taken_bytes = if self.volume.quota_bytes() == 0 { 0 } else { self.sessions.reservations().total_bytes() };
+        let reserved = self.sessions.reservations();
+        let held_bytes = reserved.held(session, self.sessions.known(session)?.reserved_bytes, &op.payer);
+        let room_bytes = match self.feature_level() {
+            LOWER_LIMITS_LEVEL.. => self.quotas.free_for(&op.payer, reserved, held_bytes),
+            _ => self.quotas.free_for(&op.payer, reserved, 0).saturating_add(held_bytes),
+        };
+        let taken_bytes = if self.volume.quota_bytes() == 0 { 0 } else { reserved.total_bytes() };
         let available_bytes = || self.stat_fs().available_bytes.saturating_sub(taken_bytes);
         let fits = |total| self.fits_quota(total, 0);
-        let bytes =
-            self.sessions.reservations().grant(op, holder, free_bytes, available_bytes, fits).ok_or(Code::Quota)?;
+        let bytes = reserved.grant(op, (session, held_bytes), room_bytes, available_bytes, fits).ok_or(Code::Quota)?;
         self.sessions.set_reservation(session, &op.payer, bytes)?;
         Ok(MutateResponse { reserved_bytes: bytes, ..MutateResponse::default() })
     }
@@ -186,7 +181,7 @@ impl Table {
         let (consumed, more_bytes) = (file.quota_bytes.min(reserved), more_pages.saturating_mul(PAGE));
         if (more_bytes > consumed
             && !self.fits_quota(self.sessions.reservations().total_bytes() - consumed, more_pages))
-            || (is_unchecked && more_bytes > self.quotas.free_for(&self.payer_of(id), self.sessions.reservations()))
+            || (is_unchecked && more_bytes > self.quotas.free_for(&self.payer_of(id), self.sessions.reservations(), 0))
         {
             return Err(Code::Quota.into());
         }

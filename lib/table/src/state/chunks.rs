@@ -222,6 +222,18 @@ impl Chunks {
         Ok(())
     }
 
+    /// Takes a live chunk's shards away. Nothing waits for them any more, and those that are left become orphans.
+    pub(crate) fn write_off(&mut self, id: ChunkId) {
+        let Some(chunk) = self.live(id) else { return };
+        self.stripes.count(&chunk, false);
+        self.count_fill(id, &Chunk { live_bytes: 0, ..chunk.clone() }, chunk.live_bytes);
+        if self.holds.retains(id) {
+            self.count_retained(id, false);
+        }
+        self.all
+            .insert(id, Chunk { data_shards: 0, parity_shards: 0, shard_length_bytes: 0, slots: [].into(), ..chunk });
+    }
+
     pub(crate) fn restore_chunk(&mut self, state: ChunkState) -> Result<(), RestoreError> {
         let record = state.chunk.ok_or(RestoreError::Malformed("a chunk without a record"))?;
         let id = ChunkId(record.chunk);

@@ -13,7 +13,7 @@ use crate::tree::{Digest, Hasher, PackedTree, Tree};
 use crate::{Broken, Denial, Outcome, broken};
 use bytes::Bytes;
 use holdfast_common::InodeId;
-use holdfast_proto::meta::{Code, FsStat, ReserveQuota};
+use holdfast_proto::meta::{Code, FsStat};
 use holdfast_proto::snapshots::tag_of;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,24 +126,17 @@ impl Quotas {
         self.accounts.iter().filter_map(|(_, quota)| directory_of(quota))
     }
 
-    /// Bytes that are neither used nor reserved. `None` if the limit is exceeded.
-    fn free_bytes(&self, account: u64, reserved: &Reservations) -> Option<u64> {
+    /// Bytes that are neither used nor reserved, if `released_bytes` of the reservations end. `None` if the limit is exceeded.
+    fn free_bytes(&self, account: u64, reserved: &Reservations, released_bytes: u64) -> Option<u64> {
         let Some(quota) = self.accounts.get(&account).filter(|it| it.limit_bytes > 0) else { return Some(u64::MAX) };
-        quota.limit_bytes.checked_sub(quota.used_bytes)?.checked_sub(reserved.in_account(account))
+        let reserved_bytes = reserved.in_account(account).saturating_sub(released_bytes);
+        quota.limit_bytes.checked_sub(quota.used_bytes)?.checked_sub(reserved_bytes)
     }
 
-    /// The least that any account of a payer has free.
-    pub(crate) fn free_for(&self, payer: &[u8], reserved: &Reservations) -> u64 {
-        accounts(payer).map(|account| self.free_bytes(account, reserved).unwrap_or(0)).min().unwrap_or(u64::MAX)
-    }
-
-    /// Whether the accounts of a payer have room for a reservation that replaces one of `held_bytes`.
-    pub(crate) fn has_room(&self, op: &ReserveQuota, reserved: &Reservations, held_bytes: u64) -> bool {
-        accounts(&op.payer).all(|account| {
-            let Some(quota) = self.accounts.get(&account).filter(|it| it.limit_bytes > 0) else { return true };
-            let others_bytes = reserved.in_account(account).saturating_sub(held_bytes);
-            op.bytes <= quota.limit_bytes.saturating_sub(quota.used_bytes).saturating_sub(others_bytes)
-        })
+    /// The least of that among the accounts of a payer.
+    pub(crate) fn free_for(&self, payer: &[u8], reserved: &Reservations, released_bytes: u64) -> u64 {
+        let free = |account| self.free_bytes(account, reserved, released_bytes).unwrap_or(0);
+        accounts(payer).map(free).min().unwrap_or(u64::MAX)
     }
 
     /// `u64::MAX` for none.
@@ -156,7 +149,7 @@ impl Quotas {
         let mut all = footprint.accounts;
         if all.len() > ACCOUNTS_MAX {
             let mut by_free =
-                Vec::from_iter(all.into_iter().map(|account| (self.free_bytes(account, reserved), account)));
+                Vec::from_iter(all.into_iter().map(|account| (self.free_bytes(account, reserved, 0), account)));
             by_free.sort();
             all = by_free.into_iter().take(ACCOUNTS_MAX).map(|(_, account)| account).collect();
         }
@@ -207,7 +200,7 @@ impl Quotas {
             let unused =
                 quota.account.filter(|_| quota.is_default && quota.used_inodes == 0 && quota.counted_below == COUNTED);
             drop(quota);
-            fits &= bytes <= 0 || self.free_bytes(account, reserved).is_some();
+            fits &= bytes <= 0 || self.free_bytes(account, reserved, 0).is_some();
             unused.and_then(|account| self.remove(account));
         }
         Ok(fits)

@@ -59,6 +59,7 @@ const FIRST_POLICY: &Policy = &Policy {
     rates: None,
     sessions: None,
     raises_events: None,
+    backups: None,
 };
 
 /// The stored [`Governance`] is read through [`Deref`].
@@ -246,6 +247,12 @@ impl Volume {
             // An earlier release drops the field.
             sessions: session_policy(if new.sessions.is_some() { new } else { self.policy() }),
             raises_events: new.raises_events.or(self.policy().raises_events).filter(|is_on| *is_on),
+            backups: new
+                .backups
+                .as_ref()
+                .or(self.policy().backups.as_ref())
+                .filter(|it| it.schedule.is_some())
+                .cloned(),
             ..self.with_trash_limits(new)
         });
         Ok(())

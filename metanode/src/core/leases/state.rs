@@ -5,6 +5,7 @@ pub(super) mod claims;
 pub(super) mod contests;
 pub(super) mod directories;
 pub(super) mod lease_table;
+pub(super) mod loads;
 pub(super) mod locks;
 pub(super) mod quota_recalls;
 pub(super) mod rates;

@@ -5,6 +5,7 @@ use super::{BLOCKED_LANE, LAPSE_MS, Lease, Lessor, Waited, lane_of, recall_of};
 use crate::sabotage::Sabotage;
 use holdfast_common::limits::CACHE_VALIDITY_MS;
 use holdfast_common::{InodeId, Rights, SessionId};
+use holdfast_proto::activity::Load;
 use holdfast_proto::lease::{Attach, Kept, Recall, RecallKind, Watch, Watched};
 use holdfast_proto::meta::Kind;
 use holdfast_proto::volume::Rates;
@@ -31,6 +32,9 @@ impl Lessor<'_> {
         if watch.term != watched.term || !self.is_attached(session) {
             return Some(watched);
         }
+        let limits = self.table.policy().user_rates();
+        watched.user_rates = self.all.user_rates.exchange(limits, (session, &watch.user_demands), self.now_ms);
+        watched.wants_loads = self.all.loads.exchange(session, &watch.loads, self.now_ms);
         watched.lacks_predecessor = watch.attach.as_ref().is_some_and(|page| self.lacks_predecessor(page));
         watch.returned_locks.iter().for_each(|returned| self.take_back_locks(session, returned));
         watch.done.iter().for_each(|stamp| _ = self.acknowledge(session, *stamp));
@@ -80,6 +84,11 @@ impl Lessor<'_> {
             self.all.rates.report(session, report, total.is_some(), self.now_ms);
         }
         Some(self.all.rates.share(total?, self.now_ms))
+    }
+
+    /// The loads of the last second. Clients begin to count with the first call.
+    pub(crate) fn list_loads(&mut self) -> Vec<Load> {
+        self.all.loads.list(self.now_ms)
     }
 
     /// A client that takes no leases has shown up in this term.

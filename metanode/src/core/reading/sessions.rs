@@ -1,4 +1,4 @@
-//! Lists of sessions.
+//! Lists of sessions, and of their loads.
 
 use super::{NOT_YET, Op, Outcome, Reader, View};
 use crate::core::ownership::was_opened_with;
@@ -14,6 +14,13 @@ impl<V: View> Reader<'_, V> {
         }
         // A repeated deletion must not take the first one for a mount.
         response.sessions = self.sessions_where(|it| it.kind() != SessionKind::LockFence);
+        Ok(())
+    }
+
+    pub(super) fn list_loads(&mut self, op: &Op, response: &mut ReadResponse) -> Outcome {
+        self.view.table(|table| table.access(self.limits).check_read(op))?;
+        response.loads = self.view.leases(|leases| leases.list_loads());
+        response.loads.iter_mut().for_each(|load| self.view.table(|table| table.describe_load(load)));
         Ok(())
     }
 

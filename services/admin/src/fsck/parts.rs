@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_proto::control::Cluster;
-use holdfast_proto::meta::{ChunkPart, Readability};
+use holdfast_proto::meta::{ChunkPart, ChunkRecord, Readability};
 use holdfast_proto::stores::is_store;
 
 use super::report::{Fault, Finding, Reason};
@@ -18,6 +18,11 @@ pub(super) type BadPages = BTreeMap<u32, BTreeSet<u32>>;
 pub(super) fn may_return(cluster: &Cluster, disk: u64) -> bool {
     let mut nodes = cluster.nodes.iter().filter(|node| !node.removed && !node.removed_disks.contains(&disk));
     is_store(disk) || nodes.any(|node| node.disks.iter().any(|it| it.disk == disk) || node.member_disks.contains(&disk))
+}
+
+/// The one part of a chunk that has no shards.
+pub(super) fn all_lost(record: &ChunkRecord) -> ChunkPart {
+    ChunkPart { chunk: record.chunk, start: 0, end: record.length_bytes, readability: Readability::Lost.into() }
 }
 
 /// The stored bytes of a chunk, cut where their readability changes.
@@ -56,7 +61,6 @@ mod tests {
     use Readability::{Lost, Offline, Readable};
     use Reason::{Damaged, Missing, Unreachable};
     use holdfast_proto::control::{Disk, Node};
-    use holdfast_proto::meta::ChunkRecord;
 
     /// The pages of a chunk with the code 2+1 and two pages a shard. The disk of shard 0 has been removed.
     fn pages(faults: &[(u32, Reason)], bad_pages: &[(u32, u32)]) -> Vec<Readability> {

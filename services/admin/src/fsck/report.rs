@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_proto::meta::chunk_file::Place;
 use holdfast_proto::meta::{ChunkFile, ChunkRecord, Readability};
 
 use crate::health::Grade;
@@ -99,6 +100,8 @@ pub struct Report {
     pub files: BTreeMap<u64, Vec<ChunkFile>>,
     /// The chunks that could not be decoded even if all offline disks returned.
     pub beyond_repair: BTreeSet<u64>,
+    /// The files in snapshots whose loss an administrator has accepted. They are not among the others.
+    pub accepted: BTreeSet<bytes::Bytes>,
     /// The leader has not told which files cannot be read.
     pub lacks_verdicts: bool,
     /// The URLs of those that are objects in a store.
@@ -172,6 +175,14 @@ impl Report {
             *known = if file.readability > known.readability { file } else { *known };
         }
         worst.into_values().filter(|file| file.readability() == wanted).collect()
+    }
+
+    /// The chunks whose loss can be accepted: they are beyond repair, and only lost files in snapshots use them.
+    pub fn acceptable_chunks(&self) -> Vec<u64> {
+        let is_past = |it: &ChunkFile| (it.place(), it.readability()) == (Place::Snapshot, Readability::Lost);
+        let is_acceptable =
+            |chunk: &u64| !self.lacks_verdicts && self.files.get(chunk).into_iter().flatten().all(is_past);
+        self.beyond_repair.iter().copied().filter(is_acceptable).collect()
     }
 
     /// The overall severity. Inconsistent metadata counts as unavailable data.

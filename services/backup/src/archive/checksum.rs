@@ -31,6 +31,16 @@ impl Position {
         *self.previous.insert(checksum)
     }
 
+    /// A position whose checksums so far are unknown.
+    pub(crate) fn at(offset: u64) -> Self {
+        Self { offset, ..Self::default() }
+    }
+
+    /// Replaces the result of the last [`Self::add_headers`].
+    pub(super) fn assume(&mut self, checksum: Checksum) -> Checksum {
+        *self.previous.insert(checksum)
+    }
+
     /// Passes zeros between archives.
     pub(super) fn add_trailer(&mut self, bytes: u64) {
         self.offset += bytes;

@@ -5,13 +5,14 @@ use super::source::{Entry, Source};
 use crate::archive::{Link, Node, Place, Record, Writer};
 use crate::error::{Error, Result};
 use crate::files::{Output, Prefix};
-use crate::progress::Progress;
+use crate::progress::{Progress, Totals};
 use bytes::Bytes;
 use holdfast_common::InodeId;
+use holdfast_proto::backup::Checkpoint;
 use holdfast_proto::meta::Kind;
 use holdfast_proto::volume::Span;
 use holdfast_spill::{Map, Queue, Store};
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, ErrorKind, Write};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Receiver, Sender};
@@ -62,9 +63,12 @@ impl Assembler {
         top: Box<Node>,
         progress: Progress,
     ) -> (Self, JoinHandle<Result<()>>) {
-        let (Output { sink, position, kept }, (pieces, receiver)) = (output, mpsc::channel(AHEAD_PIECES_MAX));
+        let (Output { sink, position, kept, checkpoints }, (pieces, receiver)) =
+            (output, mpsc::channel(AHEAD_PIECES_MAX));
+        let (resumed, sender) = checkpoints.map(|it| (it.resumed, it.sender)).unzip();
         let writer = Writer::resume(BufWriter::with_capacity(BUFFER_BYTES, sink), position, source.base.is_some());
-        let thread = tokio::task::spawn_blocking(move || write(writer.with_top(top), receiver, &progress));
+        let (writer, marker) = (writer.with_top(top).with_checkpoint(resumed.flatten()), sender.map(|it| (it, kept)));
+        let thread = tokio::task::spawn_blocking(move || write(writer, receiver, marker, &progress));
         let (budget, store) = (Arc::new(Semaphore::new(AHEAD_BYTES_MAX)), Store::default());
         let (first_places, sockets) = (store.map(), store.queue());
         (Self { source, pieces, budget, first_places, sockets, kept, passed: Prefix::default() }, thread)
@@ -160,12 +164,35 @@ impl Assembler {
     }
 }
 
-fn write(mut writer: Writer<impl Write>, mut pieces: Receiver<Piece>, progress: &Progress) -> Result<()> {
+/// The receiver of checkpoints, and the records so far.
+type Marker = Option<(std::sync::mpsc::Sender<Checkpoint>, Prefix)>;
+
+fn write(
+    mut writer: Writer<impl Write>,
+    mut pieces: Receiver<Piece>,
+    mut marker: Marker,
+    progress: &Progress,
+) -> Result<()> {
     let runtime = Handle::current();
     while let Some(piece) = pieces.blocking_recv() {
         match piece {
             Piece::Record(record) => {
-                writer.record(&record).map_err(Error::Write)?;
+                writer.record(&record).map_err(|error| match error.kind() {
+                    ErrorKind::InvalidData => Error::NotResumable,
+                    _ => Error::Write(error),
+                })?;
+                if let Some((sender, written)) = &mut marker {
+                    // The first record has the volume's present settings, so it cannot be repeated.
+                    if written.records_count > 0 {
+                        let Totals { files_count, data_bytes } = progress.totals();
+                        drop(sender.send(written.added_to(Checkpoint {
+                            files_count,
+                            data_bytes,
+                            ..writer.checkpoint()
+                        })));
+                    }
+                    written.add(&record);
+                }
                 progress.count_record(&record);
             }
             Piece::Data(mut offset, read, _permit) => {

@@ -1,6 +1,7 @@
 //! Finds the files that a purge rule takes, and moves them to the trash. The table checks each again (decision 42).
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ use holdfast_proto::meta::Code;
 use holdfast_proto::search::term::Operation;
 use holdfast_proto::search::{Bounds, Fact, Search};
 use holdfast_proto::volume::query::Subject;
-use holdfast_proto::volume::{PurgeRule, Query, Removal, RemovedName, Remover};
+use holdfast_proto::volume::{PurgeRule, Query, Removal, RemovedName, Remover, Usage};
 use nix::libc::ENOSPC;
 
 use super::session::{failure, root_below};
@@ -77,6 +78,15 @@ impl<'a> Purge<'a> {
         })
     }
 
+    /// The same files, summed by the user ID of their owner.
+    pub fn count_due(self, ahead_s: u64, observer: &'a dyn Observer) -> Pending<'a, BTreeMap<u32, Usage>> {
+        Box::pin(async move {
+            let owners = Owners::default();
+            self.visit_due(b".", ahead_s, observer, &owners).await?;
+            Ok(owners.0.into_inner())
+        })
+    }
+
     /// Moves the files that are due to the trash.
     pub fn run(self) -> Pending<'a, Purged> {
         Box::pin(async move {
@@ -84,6 +94,17 @@ impl<'a> Purge<'a> {
             self.visit_due(b".", 0, &Unobserved, &mover).await?;
             Ok(mover.outcome.get())
         })
+    }
+}
+
+#[derive(Default)]
+struct Owners(RefCell<BTreeMap<u32, Usage>>);
+
+impl Visitor for Owners {
+    fn visit(&self, Found { entry, .. }: Found<'_>) -> io::Result<bool> {
+        let uid = entry.listed.facts.as_ref().map_or(0, |it| it.uid);
+        self.0.borrow_mut().entry(uid).or_default().include(entry.listed.usage.unwrap_or_default());
+        Ok(false)
     }
 }
 

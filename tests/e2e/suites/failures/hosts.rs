@@ -102,9 +102,10 @@ fn every_metric_of_the_dashboard_and_the_alerts_is_there(host: &Host) {
     let names = used.iter().flat_map(|text| text.match_indices("holdfast_").map(|(at, _)| &text[at..]));
     let names: BTreeSet<&str> = names.map(|rest| rest.split(|c| !is_of_name(c)).next().unwrap()).collect();
     assert!(names.len() > 15, "{names:?}");
-    // These exist only with an NBD export, a quota or a problem. The suites `status` and `outages` look for them.
+    // These exist only with an NBD export, a backup, a quota or a problem. The suites `status`, `daily` and `outages` look for them.
     let is_conditional = |name: &str| {
         name.starts_with("holdfast_nbd_")
+            || name.starts_with("holdfast_backup_")
             || ["holdfast_problems_by_kind", "holdfast_path_broken", "holdfast_quota_used_percent"].contains(&name)
     };
     for name in names.into_iter().filter(|name| !is_conditional(name)) {

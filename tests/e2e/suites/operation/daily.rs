@@ -8,6 +8,9 @@ const CLAIMS: &[Claim] = &claims![
     300 => unused_files_go_to_the_trash_and_deleted_snapshots_free_what_was_promised,
     300 => users_see_their_limits_and_their_past,
     300 => the_users_of_a_mount_share_its_rate_limit,
+    300 => top_names_a_storm_and_a_limit_for_its_user_ends_it,
+    600 => scheduled_backups_outlast_kills_outages_and_their_cluster,
+    500 => lost_files_come_back_in_place_and_snapshots_stay,
     400 => only_unplanned_outages_reach_the_webhooks,
 ];
 
@@ -36,6 +39,18 @@ fn users_see_their_limits_and_their_past(_: &mut Room) {
 
 fn the_users_of_a_mount_share_its_rate_limit(_: &mut Room) {
     run("shares");
+}
+
+fn top_names_a_storm_and_a_limit_for_its_user_ends_it(_: &mut Room) {
+    run("top");
+}
+
+fn scheduled_backups_outlast_kills_outages_and_their_cluster(_: &mut Room) {
+    run("backups");
+}
+
+fn lost_files_come_back_in_place_and_snapshots_stay(_: &mut Room) {
+    run("lost");
 }
 
 fn only_unplanned_outages_reach_the_webhooks(_: &mut Room) {

@@ -9,6 +9,7 @@ use holdfast_proto::stores::PROVIDERS_PROTOCOL_LEVEL;
 use prost::Message as _;
 
 use super::{Keys, lacking};
+use crate::manager::audit::sanitized;
 use crate::manager::facts::Facts;
 use crate::manager::identity::Identity;
 use crate::manager::{Denial, levels};
@@ -25,6 +26,14 @@ impl Keys {
         let opened = self.master.get(sealed.master).ok_or_else(missing)?.open(me.cluster, sealed);
         let key = opened.and_then(|it| Key::decode(it.key).ok());
         key.map(Some).ok_or_else(|| Denial::internal(format!("cannot {action}: it is damaged")))
+    }
+
+    /// A store as datanodes get it.
+    pub(crate) fn opened_store(&self, facts: Facts<'_>, name: &str) -> Result<Store, Denial> {
+        let found = facts.state.stores().find(|(it, _)| it.store_name() == Some(name));
+        let unknown = || Denial::invalid(format!("there is no store '{}'; see 'holdfast store list'", sanitized(name)));
+        let ((definition, store), owner) = (found.ok_or_else(unknown)?, facts.state.history().record.store_owner);
+        Ok(Store { owner, key: self.store_key(facts.me, definition)?, ..store.clone() })
     }
 
     /// The master key for a new key of a store, if the cluster has one. One that is lost does not prevent the key's replacement.

@@ -83,7 +83,8 @@ impl LeaderReports {
         self.unreached.extend((!report.unreached.is_empty()).then(|| (key, report.unreached.clone())));
         self.broken_paths.extend((!report.broken_paths.is_empty()).then(|| (key, report.broken_paths.clone())));
         self.raising_events.extend(report.raises_events.then_some(key));
-        self.with_jobs.extend((report.dedupe.is_some() || report.shortest_purge_s > 0).then_some(key));
+        let has_jobs = report.dedupe.is_some() || report.shortest_purge_s > 0 || report.backups.is_some();
+        self.with_jobs.extend(has_jobs.then_some(key));
         true
     }
 

@@ -72,6 +72,7 @@ pub(crate) fn check(state: &ClusterState, request: &SecurityRequest) -> Result<(
         | Request::Undefine(_)
         | Request::ListKeys(_)
         | Request::GetVolumeKey(_)
+        | Request::GetStore(_)
         | Request::ReloadMasterKeys(_)
         | Request::Rewrap(_)
         | Request::Require(_)

@@ -62,6 +62,7 @@ impl View<'_> {
             trash_count: report.trash_count,
             trash_bytes: report.trash_bytes,
             shortest_purge_s: report.shortest_purge_s,
+            backups: report.backups.clone(),
             fullest_quotas: report.fullest_quotas.clone(),
             snapshots_count: report.snapshots_count,
             applied: report.applied,

@@ -13,7 +13,7 @@ impl Core {
         let watching = &self.recalls;
         // It may never arrive, and all of it may be repeated.
         let unanswered = match watching.request.and_then(|(id, _)| self.requests.body(id)) {
-            Some(Body::Question(Op::Watch(watch), _)) => watch.clone(),
+            Some(Body::Question(Op::Watch(watch), _)) => Watch::clone(watch),
             _ => Watch::default(),
         };
         SavedWatch {

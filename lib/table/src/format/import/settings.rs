@@ -127,6 +127,9 @@ impl Table {
         if old.rates.is_some() {
             new.rates.get_or_insert_default();
         }
+        if old.backups.is_some() {
+            new.backups.get_or_insert_default();
+        }
         if self.replica().is_some() != current.replica().is_some() {
             (new.mode, new.replications) = (old.mode, old.replications.clone());
         }

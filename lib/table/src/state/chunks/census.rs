@@ -65,6 +65,9 @@ fn slots_where(group: &Group, is_it: impl Fn(Member) -> bool) -> SlotSet {
 impl Stripes {
     /// A chunk has got its first live byte, or lost its last one.
     pub(crate) fn count(&mut self, chunk: &Chunk, lives: bool) {
+        if chunk.is_written_off() {
+            return;
+        }
         let (slots, sign) = (set_of(chunk.slots.iter().copied()), if lives { 1 } else { -1 });
         adjust(&mut self.by_slots, (chunk.group, (slots, chunk.parity_shards.into())), sign);
         adjust(&mut self.by_width, (slots.count_ones().into(), chunk.parity_shards.into()), sign);

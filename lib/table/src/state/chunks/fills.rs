@@ -145,7 +145,7 @@ fn encoded_cost(chunk: &Chunk, layout: &Layout) -> Option<(u64, u64)> {
 impl Chunks {
     fn rate_of(&self, chunk: &Chunk) -> Option<Rate> {
         let number = if self.groups.storage().layouts.len() == 1 { 0 } else { self.groups.layout_of(chunk.group) };
-        let layout = self.groups.storage().layout(number)?;
+        let layout = self.groups.storage().layout(number).filter(|_| !chunk.is_written_off())?;
         let cost = encoded_cost(chunk, layout).unwrap_or((layout.width().into(), layout.data_shards.into()));
         Some(Rate { layout: number, stored_bytes: chunk.stored_bytes(), plain_bytes: chunk.plain_bytes().into(), cost })
     }

@@ -90,7 +90,7 @@ impl Chunks {
     #[must_use]
     pub fn live_shard(&self, name: &ShardName) -> Option<(ChunkRecord, usize)> {
         let chunk = self.all.get(&name.chunk).filter(|chunk| chunk.live_bytes > 0 && chunk.nonce == name.nonce)?;
-        Some((chunk.record(name.chunk), name.shard.into()))
+        (!chunk.is_written_off()).then(|| (chunk.record(name.chunk), name.shard.into()))
     }
 
     /// Whether anything refers to a chunk.

@@ -2,6 +2,7 @@
 
 use super::*;
 use holdfast_common::SessionId;
+use holdfast_proto::meta::ReserveQuota;
 
 const SESSION: SessionId = SessionId(1);
 
@@ -24,7 +25,7 @@ fn growth_must_fit_beside_reservations_and_shrinking_always_fits() {
     let mut fits = |from, to| quotas.book(vec![(InodeId(2), file(from), file(to))], &reserved).unwrap();
     assert_eq!([fits(0, 600), fits(600, 602), fits(602, 601)], [true, false, true]);
     reserved.end_session(SESSION, 0).unwrap();
-    assert_eq!(quotas.free_for(&payer, &reserved), 399);
+    assert_eq!(quotas.free_for(&payer, &reserved, 0), 399);
     assert_eq!(reserved, Reservations::default());
 }
 
@@ -44,7 +45,14 @@ fn slack_is_a_part_of_what_is_free_and_giving_back_never_fails() {
     reserved.set(SESSION, &mut 0, &payer, 100).unwrap();
     let grant = |bytes, free_bytes, available_bytes: u64| {
         let op = ReserveQuota { bytes, slack_bytes: 50, payer: payer.clone(), needed_for: 0 };
-        reserved.grant(&op, (SESSION, 0), free_bytes, || available_bytes, |total| total <= 100 + available_bytes)
+        let held = reserved.held(SESSION, 0, &op.payer);
+        reserved.grant(
+            &op,
+            (SESSION, held),
+            u64::saturating_add(free_bytes, held),
+            || available_bytes,
+            |total| total <= 100 + available_bytes,
+        )
     };
     assert_eq!([grant(200, 260, 9000), grant(200, 9000, 320), grant(200, 9000, 9000)], [210, 220, 250].map(Some));
     assert_eq!([grant(200, 99, 9000), grant(200, 9000, 99), grant(60, 0, 0)], [None, None, Some(60)]);

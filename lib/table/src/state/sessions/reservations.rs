@@ -76,18 +76,17 @@ impl Reservations {
         }
     }
 
-    /// The bytes that a session may hold after this request. `free_bytes` is what the payer's accounts have left, and
+    /// The bytes that a session may hold in place of `held`. `room_bytes` is what the payer's accounts allow it, and
     /// `available_bytes` what the volume has. `fits` says whether the volume's quota allows a total of reservations.
     pub(crate) fn grant(
         &self,
         op: &ReserveQuota,
-        (session, plain_bytes): (SessionId, u64),
-        free_bytes: u64,
+        (session, held): (SessionId, u64),
+        room_bytes: u64,
         available_bytes: impl FnOnce() -> u64,
         fits: impl FnOnce(u64) -> bool,
     ) -> Option<u64> {
-        let held = self.held(session, plain_bytes, &op.payer);
-        let spare_bytes = free_bytes.saturating_add(held).checked_sub(op.bytes)?;
+        let spare_bytes = room_bytes.checked_sub(op.bytes)?;
         let slack_max = if op.payer.is_empty() { 0 } else { spare_bytes.min(available_bytes()) / SLACK_PART };
         let bytes = op.bytes + op.slack_bytes.min(slack_max);
         let total = (self.total_bytes - held).checked_add(bytes)?;

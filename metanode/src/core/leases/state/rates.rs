@@ -1,7 +1,7 @@
-//! Divides a volume's rate limits among its clients, by the demand that their watches report (decision 20).
+//! Divides the rate limits of a volume and of its users among its clients, by the demand that their watches report (decision 20).
 
 use holdfast_common::SessionId;
-use holdfast_proto::volume::{RateReport, Rates};
+use holdfast_proto::volume::{RateReport, Rates, UserRates};
 use std::collections::BTreeMap;
 
 /// A division visits every session, so its result is reused for this long.
@@ -58,6 +58,35 @@ impl RateShares {
     }
 }
 
+/// The same for each user who has limits.
+#[derive(Debug, Default)]
+pub(crate) struct UserShares(BTreeMap<u32, RateShares>);
+
+impl UserShares {
+    /// Takes the demands of a session's users, and returns its share of each user's limits.
+    pub(crate) fn exchange(
+        &mut self,
+        limits: &[UserRates],
+        (session, demands): (SessionId, &[UserRates]),
+        now_ms: u64,
+    ) -> Vec<UserRates> {
+        self.0.retain(|uid, _| limits.iter().any(|it| it.uid == *uid));
+        let share = |&UserRates { uid, rates }: &UserRates| {
+            let shares = self.0.entry(uid).or_default();
+            match UserRates::find(demands, uid).if_any() {
+                None => shares.leave(session),
+                demand => shares.report(session, RateReport { own: None, demand }, true, now_ms),
+            }
+            UserRates { uid, rates: Some(shares.share(rates.unwrap_or_default(), now_ms)) }
+        };
+        limits.iter().map(share).collect()
+    }
+
+    pub(crate) fn leave(&mut self, session: SessionId) {
+        self.0.values_mut().for_each(|it| it.leave(session));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -69,6 +98,15 @@ mod tests {
         shares.report(SessionId(1), busy, true, 0);
         shares.report(SessionId(2), busy, true, 1000);
         assert_eq!([1000, REPORT_VALIDITY_MS].map(|now_ms| shares.share(total, now_ms).each()), [[50; 3], [100; 3]]);
+    }
+
+    #[test]
+    fn the_limit_of_a_user_is_divided_among_the_mounts_where_that_user_is_busy() {
+        let of = |uid, rate| UserRates { uid, rates: Some([rate; 3].into()) };
+        let (mut shares, limits) = (UserShares::default(), [of(1, 100), of(2, 60)]);
+        shares.exchange(&limits, (SessionId(1), &[of(1, u64::MAX), of(2, u64::MAX)]), 0);
+        let second = shares.exchange(&limits, (SessionId(2), &[of(1, u64::MAX)]), SHARE_VALIDITY_MS);
+        assert_eq!(second, [of(1, 50), of(2, 60)]);
     }
 
     #[test]

@@ -36,7 +36,8 @@ fn earn(rig: &mut Rig, session: u64, inode: u64) -> Option<ReturnedLocks> {
 
 /// False if the watch is not served.
 fn give_back(rig: &mut Rig, session: u64, returned: ReturnedLocks) -> bool {
-    let op = read_request::Op::Watch(Watch { term: rig.term.0, returned_locks: vec![returned], ..Watch::default() });
+    let op =
+        read_request::Op::Watch(Watch { term: rig.term.0, returned_locks: vec![returned], ..Watch::default() }.into());
     let request = ReadRequest { caches: true, ..crate::core::testing::question(session, op) };
     reading::attempt(&mut rig.view(), &request, Default::default(), Ok(()), Waited::default())
         .is_some_and(|response| response.watched.is_some())

@@ -128,6 +128,6 @@ impl Session {
     async fn attach(&self) -> Result<()> {
         let term = self.read(read_request::Op::KeepAlive(KeepAlive::default())).await?.term;
         let attach = Some(Attach { is_last: true, ..Attach::default() });
-        self.read(read_request::Op::Watch(Watch { term, attach, ..Watch::default() })).await.map(drop)
+        self.read(read_request::Op::Watch(Watch { term, attach, ..Watch::default() }.into())).await.map(drop)
     }
 }

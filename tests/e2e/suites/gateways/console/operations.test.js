@@ -95,7 +95,23 @@ describe("an admin", () => {
     cluster.ask("trash rule --unused 30d", `demo/${MARKUP}`);
     await go(page, "Volumes", "demo");
     await see(card(page, "Protection and limits"), `/${MARKUP} after 30 d`);
+    const grown = `${cluster.mount}/${MARKUP}/grown`;
+    writeFileSync(grown, randomBytes(3.5 * 2 ** 20), { flush: true });
+    await page.getByLabel("Directory").fill(MARKUP);
+    await page.getByLabel("Days ahead").fill("31");
+    await page.keyboard.press("Enter");
+    await see(card(page, "Due for purge"), "3.5 MiB");
+    await page.getByLabel("Snapshot names").fill(MARKUP);
+    await button(page, "Growth since").click();
+    await see(card(page, "Growth since the snapshot"), "+3.5 MiB");
+    cluster.ask("snapshot create demo grown");
+    writeFileSync(grown, randomBytes(3.5 * 2 ** 20), { flag: "r+", flush: true });
+    await page.getByLabel("Snapshot names").fill(`${MARKUP}, grown`);
+    await button(page, "Space if deleted").click();
+    await see(card(page, "Deleting would free"), "3.5 MiB");
+    cluster.ask("snapshot delete --yes demo grown");
     cluster.ask("trash rule --remove", `demo/${MARKUP}`);
+    await page.getByLabel("Directory").fill("");
     await button(page, "By age").click();
     await see(card(page, "Usage"), "0-1 days");
     await page.getByLabel("Tests of find").fill("-name '<*' -o -name data");
@@ -105,6 +121,14 @@ describe("an admin", () => {
     await page.getByLabel("Tests of find").fill("-size big");
     await button(page, "Find files").click();
     await see(card(page, "Files"), "expected a size");
+  });
+
+  it("finds out who is busy", async () => {
+    await go(page, "Clients");
+    await until(async () => {
+      writeFileSync(`${cluster.mount}/${MARKUP}/busy`, "x");
+      return (await card(page, "Activity").innerText()).includes(`/${MARKUP}`);
+    });
   });
 
   it("sees clients, and wakes a sleeping volume only on request", async () => {
@@ -189,6 +213,13 @@ describe("an admin", () => {
     await seeRow(page, "store cold", /[1-9][\d.]* MiB/);
     await go(page, "Disks");
     await seeRow(page, "cold", "online", s3.endpoint, /[1-9][\d.]* MiB/);
+  });
+
+  it("sees the age of the last good backup", async () => {
+    cluster.ask("volume create papers");
+    cluster.ask("backup schedule papers --store cold --allow-plaintext");
+    await go(page, "Tasks");
+    await seeRow(page, "papers", "cold", "ok", /\d+ s ago/);
   });
 
   it("has met no script error, policy violation or request to another site", () => assert.deepEqual(incidents, []));

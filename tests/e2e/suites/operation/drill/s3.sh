@@ -75,6 +75,10 @@ stop $!
     follow docs/operate/object-stores.md#bring-files-back
     follow docs/operate/object-stores.md#change-a-store
     follow docs/operate/object-stores.md#remove-a-store
+    follow docs/protect/scheduled-backups.md#schedule
+    retry query '.[0].last_good' backup schedule projects
+    follow docs/protect/scheduled-backups.md#restore
+    follow docs/protect/recovery.md#restore-lost-files
     holdfast umount /mnt/projects
 )
 

@@ -33,6 +33,7 @@ follow docs/operate/quotas.md#see-your-own-quotas
 follow docs/operate/rate-limits.md#limit-a-volume
 query '.rate_limits.operations_per_s == 5000' volume show demo
 follow docs/operate/rate-limits.md#limit-a-client
+follow docs/operate/rate-limits.md#limit-a-user
 query '.[0].rate_limits.write_bytes_per_s == 20971520' client list demo
 
 mkdir -p /mnt/demo/build/objects

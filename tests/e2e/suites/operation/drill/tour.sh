@@ -10,6 +10,7 @@ node_at() {
 follow docs/start/deploy.md#one-machine
 head -c 12M /dev/urandom > /mnt/demo/video.mp4
 follow docs/start/mounts.md#flush-pending-writes
+follow docs/operate/monitoring.md#find-the-heaviest-users
 follow docs/operate/monitoring.md#inspect-a-mount
 follow docs/operate/performance-check.md#performance-check
 follow docs/operate/monitoring.md#collect-diagnostics

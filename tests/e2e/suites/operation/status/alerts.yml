@@ -16,6 +16,10 @@ tests:
       - { series: 'holdfast_nbd_errors_total{image="b"}', values: 5+0x30 }
       - { series: 'holdfast_quota_used_percent{volume="a",quota="user 7"}', values: 95+0x30 }
       - { series: 'holdfast_quota_used_percent{volume="a",quota="volume"}', values: 60+0x30 }
+      - { series: 'holdfast_backup_overdue{volume="a"}', values: 1+0x30 }
+      - { series: 'holdfast_backup_broken{volume="a"}', values: 0+0x30 }
+      - { series: 'holdfast_backup_overdue{volume="b"}', values: 0+0x30 }
+      - { series: 'holdfast_backup_broken{volume="b"}', values: 0+0x30 }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -27,3 +31,4 @@ tests:
           - { labels: '{alertname="HoldfastNbdExportDown"}', value: 1 }
           - { labels: '{alertname="HoldfastNbdErrors"}', value: 1 }
           - { labels: '{alertname="HoldfastQuotaNearlyFull"}', value: 1 }
+          - { labels: '{alertname="HoldfastBackupMissing"}', value: 1 }

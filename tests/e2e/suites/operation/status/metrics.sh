@@ -19,5 +19,5 @@ promtool check metrics < 7409.prom 2>&1 | diff - <(echo 'holdfast_disk_latency_m
 
 promtool check rules deploy/prometheus-alerts.yml
 promtool test rules "$SUITE/alerts.yml"
-# The suite `outages` looks for the series of a broken path.
-grep -o 'holdfast_[a-z_]*' deploy/prometheus-alerts.yml | grep -vx holdfast_path_broken | while read -r name; do grep -q "^${name}[{ ]" ./*.prom; done
+# The suite `outages` looks for the series of a broken path, and `daily` for those of backups.
+grep -o 'holdfast_[a-z_]*' deploy/prometheus-alerts.yml | grep -vx -e holdfast_path_broken -e 'holdfast_backup_.*' | while read -r name; do grep -q "^${name}[{ ]" ./*.prom; done

@@ -2,6 +2,7 @@
 //! [`syncs`] waits for that.
 
 pub(crate) mod admission;
+mod shares;
 mod syncs;
 pub(crate) mod writeback;
 

@@ -100,6 +100,10 @@ impl Inode {
         Self { id: InodeId(attributes.inode), attributes, map, sabotage, ..Self::default() }
     }
 
+    pub(crate) fn owner(&self) -> u32 {
+        self.attributes.uid
+    }
+
     /// Takes in attributes from the table and answers them as this client's user must see them. An answer that was
     /// overtaken by another is not believed in what that one says of the content.
     pub(crate) fn refresh(&mut self, fresh: Attr) -> Attr {

@@ -1,6 +1,6 @@
 //! Admission: a write is accepted only when there is memory, disk space and quota for it. ENOSPC and EDQUOT are decided here.
 //!
-//! Writes are admitted in order, so only the first one asks for what it lacks. The throttle and stalled lanes make exceptions.
+//! Writes are admitted in the order of [`super::shares`], and only the first one asks for what it lacks. The throttle and stalled lanes make exceptions.
 
 mod cover;
 mod demand;
@@ -12,6 +12,7 @@ mod quota_reservations;
 mod space;
 pub(crate) mod throttle;
 
+use super::shares::Claim;
 use crate::core::files::charges::charge;
 use crate::core::files::inode::{Dropped, Inode};
 use crate::core::reading::NEARBY_EXTENTS;
@@ -159,7 +160,14 @@ impl Core {
             paused_until: self.now,
         };
         self.operations.set(op, State::Writing(Box::new(write)));
-        self.admission.writers.push_back(op);
+        let claim = |op| {
+            let write = self.operations.write(op)?;
+            Some(Claim::of(self.files.of_handle(write.handle)?, write.data.len()))
+        };
+        let writers = &mut self.admission.writers;
+        let item = |at| claim(writers[at]).unwrap_or_default();
+        let place = claim(op).map_or(writers.len(), |it| it.place(writers.len(), 0, item));
+        writers.insert(place, op);
         Ok(())
     }
 

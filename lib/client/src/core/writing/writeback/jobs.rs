@@ -10,6 +10,7 @@ use super::packer::PlannedChunk;
 use crate::core::cluster::depth::LARGE_JOBS_MIN;
 use crate::core::files::changes::Change;
 use crate::core::files::inode::{Frozen, Inode};
+use crate::core::writing::shares::Claim;
 use crate::core::{JobId, Moment, OpId};
 use holdfast_common::limits::{CHUNK_BYTES_MAX, COMMIT_EXTENTS_MAX};
 use holdfast_common::{Backoff, InodeId};
@@ -42,12 +43,24 @@ pub(crate) struct Work {
     pub(super) pieces_count: usize,
     /// See [`crate::core::writing::admission`].
     pub(super) lane: u32,
+    pub(super) owner: u32,
 }
 
 impl Work {
     pub(super) fn of(inode: &Inode, frozen: &Frozen) -> Self {
         let (bytes, pieces_count) = (frozen.ranges.bytes(), frozen.ranges.ranges.len());
-        Self { inode: inode.id, generation: frozen.generation, bytes, pieces_count, lane: inode.lane }
+        Self {
+            inode: inode.id,
+            generation: frozen.generation,
+            bytes,
+            pieces_count,
+            lane: inode.lane,
+            owner: inode.owner(),
+        }
+    }
+
+    fn claim(&self) -> Claim {
+        Claim { inode: self.inode, owner: self.owner, bytes: self.bytes }
     }
 
     fn follows(&self, other: &Self) -> bool {
@@ -246,7 +259,8 @@ pub(crate) struct Jobs {
 
 impl Jobs {
     pub(super) fn push(&mut self, work: Work, is_in_range: bool) {
-        self.lanes.entry((work.lane, is_in_range)).or_default().queue.push_back(work);
+        let Lane { queue, expedited_count } = self.lanes.entry((work.lane, is_in_range)).or_default();
+        queue.insert(work.claim().place(queue.len(), *expedited_count, |at| queue[at].claim()), work);
     }
 
     pub(super) fn jobs_count(&self) -> usize {
@@ -363,7 +377,7 @@ mod tests {
     use super::*;
 
     fn work(inode: u64, generation: u64, bytes: usize) -> Work {
-        Work { inode: InodeId(inode), generation, bytes, pieces_count: 1, lane: 0 }
+        Work { inode: InodeId(inode), generation, bytes, pieces_count: 1, lane: 0, owner: 0 }
     }
 
     fn works(back: &mut Jobs) -> Vec<(u64, u64)> {

@@ -23,11 +23,11 @@ use crate::mount::{Mount, Process, Progress, Worker};
 use crate::packet::{Packet, address_of};
 use crate::programs::{
     Ask, Desk, Lines, admit_third_metanode, audit, change_store, clear, clear_history, clear_volumes, exchange_files,
-    fill_and_empty_metanodes, name_burnt_chunks, outlive_workers, read_snapshots, read_store, remove_in_batches,
-    remove_together, replace_names, rewrite_one_file, share, stock_store, switch_modes, take_over, use_bulk_file,
-    use_disks, watch_names, work_at_limits, work_on_classes, work_on_drains, work_on_duplicates, work_on_files,
-    work_on_names, work_on_quotas, work_on_snapshots, work_on_tables, work_on_trash, work_on_trees, work_on_volmgrs,
-    work_on_volumes, write_until_lost,
+    fill_and_empty_metanodes, name_burnt_chunks, outlive_workers, purge_idle_files, read_snapshots, read_store,
+    remove_in_batches, remove_together, replace_names, rewrite_one_file, share, stock_store, switch_modes, take_over,
+    use_bulk_file, use_disks, watch_names, work_at_limits, work_on_classes, work_on_drains, work_on_duplicates,
+    work_on_files, work_on_names, work_on_quotas, work_on_snapshots, work_on_tables, work_on_trash, work_on_trees,
+    work_on_volmgrs, work_on_volumes, write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
@@ -230,6 +230,9 @@ fn begin_all(link: &Link, demands: Demands, desk: impl Fn(&str, u64) -> Desk) {
     if demands.features.has(Feature::Names) {
         (0..2).for_each(|number| begin(desk("names", number), work_on_names));
         begin(desk("watcher", 0), watch_names);
+        if demands.features.has(Feature::Trash) {
+            begin(desk("purges", 0), purge_idle_files);
+        }
         if demands.features.has(Feature::Transactions) {
             begin(desk("transactions", 0), replace_names);
             begin(desk("batches", 0), remove_in_batches);

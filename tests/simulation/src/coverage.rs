@@ -168,6 +168,8 @@ coverage! {
     transactions,
     /// Batches of removals that were applied.
     removal_batches,
+    /// Closed files that a purge rule took.
+    files_purged,
     /// Ranges that came to share the chunks of others.
     ranges_copied,
     /// Writes that came inline.

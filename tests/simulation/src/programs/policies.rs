@@ -49,7 +49,8 @@ async fn make_writable(desk: &Desk) -> Result<(), Error> {
 pub(crate) async fn work_on_quotas(mut desk: Desk) {
     while desk.goes_on() {
         let (kind, id) = match desk.random.below(5) {
-            0 => (AccountKind::User, 0),
+            0 if desk.random.chance(50) => (AccountKind::DefaultUser, 0),
+            0 => (AccountKind::User, desk.random.below(2)),
             1 => (AccountKind::Group, desk.random.below(2)),
             _ => (AccountKind::Directory, directory(&mut desk).0),
         };

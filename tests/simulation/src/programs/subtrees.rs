@@ -22,11 +22,11 @@ pub(crate) async fn remove_in_batches(mut desk: Desk) {
     }
 }
 
-fn root_below(top: u64) -> Option<Requester> {
+pub(super) fn root_below(top: u64) -> Option<Requester> {
     Some(Requester { top, ..Requester::default() })
 }
 
-async fn list(desk: &Desk, parent: u64) -> Option<Vec<RemovedName>> {
+pub(super) async fn list(desk: &Desk, parent: u64) -> Option<Vec<RemovedName>> {
     let low = desk.truth().observed;
     let positions = vec![TreePosition { directory: parent, ..TreePosition::default() }];
     let query =

@@ -141,6 +141,9 @@ impl Names {
         let top = removal.requester.as_ref().map_or(0, |by| by.top);
         for ((number, name), op) in (0..).zip(&removal.names).zip(removal.ops()) {
             let code = answer.refusals.iter().find(|it| it.index == number).map_or(Code::Ok, |it| it.code());
+            if removal.is_purge && [Code::Changed, Code::NoSpace].contains(&code) {
+                continue;
+            }
             if self.is_below(name.parent, top) && self.now(name.parent, &name.name) == name.inode {
                 self.execute_under_rules(index, &op, &holdfast_table::refusal(code))?;
             } else if code == Code::Ok {

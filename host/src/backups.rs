@@ -94,7 +94,7 @@ impl Turn {
 
 async fn attempt(job: &Job, volume: Volume, stop: &Stop) -> (u64, bool) {
     let (sessions, name) = (Sessions::default(), &volume.name);
-    let remedy = format!("see 'holdfast backup schedule {name}' and 'holdfast store list'");
+    let remedy = format!("see 'holdfast backup schedule {name}'; if a file cannot be read, see 'holdfast fsck {name}'");
     let work = job.duties.attempt(BACKUP.on_volume(name), &remedy, Box::pin(run(job, &sessions, &volume)));
     let has_succeeded = stop.cancels(Box::pin(work)).await;
     sessions.close().await;
@@ -102,7 +102,7 @@ async fn attempt(job: &Job, volume: Volume, stop: &Stop) -> (u64, bool) {
 }
 
 async fn run(job: &Job, sessions: &Sessions, volume: &Volume) -> Result<Outcome> {
-    let fs = Box::pin(sessions.open(&job.volmgr, &volume.name, &job.identity(&volume.name))).await?;
+    let fs = Box::pin(sessions.open(&job.volmgr, &volume.name, &job.identity(&volume.name).await?)).await?;
     // A restored table has other files under the same numbers.
     fs.stop_on_loss();
     // Another volume may have got the name meanwhile.

@@ -19,7 +19,9 @@ use holdfast_process::identity::{self, ADMIN_FILE};
 use holdfast_proto::control::Role;
 use holdfast_proto::control::volmgrs_client::VolmgrsClient;
 use holdfast_proto::security::claims::Grant;
-use holdfast_proto::security::{AdminGrant, EnableRequest, FetchKeysRequest, Mode, NodeGrant, Policy};
+use holdfast_proto::security::{
+    AdminGrant, CredentialRecord, EnableRequest, FetchKeysRequest, Mode, NodeGrant, Policy,
+};
 use holdfast_security::authority::{CERTIFICATE_LIFETIME_S, Signer};
 use holdfast_security::{Announcement, Credential, Keyring, Token, admin_name_of};
 use holdfast_volmgr::KeyStore;
@@ -93,6 +95,10 @@ pub(crate) async fn readmit(dirs: &[PathBuf], volmgrs: &str, admin: &Admin) -> R
         tracing::warn!("replaced the revoked credentials {}", names.join(", "));
     }
     Ok(())
+}
+
+pub(crate) fn is_issued(records: &[CredentialRecord], name: &str) -> bool {
+    records.iter().any(|it| !it.revoked && it.claims.as_ref().is_some_and(|it| it.name == name))
 }
 
 pub(crate) async fn revoke_if_issued(admin: &Admin, name: &str) -> Result<()> {
@@ -186,6 +192,15 @@ impl LocalAuthority {
     /// Gives this volume manager's host an admin credential of its own, `admin-NODE`, unless it has one.
     pub async fn ensure_admin(&self, admin: &Admin) -> Result<()> {
         ensure_admin(admin, &admin_name_of(node_in(&self.dir)?.node), &self.dir).await.map(drop)
+    }
+
+    /// The same, but it leaves a valid credential of that name alone, whose file may have been moved.
+    pub(crate) async fn provide_admin(&self, volmgrs: &str) -> Result<()> {
+        let (admin, name) = (self.admin(volmgrs).await?, admin_name_of(node_in(&self.dir)?.node));
+        if !is_issued(&admin.credentials().await?, &name) && ensure_admin(&admin, &name, &self.dir).await? {
+            tracing::warn!("created the credential '{name}' in {}, for background jobs", self.dir.display());
+        }
+        Ok(())
     }
 
     /// Creates the first CA, unless an earlier attempt has. The policy has version 0 until the cluster knows it.

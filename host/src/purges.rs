@@ -47,7 +47,7 @@ pub(crate) async fn repeat(job: &Job, stop: &Stop) {
 }
 
 async fn run(job: &Job, sessions: &Sessions, volume: &str) -> Result<Outcome> {
-    let fs = Box::pin(sessions.open(&job.volmgr, volume, &job.identity(volume))).await?;
+    let fs = Box::pin(sessions.open(&job.volmgr, volume, &job.identity(volume).await?)).await?;
     // A restored table has other files under the same numbers.
     fs.stop_on_loss();
     let summary = fs.summary().await?;

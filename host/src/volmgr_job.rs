@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use futures::future::{BoxFuture, LocalBoxFuture};
 use holdfast_admin::Admin;
 use holdfast_admin::cluster::is_led_by;
@@ -15,6 +15,7 @@ use holdfast_proto::control::{Volume, VolumeState};
 use holdfast_security::Keyring;
 
 use crate::duties::publishing;
+use crate::enrollment::LocalAuthority;
 use crate::roles::keyring_in;
 use crate::service::{Context, Service};
 
@@ -85,12 +86,18 @@ impl Job {
         Ok(volumes)
     }
 
-    /// The identity with which it opens a volume.
-    pub(crate) fn identity(&self, volume: &str) -> MountIdentity {
-        match self.directory.join(ADMIN_FILE) {
-            _ if !is_enrolled(&self.directory) => MountIdentity::Plaintext,
-            file if file.exists() => MountIdentity::File(file),
-            _ => MountIdentity::of_command(volume),
+    /// The identity with which it opens a volume. A volume manager that has joined by a token gets its admin credential here.
+    pub(crate) async fn identity(&self, volume: &str) -> Result<MountIdentity> {
+        /// The jobs of a process must not replace each other's credential.
+        static PROVIDING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        if !is_enrolled(&self.directory) {
+            return Ok(MountIdentity::Plaintext);
         }
+        let (file, _turn) = (self.directory.join(ADMIN_FILE), PROVIDING.lock().await);
+        if !file.exists() {
+            let authority = LocalAuthority::obtain(&self.directory, &self.volmgr).await?;
+            Box::pin(authority.provide_admin(&self.volmgr)).await.context("cannot create an admin credential")?;
+        }
+        Ok(if file.exists() { MountIdentity::File(file) } else { MountIdentity::of_command(volume) })
     }
 }

@@ -39,9 +39,7 @@ It keeps its hashes in $HOLDFAST_DEDUPE_DIR or ~/.cache/holdfast/dedupe, so the 
 only new data, also after an interruption. Large volumes need temporary files in $TMPDIR or
 /var/tmp. The space returns in the background.";
 
-const SCHEDULE_HELP: &str = "\
-One of the volume managers executes the runs. In a secure cluster, it needs admin.pem in its
-directory or in /etc/holdfast.";
+const SCHEDULE_HELP: &str = "One of the volume managers executes the runs.";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = DEDUPE_HELP)]

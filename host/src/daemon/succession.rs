@@ -68,7 +68,7 @@ impl Successor {
         let records = admin.credentials().await?;
         let is_due = former_admins::find(&records, true).any(|(_, former)| fresh.contains(&former.id));
         // Its file may have been moved.
-        let exists = records.iter().any(|it| !it.revoked && it.claims.as_ref().is_some_and(|it| it.name == name));
+        let exists = enrollment::is_issued(&records, name);
         if is_due && (self.has_begun || !exists) {
             self.has_begun = true;
             if enrollment::ensure_admin(&admin, name, &self.dir).await? {

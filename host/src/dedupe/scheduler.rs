@@ -48,7 +48,7 @@ async fn poll(job: &Job) -> Result<Vec<String>> {
 }
 
 async fn run(job: &Job, sessions: &Sessions, volume: &str) -> Result<Outcome> {
-    let fs = super::open(sessions, &job.volmgr, volume, &job.identity(volume)).await?;
+    let fs = super::open(sessions, &job.volmgr, volume, &job.identity(volume).await?).await?;
     let (state, home) = (fs.summary().await?.dedupe.unwrap_or_default(), Some(job.directory.as_path()));
     let is_known_elsewhere =
         state.run.as_ref().is_some_and(|it| it.is_scheduled) && !hashes::directory_of(&fs, home).exists();

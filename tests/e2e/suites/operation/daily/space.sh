@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-holdfast up --mount /mnt/demo
+holdfast up --dir /srv/lab --mount /mnt/demo
 cd /mnt/demo || exit
 has_stored() { query "[.[].logical_bytes] | add $1" class list demo; }
 
@@ -35,8 +35,11 @@ query 'map([.uid, .files]) == [[0, 1], [7, 3]]' trash rule demo/scratch --due "$
 exec 8< scratch/ann/open
 while cat scratch/ann/read > /dev/null; do sleep 0.5; done &
 reader=$!
-holdfast trash rule demo/scratch --unused 12s --yes
+# The job makes its own credential, as on a volume manager that has joined by a token.
+mv /srv/lab/volmgr/admin.pem /srv/moved.pem
+holdfast trash rule demo/scratch --unused 12s --yes --credential /srv/moved.pem
 eventually 90 test ! -e scratch/ann/old
+query 'map(select(.state != "revoked").name) | index("admin") and index("admin-1")' credential list
 eventually 90 query 'any(.problems[]; .duty == "purge" and (.text | contains("paused")))' status
 ls scratch/big
 holdfast volume set demo --trash-size off

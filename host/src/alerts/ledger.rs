@@ -47,8 +47,9 @@ impl Ledger {
         self.now = now;
         let problems = problems.unwrap_or_else(|| {
             let text = "no volume manager answers; start those that are offline".to_owned();
-            let (volume, node, disk, duty) = Default::default();
-            let own = Problem { grade: Grade::Unavailable, kind: UNREACHABLE, text, volume, node, disk, duty };
+            let (volume, node, disk, duty, subjects) = Default::default();
+            let own =
+                Problem { grade: Grade::Unavailable, kind: UNREACHABLE, text, volume, node, disk, duty, subjects };
             // Nothing is known to have ended.
             self.firing().map(|(_, it)| it.clone()).chain([own]).collect()
         });
@@ -80,8 +81,14 @@ impl Ledger {
         let resolved =
             Vec::from_iter(self.told.iter().filter(|(key, _)| !firing.contains_key(key)).map(|it| it.1.clone()));
         let is_repeated = self.has_taken_over || repetition.is_some_and(|pause| self.now >= self.sent + pause);
-        let is_due = !resolved.is_empty() || firing.keys().any(|key| is_repeated || !self.told.contains_key(*key));
-        is_due.then(|| News { firing: firing.into_values().cloned().collect(), resolved })
+        let is_known = |key, it: &Problem| {
+            self.told.get(key).is_some_and(|told| it.subjects.iter().all(|name| told.subjects.contains(name)))
+        };
+        let is_due = !resolved.is_empty() || firing.iter().any(|(key, it)| is_repeated || !is_known(*key, it));
+        // A message without problems says that the cluster is healthy.
+        let is_problem = |key: &Key| key.0.0 > Grade::Note;
+        let is_true = firing.keys().any(|key| is_problem(key)) || !self.seen.keys().any(is_problem);
+        (is_due && is_true).then(|| News { firing: firing.into_values().cloned().collect(), resolved })
     }
 
     pub(super) fn delivered(&mut self) {
@@ -95,7 +102,16 @@ mod tests {
     use super::*;
 
     fn problem(kind: &'static str, grade: Grade) -> Problem {
-        Problem { grade, kind, text: String::new(), volume: None, node: None, disk: None, duty: None }
+        Problem {
+            grade,
+            kind,
+            text: String::new(),
+            volume: None,
+            node: None,
+            disk: None,
+            duty: None,
+            subjects: Vec::new(),
+        }
     }
 
     /// Observes one state each five seconds, delivers all news, and returns them as `firing/resolved`.
@@ -136,6 +152,22 @@ mod tests {
         let mut ledger = Ledger::default();
         assert_eq!(run(&mut ledger, 60, Some(&["disk"]), false), [""; 0]);
         assert_eq!(run(&mut ledger, 60, Some(&["disk"]), true), ["disk/"]);
+    }
+
+    #[test]
+    fn a_note_is_sent_again_for_a_further_subject_but_not_while_an_outage_begins() {
+        let mut ledger = Ledger::default();
+        let mut sent_count = |seconds: u64, subjects: &[&str], answers: bool| {
+            let subjects = Vec::from_iter(subjects.iter().map(ToString::to_string));
+            let note = Problem { subjects, ..problem("quota", Grade::Note) };
+            let mut is_sent = || {
+                ledger.observe(ledger.now + Duration::from_secs(5), answers.then(|| vec![note.clone()]), true);
+                ledger.news(None).map(|_| ledger.delivered()).is_some()
+            };
+            (0..seconds / 5).filter(|_| is_sent()).count()
+        };
+        assert_eq!([&["a"][..], &["b", "a"], &["a"]].map(|names| sent_count(60, names, true)), [1, 1, 0]);
+        assert_eq!([sent_count(5, &[], false), sent_count(10, &["c"], true), sent_count(60, &["c"], true)], [0, 0, 1]);
     }
 
     #[test]

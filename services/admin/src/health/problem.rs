@@ -25,7 +25,16 @@ impl Grade {
     }
 
     pub(super) fn of(self, kind: &'static str, text: impl Into<String>) -> Problem {
-        Problem { grade: self, kind, text: text.into(), volume: None, node: None, disk: None, duty: None }
+        Problem {
+            grade: self,
+            kind,
+            text: text.into(),
+            volume: None,
+            node: None,
+            disk: None,
+            duty: None,
+            subjects: Vec::new(),
+        }
     }
 }
 
@@ -46,4 +55,6 @@ pub struct Problem {
     pub disk: Option<u64>,
     /// The name of the background duty that fails, if any.
     pub duty: Option<String>,
+    /// Names for the things that it sums up. A further one is news.
+    pub subjects: Vec<String>,
 }

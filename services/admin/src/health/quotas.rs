@@ -27,7 +27,9 @@ pub(super) fn of_volume(volume: &Volume) -> impl Iterator<Item = Problem> {
     let more = if full.next().is_some() { " and more" } else { "" };
     let text =
         format!("volume '{name}': quotas are full or nearly so ({named}{more}); see 'holdfast quota list {name}'");
-    let of_others = (!named.is_empty()).then(|| Grade::Note.of("quota", text));
+    let concerned = volume.fullest_quotas.iter().filter(|it| it.quota.as_ref().and_then(nearly_full).is_some());
+    let subjects = concerned.map(account_name).collect();
+    let of_others = (!named.is_empty()).then(|| Problem { subjects, ..Grade::Note.of("quota", text) });
     let all = of_own.into_iter().chain(of_others).filter(|_| volume.state() == VolumeState::Active);
     all.map(|problem| Problem { volume: Some(name.clone()), ..problem })
 }

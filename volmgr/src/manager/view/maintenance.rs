@@ -18,7 +18,10 @@ const MILLISECOND_NS: i64 = 1_000_000;
 
 /// A maintenance that begins now.
 pub(in crate::manager) fn period(facts: Facts<'_>, duration_ms: u64) -> Result<Maintenance, Denial> {
-    require_level(facts, MAINTENANCE_LEVEL, "maintenance windows")?;
+    // An earlier window proves the level. Its nodes may be stopped, and unknown to a new leader.
+    if facts.state.nodes().values().all(|it| it.maintenance.is_none()) {
+        require_level(facts, MAINTENANCE_LEVEL, "maintenance windows")?;
+    }
     let (begun_ns, duration_ms) = (facts.now.wall_ns, duration_ms.min(MAINTENANCE_MS_MAX).cast_signed());
     Ok(Maintenance { begun_ns, until_ns: begun_ns.saturating_add(duration_ms * MILLISECOND_NS) })
 }

@@ -55,16 +55,21 @@ impl Tally {
 pub(super) async fn run(args: &DuArgs, detail: Detail, walks: &Walks, lines: &mut Lines<'_>) -> Result<()> {
     ensure!(args.by.is_none() || !detail.may_overlap, "with --by, no path may lead into another");
     let (mut present, mut past) = (Tally::new(args.by, detail), Tally::new(args.by, detail));
+    let mut is_comparable = true;
     let counting = walks.each(&args.admin, &args.paths, async |path, tree, place| {
-        let tree = tree?;
+        let (tree, before) = (tree?, walks.failed_count.get());
         if let Some(name) = &args.since
             && let Some(tree) = Box::pin(walks.open_past(path, place, name)).await?
         {
             past.count(&*tree, path, walks).await?;
         }
-        present.count(&*tree, path, walks).await
+        let between = walks.failed_count.get();
+        present.count(&*tree, path, walks).await?;
+        is_comparable &= args.since.is_none() || walks.failed_count.get() - between == between - before;
+        Ok(())
     });
     counting.await?;
+    ensure!(is_comparable, "cannot compare: a directory can be read only in the snapshot, or only now");
     let ((mut present, total), (past, past_total)) = (present.finish(), past.finish());
     past.keys().for_each(|label| _ = present.entry(label.clone()).or_default());
     let earlier = |label: &Label| args.since.as_ref().map(|_| past.get(label).copied().unwrap_or_default());

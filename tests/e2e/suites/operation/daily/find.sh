@@ -36,6 +36,8 @@ head -c 4096 /dev/urandom | tee homes/bob/three homes/new/{a,b} > /dev/null
 [ "$(holdfast du -b --by owner --since monday :/demo/homes | cut -f 1 | xargs)" = "-8192 +12288" ]
 [ "$(holdfast du -bs --since monday homes/new)" = $'+8192\thomes/new' ]
 refused "no snapshot 'tuesday'" holdfast du --since tuesday homes
+chmod 700 homes/bob
+refused "cannot compare" as 9 holdfast du --since monday homes/bob
 for top in .snapshots/monday/homes homes/.snapshots/monday :/demo/.snapshots/monday/homes; do
     [ "$(holdfast find "$top" -name diary)" = "$top/ann/private/diary" ]
 done

@@ -12,7 +12,7 @@ fn state_of(backups: &Backups, now_s: i64) -> String {
     let states = [
         backups.is_overdue(now_s).then(|| "overdue".to_owned()),
         backups.is_broken().then(|| "latest damaged".to_owned()),
-        running.map(|it| format!("running, {} stored", show_size(it.stored_bytes))),
+        running.map(|it| format!("unfinished, {} stored", show_size(it.stored_bytes))),
         (running.is_none() && backups.is_due(now_s)).then(|| "due".to_owned()),
     ];
     Some(Vec::from_iter(states.into_iter().flatten()).join(", ")).filter(|it| !it.is_empty()).unwrap_or("ok".into())
@@ -24,7 +24,7 @@ pub(crate) fn table<'a>(all: impl IntoIterator<Item = (&'a str, &'a Backups)>, n
         let (schedule, held) = (backups.schedule.clone().unwrap_or_default(), backups.inventory.unwrap_or_default());
         let good =
             backups.good_age_s(now_s).map(|age_s| format!("{} ({} ago)", show_time_ns(held.good_ns), span(age_s)));
-        let kept = format!("{} of {}, {}", held.restorable_count, schedule.keep_count, show_size(held.stored_bytes));
+        let kept = format!("{}, {}", held.restorable_count, show_size(held.stored_bytes));
         row![
             volume,
             schedule.store,

@@ -47,6 +47,7 @@ pub async fn run(admin: &Admin, fs: &FileSystem, volume: &Volume) -> Result<()> 
     round.verify_claim().await?;
     round.chains = round.repository.chains_of(volume.volume).await?;
     if state.running.is_some() || state.is_due(now_s()) {
+        Box::pin(round.check_presence()).await?;
         Box::pin(round.back_up(state)).await?;
     }
     round.take_inventory().await?;

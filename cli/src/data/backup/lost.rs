@@ -72,9 +72,6 @@ pub(super) async fn restore(
             counted(all, "lost file")
         ),
     };
-    if !report.affected_files(Readability::Offline).is_empty() {
-        text += &format!("files that are only offline were left alone; see 'holdfast fsck {volume}'\n");
-    }
     if names.iter().any(|it| it.place() == Where::Snapshot) {
         text += &format!("snapshots keep lost files; see 'holdfast fsck {volume} --accept-loss'\n");
     }
@@ -82,5 +79,9 @@ pub(super) async fn restore(
     outcome.with_context(|| format!("cannot restore all lost files of {place}"))?;
     let missing_count = count(|it| matches!(it, Recovery::NotInBackup | Recovery::Failed(_)));
     ensure!(missing_count == 0, "{} could not be restored", counted(missing_count, "file"));
+    ensure!(
+        report.affected_files(Readability::Offline).is_empty(),
+        "some files are offline, and were left alone; if their disks are gone for good, run 'holdfast disk remove', and repeat this"
+    );
     Ok(())
 }

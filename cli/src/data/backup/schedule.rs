@@ -11,6 +11,7 @@ use holdfast_admin::Table;
 use holdfast_admin::health::Status;
 use holdfast_backup::scheduled::{Keys, delete_snapshots};
 use holdfast_client::Error;
+use holdfast_proto::Origin;
 use holdfast_proto::backup::{Backups, Schedule};
 use holdfast_proto::meta::Code;
 use holdfast_proto::volume::{Mode, Policy};
@@ -85,6 +86,9 @@ struct Changes {
     /// Begin a backup now
     #[arg(long)]
     now: bool,
+    /// Begin a full backup now
+    #[arg(long)]
+    full: bool,
 }
 
 fn parse_interval(text: &str) -> Result<u64, &'static str> {
@@ -140,7 +144,7 @@ impl Changes {
     }
 
     /// Refuses what cannot work, or would expose data.
-    async fn checked(&self, place: &Place, policy: &Policy) -> Result<Schedule> {
+    async fn checked(&self, place: &Place, policy: &Policy, yes: bool) -> Result<Schedule> {
         let mut schedule = self.applied_to(policy.backups.as_ref().and_then(|it| it.schedule.clone()));
         let (volume, store) = (&place.volume, &schedule.store);
         ensure!(policy.mode() != Mode::Replica, "volume '{volume}' is a replica; schedule the backups at its source");
@@ -150,6 +154,15 @@ impl Changes {
             stores.iter().any(|it| it.name == *store),
             "there is no store '{store}'; see 'holdfast store add --help'"
         );
+        let former =
+            policy.backups.iter().flat_map(|it| &it.schedule).map(|it| &it.recipient).find(|it| !it.is_empty());
+        if let Some((path, former)) = self.backup_key.as_deref().zip(former)
+            && (!path.exists() || read_keys(path)?.recipient() != *former)
+        {
+            let what = if path.exists() { "the key" } else { "a new key" };
+            let effect = format!("This replaces the key of the backups with {what} in {}.", path.display());
+            confirm::require(yes, format!("{effect} The present key will not decrypt later backups.")).await?;
+        }
         schedule.recipient = self.backup_key.as_deref().map_or(Ok(schedule.recipient), recipient_in)?;
         if schedule.recipient.is_empty() {
             ensure!(
@@ -204,12 +217,18 @@ async fn change(place: &Place, args: &ScheduleArgs, json: bool) -> Result<()> {
             format!("volume '{volume}' is no longer backed up; its backups stay in the store"),
         );
     };
-    let schedule = changes.checked(place, &policy).await?;
+    let schedule = changes.checked(place, &policy, args.yes).await?;
     let kept_count = policy.backups.and_then(|it| it.inventory).map_or(0, |it| it.restorable_count);
     if let Some(keep) = changes.keep.filter(|it| u64::from(*it) < kept_count) {
         confirm::require(args.yes, format!("This deletes up to {} backups.", kept_count - u64::from(keep))).await?;
     }
-    set_backups(place, |former| with_schedule(former, &schedule, changes.now)).await?;
+    if changes.full {
+        // An incremental backup needs the snapshot of the one before it.
+        delete_snapshots(&place.fs, |_| false).await?;
+        let is_held = holdfast_mirror::snapshots(&place.fs).await?.iter().any(|it| it.origin() == Origin::Backup);
+        ensure!(!is_held, "the snapshot of a backup is in use; see 'holdfast snapshot list {volume}', and try again");
+    }
+    set_backups(place, |former| with_schedule(former, &schedule, changes.now || changes.full)).await?;
     // Metanodes of an earlier release drop the field.
     let backups =
         holdfast_mirror::policy(&place.fs).await?.backups.context("the schedule was not stored; finish the upgrade")?;

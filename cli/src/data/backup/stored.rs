@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use holdfast_backup::scheduled::{Entry, Health, Keys, Repository};
 use holdfast_objects::CloudBucket;
 use holdfast_proto::backup::Manifest;
@@ -63,7 +63,7 @@ fn volume_named(entries: &[Entry], name: &str) -> Result<u64> {
 
 fn state_name(health: Health) -> &'static str {
     match health {
-        Health::Restorable => "good",
+        Health::Restorable => "restorable",
         Health::Damaged => "damaged",
         Health::Broken => "base damaged or missing",
         Health::Expired => "being deleted",
@@ -76,7 +76,11 @@ impl StoredArgs {
             true => self.connection.store_at(&from.parse().map_err(|why| anyhow!("invalid URL: {why}"))?).await?,
             false => admin.connect().await?.opened_store(from).await?,
         };
-        Ok(Repository::new(Arc::new(CloudBucket::new(&store)?)))
+        let repository = Repository::new(Arc::new(CloudBucket::new(&store)?));
+        // Backups can be read without the claim.
+        let is_store = repository.is_claimed().await? || !repository.entries().await?.is_empty();
+        ensure!(is_store, "there is no store at {from}; check the bucket and the prefix");
+        Ok(repository)
     }
 
     /// The backups are by default those of `target`: in the store of its schedule by its ID, and else by its name.

@@ -12,6 +12,16 @@ use std::time::{Duration, Instant};
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Round<'_> {
+    /// Marks the backups of the latest chain that have lost a part, so that no new one follows them. A listing costs little.
+    pub(super) async fn check_presence(&mut self) -> Result<()> {
+        for manifest in self.chains.chain(self.chains.last_number()).unwrap_or_default() {
+            if manifest.state() == State::Intact && !self.repository.has_parts(&manifest).await? {
+                self.put_manifest(Manifest { state: State::Damaged.into(), ..manifest }).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Goes on until no check is due, or a backup is. Each call makes some progress.
     pub(super) async fn check(&mut self) -> Result<()> {
         let (mut state, begun_s) = (self.take_inventory().await?, now_s());

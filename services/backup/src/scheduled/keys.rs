@@ -39,8 +39,9 @@ impl Keys {
         let lines = text.split(['\n', '\r']).map(|line| line.split('#').next().unwrap_or_default().trim());
         let keys = lines.filter(|line| !line.is_empty()).map(|line| line.to_uppercase().parse().ok());
         let keys = keys.collect::<Option<Vec<_>>>().filter(|it| !it.is_empty());
-        keys.map(Self)
-            .ok_or_else(|| Error::Key("expected a line that begins with AGE-SECRET-KEY-1, and comments".into()))
+        keys.map(Self).ok_or_else(|| {
+            Error::Key("expected only comments, and intact keys that begin with AGE-SECRET-KEY-1".into())
+        })
     }
 
     /// The public key of the last one.

@@ -91,6 +91,22 @@ impl Repository {
         self.put(&manifest_key(it.volume, it.number, &it.volume_name), encode_manifest(it)).await
     }
 
+    /// Whether no part of a backup is missing.
+    pub(super) async fn has_parts(&self, manifest: &Manifest) -> Result<bool> {
+        let mut own = part_keys(manifest).peekable();
+        let listing = self.keys(parts_prefix(manifest)).try_for_each(|key| {
+            own.next_if_eq(&key);
+            std::future::ready(Ok(()))
+        });
+        listing.await?;
+        Ok(own.peek().is_none())
+    }
+
+    /// Whether the prefix is that of a store.
+    pub async fn is_claimed(&self) -> Result<bool> {
+        Ok(self.get("holdfast-store").await?.is_some())
+    }
+
     /// Deletes what other attempts have stored under a backup's number.
     pub(super) async fn delete_strays(&self, manifest: &Manifest) -> Result<()> {
         let mut own = part_keys(manifest).peekable();

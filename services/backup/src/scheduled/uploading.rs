@@ -36,19 +36,23 @@ fn snapshot_of<'a>(manifest: &Manifest, all: &'a [Snapshot]) -> Option<&'a Snaps
 impl Round<'_> {
     pub(super) async fn back_up(&mut self, state: Backups) -> Result<()> {
         let all = snapshots(self.fs).await?;
-        let mut running = match state.running.clone().filter(|it| it.is_complete || self.can_continue(it, &all)) {
-            Some(running) => running,
-            None => Box::pin(self.begin(&state, &all)).await?,
-        };
+        if let Some(running) = state.running.clone().filter(|it| it.is_complete || self.can_continue(it, &all)) {
+            // A lost file stays lost in its snapshot, also after it has been restored.
+            let is_stalled = state.is_requested || now_s().abs_diff(running.advanced_s) >= self.schedule.period_s;
+            match Box::pin(self.finish(running)).await {
+                Err(error) if matches!(error, Error::NotResumable) || (error.is_of_file() && is_stalled) => {}
+                outcome => return outcome,
+            }
+        }
+        let running = Box::pin(self.begin(&state, &all)).await?;
+        Box::pin(self.finish(running)).await
+    }
+
+    async fn finish(&mut self, mut running: Running) -> Result<()> {
         if !running.is_complete {
             let latest = RefCell::new(running);
             let outcome = Box::pin(self.transfer(&latest)).await;
             running = Running { is_complete: outcome.is_ok(), ..latest.into_inner() };
-            // A lost file stays lost in its snapshot, also after it has been restored.
-            let is_stalled = state.is_requested || now_s().abs_diff(running.advanced_s) >= self.schedule.period_s;
-            if outcome.as_ref().is_err_and(|it| matches!(it, Error::NotResumable) || (it.is_of_file() && is_stalled)) {
-                running.checkpoint = None;
-            }
             let saved = self.save(&running).await;
             outcome.and(saved)?;
         }

@@ -33,6 +33,8 @@ refused "need --backup-key" holdfast backup schedule demo --store vault --allow-
 refused "no store 'other'" holdfast backup schedule demo --store other --backup-key backup.key
 refused "AGE-SECRET-KEY" holdfast backup schedule demo --store vault --backup-key master.key
 holdfast backup schedule demo --store vault --backup-key backup.key --keep 2 --full-every 2 --every 3650d
+refused "replaces the key" holdfast backup schedule demo --backup-key bakup.key
+[ ! -e bakup.key ]
 eventually 30 query '.backups != []' status
 refused "is backed up to this store" holdfast store remove vault
 
@@ -88,9 +90,18 @@ refused "no restorable backup" holdfast backup verify --from vault --backup demo
 refused "is damaged" holdfast backup verify --from vault --backup demo@4 --backup-key backup.key
 holdfast backup schedule demo --check-every 30d
 back_up 5
-head -c 3M /dev/urandom >> /mnt/demo/a/note3
+eventually 60 query 'last.checked_ns' backup list --from vault
+
+# A missing object is found before a backup follows it.
+rm "$objects"/data/*/00000005/*
 back_up 6
-eventually 60 numbers '[5, 6]'
+query 'last.base == null' backup list --from vault
+holdfast backup schedule demo --full
+eventually 120 is '.last_good.number == 7'
+query 'last.base == null' backup list --from vault
+head -c 3M /dev/urandom >> /mnt/demo/a/note3
+back_up 8
+eventually 60 numbers '[7, 8]'
 eventually 60 query 'all(.checked_ns)' backup list --from vault
 tree /mnt/demo > expected
 
@@ -100,6 +111,7 @@ stop "$cluster"
 rm -r /srv/lab master.key
 tree "$objects" > stored
 query 'map(.volume) == ["demo", "demo"]' backup list --from "$url" --key-file store.key
+refused "no store at" holdfast backup list --from "${url}x" --key-file store.key
 holdfast key generate master.key
 serve_cluster
 refused "belongs to cluster" holdfast store add vault "$url" --key-file store.key

@@ -30,8 +30,8 @@ facts /mnt/demo/{same,patched,new/moved} > before
 query '.files == []' backup restore demo --lost monday.tar tuesday.tar
 
 lost=("$(id_of datanode1)" "$(id_of datanode2)")
-add datanode{4,5}
 holdfast cluster set --balance off
+add datanode{4,5}
 halt datanode{1,2}
 for node in "${lost[@]}"; do eventually 60 holdfast node remove "$node"; done
 remount

@@ -26,7 +26,8 @@ follow docs/protect/trash.md#limit-its-size
 follow docs/protect/trash.md#empty-the-trash
 
 follow docs/operate/quotas.md#set-a-quota
-query 'length == 3' quota list demo
+# Users who have files get rows for the default.
+query 'map(select(.kind != "user" or .limit_bytes != 5368709120)) | length == 3' quota list demo
 holdfast quota remove demo --default-user
 follow docs/operate/quotas.md#see-your-own-quotas
 

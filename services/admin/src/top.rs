@@ -9,7 +9,7 @@ use holdfast_proto::loads::parent_of;
 /// A directory is named if it has at least one part in so many of a program's load. Otherwise it counts for its parent.
 const SHARE_DIVISOR: u64 = 5;
 
-/// What the calls of a row have in common. Each part is empty if it is unknown, or differs among them.
+/// The common origin of the calls in a row. Each part is empty if it is unknown, or differs among them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
     /// The volume's name.

@@ -93,7 +93,7 @@ impl Repair {
         Ok(Self { found: found.into_iter().collect(), absent, created_ns: last.identity.created_ns })
     }
 
-    /// What to read of the archives.
+    /// The files to read from the archives.
     pub fn selection(&self, catalog: &Catalog) -> Result<Selection> {
         Selection::of_files(catalog, &Vec::from_iter(self.found.iter().map(|(archived, _)| *archived)))
     }

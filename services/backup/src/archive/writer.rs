@@ -39,7 +39,7 @@ impl<W: Write> Writer<W> {
         Self { resumed, ..self }
     }
 
-    /// What a writer needs to repeat the last record.
+    /// The checkpoint from which a writer can repeat the last record.
     pub(crate) fn checkpoint(&self) -> Checkpoint {
         let (offset, headers) = &self.last;
         let checksum = checksum_range(headers).map(|range| headers[range].to_vec()).unwrap_or_default().into();

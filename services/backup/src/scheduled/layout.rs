@@ -11,7 +11,7 @@ pub(super) const VERSION: u32 = 1;
 pub(super) const PART_BYTES: usize = 15 << 20;
 pub(super) const INDEX: &str = "backups/index/";
 
-/// What the key of a manifest says.
+/// The fields of a manifest's key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The volume's ID.

@@ -49,7 +49,9 @@ serve_cluster
 holdfast mount 127.0.0.1/demo /mnt/demo
 eventually 120 is '.last_good.number == 1'
 parts=("$objects"/data/*/00000001/*)
-[ ${#parts[@]} = 5 ] && [ "${parts[0]}" = "$first" ] && [ "${parts[4]##*-}" != "${first##*-}" ]
+[ ${#parts[@]} = 5 ]
+[ "${parts[0]}" = "$first" ]
+[ "${parts[4]##*-}" != "${first##*-}" ]
 if grep -rq 'a secret' "$objects"; then false; fi
 mkdir plain
 for part in "${parts[@]}"; do age --decrypt --identity backup.key "$part"; done | tar -xC plain

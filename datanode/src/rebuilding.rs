@@ -267,7 +267,7 @@ async fn through(
     call: impl Future<Output = Result<Answer, RpcError>>,
 ) -> Result<Answer, RpcError> {
     let Some(gate) = gate else { return call.await };
-    let pass = gate.enter(to, bytes, Turn::Of(0)).await;
+    let pass = gate.enter(to, bytes, Turn::IN_ORDER).await;
     let began = Instant::now();
     call.await.inspect(|answer| pass.answered(began.elapsed(), answer.base_latency))
 }

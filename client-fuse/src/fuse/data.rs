@@ -108,12 +108,13 @@ impl Adapter {
         if is_direct {
             self.write_back(call.node(), read.offset..end).await;
         }
+        let reader = self.file_system.acting_as(call.ids().map(|(uid, _)| uid));
         loop {
             let mut reading = pin!(async {
                 let pieces = if is_direct {
-                    self.file_system.read(handle(read.handle), read.offset, read.length_bytes).await
+                    reader.read(handle(read.handle), read.offset, read.length_bytes).await
                 } else {
-                    self.file_system.read_pages(handle(read.handle), read.offset, read.length_bytes).await
+                    reader.read_pages(handle(read.handle), read.offset, read.length_bytes).await
                 };
                 pieces.map_err(errno)
             });

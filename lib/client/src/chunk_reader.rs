@@ -67,8 +67,8 @@ pub(crate) struct Effort {
 }
 
 impl Effort {
-    pub(crate) fn of(handle: FileHandle) -> Self {
-        Self { turn: Turn::Of(handle.0), is_retry: false, is_salvage: false, store: None }
+    pub(crate) fn of(user: Option<u32>, handle: FileHandle) -> Self {
+        Self { turn: Turn::Of { user, owner: handle.0 }, is_retry: false, is_salvage: false, store: None }
     }
 }
 
@@ -296,9 +296,10 @@ fn pieces_of(range: &ChunkRange, whole_blocks: bool) -> Result<Vec<Piece>, Error
     Ok(pieces.ok_or_else(|| inconsistent(&range.chunk))?.map(piece).collect())
 }
 
-/// The error for a record that the table should have refused.
+/// The error for a record without shards, or one that the table should have refused.
 fn inconsistent(chunk: &ChunkRecord) -> Error {
-    Error::Unreadable(format!("chunk {}: invalid geometry", chunk.chunk))
+    let cause = if chunk.is_written_off() { "it is lost, and its loss was accepted" } else { "invalid geometry" };
+    Error::Unreadable(format!("chunk {}: {cause}", chunk.chunk))
 }
 
 #[cfg(test)]

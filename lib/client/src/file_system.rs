@@ -49,7 +49,7 @@ const SHUTDOWN_CLOSE_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct FileSystem {
     mounted: Arc<Mounted>,
-    /// The user to whom the volume attributes its changes.
+    /// The user to whom the volume attributes its changes, and whose turn its reads take.
     uid: Option<u32>,
     /// The files that it opens count as used.
     counts_uses: bool,

@@ -296,7 +296,7 @@ impl Shell {
         let header = holdfast_chunk::header(self.volume, &put.record, 0);
         let shards = holdfast_chunk::encode(header, &put.geometry, &put.pieces);
         let (write, chunk, timeout) = (put.write, ChunkId(put.record.chunk), put.timeout);
-        let turn = if put.is_small { Turn::Now } else { Turn::Of(0) };
+        let turn = if put.is_small { Turn::Now } else { Turn::IN_ORDER };
         let mut works: Few<Work> = Few::with_capacity(put.members.len());
         for ((shard, (header, payload)), member) in (0u8..).zip(shards).zip(&put.members) {
             let (disk, session) = (member.disk.0, put.session.0);

@@ -17,8 +17,18 @@ const BACKLOG_BYTES_MIN: u64 = 8 << 20;
 pub enum Turn {
     /// It does not wait, but counts. The caller bounds such requests.
     Now,
-    /// Behind the requests of the same owner; owners take turns.
-    Of(u64),
+    /// Behind the requests of the same owner.
+    Of {
+        /// Users take turns, however many owners each has.
+        user: Option<u32>,
+        /// The owners of a user take turns.
+        owner: u64,
+    },
+}
+
+impl Turn {
+    /// For a gate whose requests all wait in one queue.
+    pub const IN_ORDER: Self = Self::Of { user: None, owner: 0 };
 }
 
 /// Bounds the bytes that one process has in flight in one direction.
@@ -31,32 +41,51 @@ struct State {
     /// By round, then by ticket. Round 0 holds what was expedited.
     waiting: BTreeMap<(u64, u64), Waiter>,
     waiting_bytes: u64,
-    /// Latest round that was served.
-    round: u64,
+    /// The users that were served since the queue was last empty.
+    served: BTreeMap<Option<u32>, Served>,
+    admitted_count: u64,
     next_ticket: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Served {
+    /// The number of the user's last admission.
+    admission: u64,
+    /// The user's latest round.
+    round: u64,
 }
 
 #[derive(Debug)]
 struct Waiter {
     peer: SocketAddr,
     bytes: u64,
+    user: Option<u32>,
     owner: u64,
     admitted: oneshot::Sender<()>,
 }
 
 impl State {
+    fn served(&self, user: Option<u32>) -> Served {
+        self.served.get(&user).copied().unwrap_or_default()
+    }
+
     fn queue(&mut self, waiter: Waiter) -> u64 {
+        if self.waiting.is_empty() {
+            self.served.clear();
+        }
         let last = self.waiting.iter().rev().find(|(_, other)| other.owner == waiter.owner);
-        let round = last.map_or(0, |((round, _), _)| *round).max(self.round) + 1;
+        let round = last.map_or(0, |((round, _), _)| *round).max(self.served(waiter.user).round) + 1;
         self.next_ticket += 1;
         self.waiting_bytes += waiter.bytes;
         self.waiting.insert((round, self.next_ticket), waiter);
         self.next_ticket
     }
 
+    /// Removes the wanted request that is next: an expedited one, or else one of the user who was served longest ago.
     fn take(&mut self, wanted: impl Fn(&Window, u64, &Waiter) -> bool) -> Option<(u64, Waiter)> {
-        let (key, _) = self.waiting.iter().find(|((_, ticket), waiter)| wanted(&self.window, *ticket, waiter))?;
-        let key = *key;
+        let candidates = self.waiting.iter().filter(|((_, ticket), waiter)| wanted(&self.window, *ticket, waiter));
+        let (&key, _) =
+            candidates.min_by_key(|((round, _), waiter)| (*round > 0, self.served(waiter.user).admission))?;
         let waiter = self.waiting.remove(&key)?;
         self.waiting_bytes -= waiter.bytes;
         Some((key.0, waiter))
@@ -66,7 +95,9 @@ impl State {
         while self.window.is_open()
             && let Some((round, waiter)) = self.take(|window, _, waiter| window.admits(waiter.peer, waiter.bytes))
         {
-            self.round = self.round.max(round);
+            self.admitted_count += 1;
+            let round = self.served(waiter.user).round.max(round);
+            self.served.insert(waiter.user, Served { admission: self.admitted_count, round });
             self.window.start(waiter.peer, waiter.bytes);
             // If it is being dropped, its pass gives the bytes back.
             let _ = waiter.admitted.send(());
@@ -82,11 +113,11 @@ impl Gate {
             let mut state = self.0.lock();
             match turn {
                 // While the window is open, only requests to peers that have their share are waiting.
-                Turn::Of(owner) if !(state.window.is_open() && state.window.admits(peer, bytes)) => {
+                Turn::Of { user, owner } if !(state.window.is_open() && state.window.admits(peer, bytes)) => {
                     let (admitted, admission) = oneshot::channel();
-                    (state.queue(Waiter { peer, bytes, owner, admitted }), admission)
+                    (state.queue(Waiter { peer, bytes, user, owner, admitted }), admission)
                 }
-                Turn::Of(_) | Turn::Now => {
+                Turn::Of { .. } | Turn::Now => {
                     state.window.start(peer, bytes);
                     return Pass { gate: self, peer, bytes, ticket: None };
                 }
@@ -165,10 +196,11 @@ mod tests {
         Box::pin(gate.enter(SocketAddr::from(([127, 0, 0, 1], 1)), 1 << 20, turn))
     }
 
-    /// A full gate, with a waiting request for each of the owners.
+    /// A full gate, with a waiting request for each of the owners. An owner's tens are its user.
     fn full<'a>(gate: &'a Gate, owners: &[u64]) -> (Vec<Pass<'a>>, Vec<(u64, Entering<'a>)>) {
-        let passes = (0..2).map(|_| poll(&mut enter(gate, Turn::Of(0))).unwrap()).collect();
-        let mut waiting: Vec<_> = owners.iter().map(|owner| (*owner, enter(gate, Turn::Of(*owner)))).collect();
+        let passes = (0..2).map(|_| poll(&mut enter(gate, Turn::IN_ORDER)).unwrap()).collect();
+        let turn = |owner: u64| Turn::Of { user: u32::try_from(owner / 10).ok(), owner };
+        let mut waiting: Vec<_> = owners.iter().map(|owner| (*owner, enter(gate, turn(*owner)))).collect();
         assert!(waiting.iter_mut().all(|(_, entering)| poll(entering).is_none()));
         (passes, waiting)
     }
@@ -191,6 +223,12 @@ mod tests {
         let queue = full(&gate, &[1, 1, 2, 2]);
         gate.expedite(2);
         assert_eq!(order(queue), [2, 2, 1, 1]);
+    }
+
+    #[test]
+    fn users_take_turns_however_many_owners_they_have() {
+        let gate = Gate::default();
+        assert_eq!(order(full(&gate, &[1, 1, 2, 3, 4, 11, 11, 21])), [1, 11, 21, 2, 11, 3, 4, 1]);
     }
 
     #[test]

@@ -153,7 +153,11 @@ impl FileSystem {
                     self.read_neighbours(handle, only);
                 }
             }
-            let effort = Effort { is_retry: attempt > 1, is_salvage: attempt >= SALVAGE_ATTEMPT, ..Effort::of(handle) };
+            let effort = Effort {
+                is_retry: attempt > 1,
+                is_salvage: attempt >= SALVAGE_ATTEMPT,
+                ..Effort::of(self.uid, handle)
+            };
             let reason = match self.mounted.read_ranges(wanted, &ranges, (first_advice, effort)).await {
                 Err(Error::Unreadable(reason)) => reason,
                 other => return Ok(put_together(pieces, other?)),

@@ -24,7 +24,7 @@ impl FileSystem {
     ///
     /// A chunk with an offline shard counts as unreadable, so that no healthy copy is given up for it.
     pub async fn read_chunk(&self, id: ChunkId, ranges: &[Range<u32>]) -> Result<Option<Vec<Vec<Bytes>>>, Error> {
-        let mut effort = Effort::of(FileHandle(0));
+        let mut effort = Effort::of(self.uid, FileHandle(0));
         loop {
             let list = ListChunks { after_chunk: id.0.saturating_sub(1), max_count: 1 };
             let found = self.ask(read_request::Op::ListChunks(list)).await?.chunks.pop();

@@ -120,10 +120,9 @@ impl Mounted {
     }
 }
 
-async fn prefetch(reader: &ChunkReader, ranges: &[ChunkRange], handle: FileHandle) {
+async fn prefetch(reader: &ChunkReader, ranges: &[ChunkRange], effort: Effort) {
     let groups = by_store(ranges, ranges.iter().map(|range| reader.store_of(range)));
-    let effort = |store: &Option<Store>| Effort { store: *store, ..Effort::of(handle) };
-    join_all(groups.iter().map(|(store, ranges)| reader.prefetch(ranges, effort(store)))).await;
+    join_all(groups.iter().map(|(&store, ranges)| reader.prefetch(ranges, Effort { store, ..effort }))).await;
 }
 
 impl FileSystem {
@@ -134,7 +133,7 @@ impl FileSystem {
             if let Ok((pieces, _)) = file_system.plan(handle, from, to - from, Reading::Ahead).await {
                 let ranges = Vec::from_iter(chunk_ranges(&pieces).iter().map(stored));
                 let Mounted { shell, reader, .. } = &*file_system.mounted;
-                let mut loading = pin!(prefetch(reader, &ranges, handle));
+                let mut loading = pin!(prefetch(reader, &ranges, Effort::of(file_system.uid, handle)));
                 if !ranges.iter().any(ChunkRange::is_in_store) {
                     return loading.await;
                 }
@@ -148,7 +147,7 @@ impl FileSystem {
 
     pub(super) fn read_neighbours(&self, handle: FileHandle, small_file: &ChunkRange) {
         let Some(behind) = self.mounted.reader.neighbours(&stored(small_file)) else { return };
-        let reader = Arc::clone(&self.mounted.reader);
-        self.mounted.shell.runtime.spawn(Box::pin(async move { prefetch(&reader, &[behind], handle).await }));
+        let (reader, effort) = (Arc::clone(&self.mounted.reader), Effort::of(self.uid, handle));
+        self.mounted.shell.runtime.spawn(Box::pin(async move { prefetch(&reader, &[behind], effort).await }));
     }
 }

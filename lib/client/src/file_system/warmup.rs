@@ -43,7 +43,7 @@ impl FileSystem {
             loop {
                 let (pieces, _) = self.plan(handle, FileOffset(offset), length_bytes.into(), reading).await?;
                 let ranges: Vec<_> = chunk_ranges(&pieces).iter().map(frame_reader::stored).collect();
-                let effort = Effort { is_retry: reading == Reading::Again, ..Effort::of(handle) };
+                let effort = Effort { is_retry: reading == Reading::Again, ..Effort::of(self.uid, handle) };
                 match self.mounted.reader.warm(disk, &ranges, effort).await {
                     Ok(Filled { fetched_bytes, failure }) => return Ok(failure.map_or(Ok(fetched_bytes as u64), Err)),
                     // The map may be outdated (R5).

@@ -26,8 +26,8 @@ use crate::programs::{
     fill_and_empty_metanodes, name_burnt_chunks, outlive_workers, purge_idle_files, read_snapshots, read_store,
     remove_in_batches, remove_together, replace_names, rewrite_one_file, share, stock_store, switch_modes, take_over,
     use_bulk_file, use_disks, watch_names, work_at_limits, work_on_classes, work_on_drains, work_on_duplicates,
-    work_on_files, work_on_names, work_on_quotas, work_on_snapshots, work_on_tables, work_on_trash, work_on_trees,
-    work_on_volmgrs, work_on_volumes, write_until_lost,
+    work_on_files, work_on_maintenances, work_on_names, work_on_quotas, work_on_snapshots, work_on_tables,
+    work_on_trash, work_on_trees, work_on_volmgrs, work_on_volumes, write_until_lost,
 };
 use crate::role::{Moment, Role, Timer, Wish};
 use crate::sabotage::Sabotage;
@@ -205,6 +205,9 @@ async fn live(
     }
     if client == 1 && demands.drains {
         begin(desk("drains", 0), |desk| work_on_drains(desk, operator(link)));
+    }
+    if client == 0 && demands.features.has(Feature::Maintenance) {
+        begin(desk("maintenances", 0), |desk| work_on_maintenances(desk, operator(link)));
     }
     if client == 0 && demands.moves {
         begin(desk("tables", 0), |desk| work_on_tables(desk, operator(link)));

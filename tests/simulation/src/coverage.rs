@@ -168,6 +168,8 @@ coverage! {
     transactions,
     /// Batches of removals that were applied.
     removal_batches,
+    /// Maintenances that were begun.
+    maintenances,
     /// Closed files that a purge rule took.
     files_purged,
     /// Ranges that came to share the chunks of others.

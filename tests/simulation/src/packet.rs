@@ -74,6 +74,8 @@ pub(crate) enum Request {
     ShowCluster,
     DeleteVolume(String),
     Drain(NodeId),
+    /// For so many milliseconds; 0 ends it.
+    Maintain(NodeId, u64),
     /// Others take its tables.
     ReplaceMetanode(NodeId),
     /// A metanode that was to have no tables may get some.

@@ -32,7 +32,7 @@ pub(crate) use classes::work_on_classes;
 pub(crate) use cold::{change_store, read_store, stock_store, use_disks};
 pub(crate) use data::{audit, work_on_files};
 pub(crate) use dedupe::work_on_duplicates;
-pub(crate) use drains::work_on_drains;
+pub(crate) use drains::{work_on_drains, work_on_maintenances};
 pub(crate) use edges::work_at_limits;
 pub(crate) use filling::fill_and_empty_metanodes;
 pub(crate) use members::{admit_third_metanode, work_on_tables, work_on_volmgrs};

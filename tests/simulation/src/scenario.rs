@@ -64,6 +64,8 @@ pub enum Feature {
     Volumes,
     /// An operator drains datanodes.
     Drains,
+    /// An operator puts nodes into maintenance, and ends it.
+    Maintenance,
     /// An operator moves the table between four metanodes.
     Moves,
     /// A fifth datanode joins; needs `moves`.
@@ -178,7 +180,9 @@ impl Feature {
             Self::Classes | Self::Dedupe | Self::LogLost | Self::Regions => 20,
             Self::Encrypted | Self::SlowLinks | Self::SlowDisks | Self::Accounts | Self::Trash => 15,
             Self::Edges | Self::PagedLogs | Self::AsyncDirs | Self::Upgrades | Self::WorkerCrashes => 12,
-            Self::Churn | Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => 10,
+            Self::Maintenance | Self::Churn | Self::Lone | Self::StandingClocks | Self::Modes | Self::Transactions => {
+                10
+            }
             Self::ShortSegments | Self::OnlyLocks => 8,
             Self::Bulk
             | Self::OnlyCaches

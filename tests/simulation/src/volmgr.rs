@@ -114,6 +114,9 @@ fn request_of(request: Request) -> Option<VolmgrRequest> {
         Request::Drain(node) => {
             Some(VolmgrRequest::Drain(DrainRequest { node: node.0, disk: 0, ..Default::default() }))
         }
+        Request::Maintain(NodeId(node), ms) => {
+            Some(VolmgrRequest::LabelNode(LabelNodeRequest { node, maintenance_ms: Some(ms), ..Default::default() }))
+        }
         Request::ReplaceMetanode(node) => {
             Some(VolmgrRequest::ReplaceMetanode(ReplaceMetanodeRequest { node: node.0, by: 0, ..Default::default() }))
         }

@@ -1,7 +1,9 @@
 //! Protocol levels, and the minimum.
 
 use holdfast_common::limits::PROTOCOL_LEVEL;
-use holdfast_proto::control::{ClientLevels, Levels, OlderClient, RemoveNodeRequest, RequireLevelRequest};
+use holdfast_proto::control::{
+    ClientLevels, LabelNodeRequest, Levels, OlderClient, RemoveNodeRequest, RequireLevelRequest,
+};
 
 use super::*;
 use crate::state::ClusterState;
@@ -127,6 +129,22 @@ fn a_node_of_an_unsupported_release_is_refused_without_a_recorded_minimum() {
     }
     assert_eq!(rig.volmgr.cluster_state(), &before);
     assert_eq!(require(&mut rig, 1, false), Ok((7, 7)), "scripts may require a level that is already implied");
+}
+
+#[test]
+fn a_maintenance_can_be_ended_by_a_leader_that_has_not_heard_of_the_stopped_nodes() {
+    let mut rig = Rig::new(Sabotage::None);
+    let mut nodes = rig.populate();
+    nodes.push(rig.register(Role::Volmgr, 99, 1, 1).unwrap());
+    let maintain = |rig: &mut Rig, ms| {
+        let request = LabelNodeRequest { node: nodes[0].node, maintenance_ms: Some(ms), ..Default::default() };
+        rig.call(VolmgrRequest::LabelNode(request)).is_ok()
+    };
+    assert!(!maintain(&mut rig, 60_000), "the levels are not known");
+    upgrade(&mut rig, &nodes);
+    assert!(maintain(&mut rig, 60_000));
+    rig.crash();
+    assert!(maintain(&mut rig, 0));
 }
 
 fn set_async_dirs(rig: &mut Rig, async_dirs: Option<bool>) -> bool {

@@ -44,7 +44,8 @@ impl Claim {
         Some(Self { cluster: cluster.to_owned(), store, owner })
     }
 
-    async fn read(bucket: &dyn Bucket) -> Result<Option<Self>> {
+    /// `None` if the prefix has none.
+    pub async fn read(bucket: &dyn Bucket) -> Result<Option<Self>> {
         match bucket.get(KEY, None).await {
             Err(error) if error.is_missing() => Ok(None),
             fetched => Self::parse(&fetched?.bytes)

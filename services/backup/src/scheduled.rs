@@ -26,12 +26,8 @@ use holdfast_proto::Origin;
 use holdfast_proto::backup::manifest::State;
 use holdfast_proto::backup::{Backups, Manifest, Schedule};
 use holdfast_proto::control::Volume;
+use holdfast_security::now_s;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
-
-fn now_s() -> i64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed()
-}
 
 /// Does the work that is due for a volume: a backup, the deletion of expired ones, and checks until the next backup is due.
 /// It can be dropped or repeated at any point. Fails with [`Error::Replaced`] if another call has taken over.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use holdfast_backup::scheduled::{Entry, Health, Keys, Repository};
-use holdfast_objects::CloudBucket;
+use holdfast_objects::{Claim, CloudBucket};
 use holdfast_proto::backup::Manifest;
 use holdfast_proto::control::Volume;
 use serde_json::json;
@@ -76,9 +76,10 @@ impl StoredArgs {
             true => self.connection.store_at(&from.parse().map_err(|why| anyhow!("invalid URL: {why}"))?).await?,
             false => admin.connect().await?.opened_store(from).await?,
         };
-        let repository = Repository::new(Arc::new(CloudBucket::new(&store)?));
+        let bucket = Arc::new(CloudBucket::new(&store)?);
+        let repository = Repository::new(bucket.clone());
         // Backups can be read without the claim.
-        let is_store = repository.is_claimed().await? || !repository.entries().await?.is_empty();
+        let is_store = !repository.entries().await?.is_empty() || Claim::read(&*bucket).await?.is_some();
         ensure!(is_store, "there is no store at {from}; check the bucket and the prefix");
         Ok(repository)
     }

@@ -13,6 +13,7 @@ use holdfast_common::Backoff;
 use holdfast_objects::{Bucket, Error};
 use holdfast_proto::backup::Manifest;
 use std::io::{self, Read};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::io::{StreamReader, SyncIoBridge};
@@ -91,20 +92,19 @@ impl Repository {
         self.put(&manifest_key(it.volume, it.number, &it.volume_name), encode_manifest(it)).await
     }
 
-    /// Whether no part of a backup is missing.
+    /// Whether no part of a backup is missing. A listing may be late, so each part that it lacks is fetched.
     pub(super) async fn has_parts(&self, manifest: &Manifest) -> Result<bool> {
-        let mut own = part_keys(manifest).peekable();
-        let listing = self.keys(parts_prefix(manifest)).try_for_each(|key| {
-            own.next_if_eq(&key);
-            std::future::ready(Ok(()))
-        });
-        listing.await?;
-        Ok(own.peek().is_none())
-    }
-
-    /// Whether the prefix is that of a store.
-    pub async fn is_claimed(&self) -> Result<bool> {
-        Ok(self.get("holdfast-store").await?.is_some())
+        let mut listing = pin!(self.keys(parts_prefix(manifest)));
+        let mut listed = listing.try_next().await?;
+        for key in part_keys(manifest) {
+            while listed.as_ref().is_some_and(|it| *it < key) {
+                listed = listing.try_next().await?;
+            }
+            if listed.as_ref() != Some(&key) && self.get(&key).await?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Deletes what other attempts have stored under a backup's number.

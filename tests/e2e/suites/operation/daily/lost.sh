@@ -39,6 +39,18 @@ if cat /mnt/demo/same > /dev/null; then false; fi
 eventually 120 write intact 1
 eventually 180 query '.files_to_rewrite == [] and (.lost_files | length > 7)' fsck demo
 
+# A scheduled backup stores its first part, and then stops at a lost file.
+if [ -v HOLDFAST_TEST_WHOLE ]; then
+    export HOLDFAST_S3_{ACCESS_KEY_ID,SECRET_ACCESS_KEY}=store-key
+    printf 'store-key\nstore-key\n' > store.key
+    holdfast up --dir /srv/bucket --listen 127.0.0.1:7900 --metanodes 1 --datanodes 3 --code 2+1 --no-mount --volume vault --s3 127.0.0.1:9000
+    holdfast store add vault http://127.0.0.1:9000/vault/lab --key-file store.key
+    write a-large 100
+    holdfast backup schedule demo --store vault --allow-plaintext
+    eventually 120 query 'any(.problems[]; .duty == "backup")' status
+    query '.[0] | .running.stored_bytes > 0 and .last_good == null' backup schedule demo
+fi
+
 refused "cannot be accepted yet" holdfast fsck demo --accept-loss --yes
 if env holdfast backup restore demo --lost monday.tar tuesday.tar --json > result; then false; fi
 jq -e '.files | map({ (.path[1:] | sub("^link$"; "same")): .result }) | add | del(.first) == {
@@ -55,6 +67,12 @@ refused "version is /changed.restored" holdfast backup restore demo --lost monda
 
 # The snapshots stay, the cluster heals, and what is lost never reads as other bytes.
 rm /mnt/demo/{changed,stamped,unsaved}
+if [ -v HOLDFAST_TEST_WHOLE ]; then
+    rm /mnt/demo/first
+    holdfast backup schedule demo --now
+    eventually 120 query '.[0].last_good' backup schedule demo
+    holdfast backup schedule demo --remove
+fi
 accept() { env holdfast fsck demo --accept-loss --yes; }
 eventually 180 accept
 healthy

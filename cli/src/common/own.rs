@@ -98,8 +98,10 @@ impl OwnPlace {
         let (Route { source, mounted, names, .. }, _) = through_mount(&std::path::absolute(path)?)?;
         ensure!(names.iter().all(|name| name != ".."), "the path must not contain '..'");
         let directory = mounted.unwrap_or_default().canonicalize()?;
+        // The table would not say why it refuses a directory that the user cannot search.
+        let inode = directory.join(".").metadata()?.ino();
         let channel = Channel::above(&directory)?;
         let path = directory.strip_prefix(&channel.top)?.iter().chain(&names).collect();
-        Ok(Self { channel, volume: source.volume, above: PathBuf::new(), path, directory: directory.metadata()?.ino() })
+        Ok(Self { channel, volume: source.volume, above: PathBuf::new(), path, directory: inode })
     }
 }

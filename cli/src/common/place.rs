@@ -11,9 +11,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_client::{Attributes, Error, FileSystem, NodeKind};
 use holdfast_common::InodeId;
-use holdfast_mirror::snapshots;
-use holdfast_proto::meta::Code;
-use holdfast_proto::snapshots::{DIRECTORY_NAME, INDEX_TAG, live, tag_of};
+use holdfast_mirror::{path_of, snapshots};
+use holdfast_proto::snapshots::{DIRECTORY_NAME, tag_of};
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{AccountKind, Snapshot};
 use holdfast_volume::{Lookalike, as_path, find};
@@ -114,33 +113,5 @@ impl Place {
     /// The path of a live directory, if it is this place or below it.
     pub(crate) async fn path_within(&self, directory: u64) -> Result<Option<PathBuf>> {
         Ok(path_of(&self.fs, InodeId(directory)).await?.filter(|path| path.starts_with(&self.path)))
-    }
-}
-
-/// The present or former path of a snapshot's directory.
-pub(crate) async fn path_of_snapshot(fs: &FileSystem, snapshot: &Snapshot) -> Result<Option<PathBuf>, Error> {
-    match snapshot.is_detached() {
-        true => Ok(Some(as_path(&snapshot.former_path).to_owned())),
-        false => path_of(fs, InodeId(snapshot.directory)).await,
-    }
-}
-
-/// The path of a directory from the volume's root; `None` if it was removed.
-pub(crate) async fn path_of(fs: &FileSystem, directory: InodeId) -> Result<Option<PathBuf>, Error> {
-    let ask = async |inode: u64| match fs.query(Subject::Paths(inode), Default::default()).await {
-        Err(Error::Refused { code: Code::Stale, .. }) => Ok(None),
-        page => page.map(|page| page.paths.first().map(|path| as_path(path).to_owned())),
-    };
-    let index = as_path(DIRECTORY_NAME);
-    match tag_of(directory) {
-        0 => ask(directory.0).await,
-        INDEX_TAG => Ok(ask(live(directory).0).await?.map(|path| path.join(index))),
-        tag => {
-            let Some(snapshot) = snapshots(fs).await?.into_iter().find(|it| tag_of(it.root()) == tag) else {
-                return Ok(None);
-            };
-            let parts = ask(snapshot.directory).await?.zip(ask(directory.0).await?);
-            Ok(parts.map(|(above, below)| above.join(index).join(snapshot.name).join(below)))
-        }
     }
 }

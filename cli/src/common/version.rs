@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use holdfast_client::NodeKind;
 use holdfast_common::InodeId;
-use holdfast_mirror::{Changes, Diff, hold, snapshots, take_temporary_snapshot};
+use holdfast_mirror::{Changes, Diff, hold, nearest_snapshot, snapshots, take_temporary_snapshot};
 use holdfast_proto::volume::Snapshot;
 
 use super::location::{BadArgument, Location};
-use super::place::{Place, Sessions, path_of_snapshot};
+use super::place::{Place, Sessions};
 use super::progress::waiting_for_mounts;
 
 pub(crate) const SNAPSHOT: &str =
@@ -74,19 +74,9 @@ pub(crate) struct Version {
 
 impl Version {
     pub(crate) async fn nearest(place: &Place, name: &str) -> Result<Self> {
-        let mut found = Vec::new();
-        for snapshot in snapshots(&place.fs).await? {
-            if snapshot.name == name
-                && let Some(top) = path_of_snapshot(&place.fs, &snapshot).await?
-                && let Some(rest) = holdfast_proto::bucket::key_below(place.name(), top.as_os_str().as_bytes())
-            {
-                let path = if top.as_os_str().is_empty() { rest } else { rest.get(1..).unwrap_or_default() };
-                found.push(Self { snapshot, path: holdfast_volume::as_path(path).into() });
-            }
-        }
-        let nearest = found.into_iter().rev().min_by_key(|it| (it.path_bytes().len(), it.snapshot.is_detached()));
-        nearest
-            .with_context(|| format!("{place} has no snapshot '{name}'; see 'holdfast snapshot list {}'", place.volume))
+        let missing = || format!("{place} has no snapshot '{name}'; see 'holdfast snapshot list {}'", place.volume);
+        let found = nearest_snapshot(&place.fs, &snapshots(&place.fs).await?, place.name(), name).await?;
+        found.map(|(snapshot, path)| Self { snapshot, path }).with_context(missing)
     }
 
     /// The same place now.

@@ -114,7 +114,8 @@ pub(crate) async fn run(FindArgs { mut words, admin }: FindArgs) -> Result<ExitC
     let (query, matches, walks) = (expression.query(json), Matches::new(json), Walks::begin(purpose, json));
     let finder = Finder { expression: &expression, matches: &matches, walks: &walks };
     let searching = walks.each(&admin, &paths, async |path, tree, _| {
-        unless_unread(search(&*tree?, path.as_os_str().as_encoded_bytes(), &query, &walks, &finder).await)
+        let outcome = search(&*tree?, path.as_os_str().as_encoded_bytes(), &query, &walks, &finder).await;
+        unless_unread(outcome.map_err(|error| expression.explain(error)))
     });
     searching.await?;
     matches.finish()?;

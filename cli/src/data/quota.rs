@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use holdfast_admin::text::show_path;
 use holdfast_admin::volume::{COUNTED, quota_state};
 use holdfast_common::InodeId;
+use holdfast_mirror::path_of;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{Account, AccountKind, Quota};
@@ -20,7 +21,7 @@ use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::output::{listing, listing_or, parse_quota, row, show_size, with_path};
 use crate::common::own::{OwnPlace, suggest_mine};
 use crate::common::owners::{group_name, parse_group, parse_user, user_name};
-use crate::common::place::{Place, path_of, with_place};
+use crate::common::place::{Place, with_place};
 use crate::common::progress::{Progress, bar, waiting_for_mounts};
 
 const QUOTA_HELP: &str = "\

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use holdfast_admin::Table;
-use holdfast_mirror::snapshots;
+use holdfast_mirror::{path_of_snapshot, snapshots};
 use holdfast_proto::meta::SessionKind;
 use holdfast_proto::snapshots::timestamp;
 use holdfast_proto::volume::query::Subject;
@@ -26,7 +26,7 @@ use crate::common::lists::{self, List};
 use crate::common::location::{Location, PATH_OR_ALL, PlaceArg};
 use crate::common::output::{listing_or, parse_duration, row, show_size, show_time_ns, with_path};
 use crate::common::own::{OwnPlace, suggest_mine};
-use crate::common::place::{Place, path_of_snapshot, with_place, with_sessions};
+use crate::common::place::{Place, with_place, with_sessions};
 use crate::common::progress::waiting_for_mounts;
 use crate::common::version::{Named, SNAPSHOT};
 

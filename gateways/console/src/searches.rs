@@ -3,13 +3,14 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use holdfast_admin::Table;
 use holdfast_client::{FileSystem, NodeKind};
 use holdfast_common::InodeId;
+use holdfast_mirror::{nearest_snapshot, snapshots};
 use holdfast_proto::search::grouping::By;
 use holdfast_proto::search::{Facts, Grouping};
 use holdfast_proto::volume::{Snapshot, Usage};
@@ -82,20 +83,14 @@ impl Row {
 }
 
 /// The nearest snapshot of this name at or above a directory, and the directory's path in it.
-async fn snapshot<'a>(fs: &FileSystem, path: &'a Path, name: &str) -> Result<(Snapshot, &'a Path)> {
-    let named = Vec::from_iter(holdfast_mirror::snapshots(fs).await?.into_iter().filter(|it| it.name == name));
-    for above in path.ancestors() {
-        let directory = find(fs, InodeId::ROOT, above).await?.map(|it| it.inode.0);
-        if let Some(snapshot) = named.iter().find(|it| Some(it.directory) == directory) {
-            return Ok((snapshot.clone(), path.strip_prefix(above).map_err(Error::invalid)?));
-        }
-    }
-    Err(Error::invalid(format!("the directory is in no snapshot '{name}'")))
+async fn snapshot(fs: &FileSystem, all: &[Snapshot], path: &Path, name: &str) -> Result<(Snapshot, PathBuf)> {
+    let found = nearest_snapshot(fs, all, path.as_os_str().as_encoded_bytes(), name).await?;
+    found.ok_or_else(|| Error::invalid(format!("the directory is in no snapshot '{name}'")))
 }
 
 async fn growth(fs: &FileSystem, tree: &SessionTree, path: &Path, name: &str) -> Result<Vec<Row>> {
-    let (snapshot, within) = snapshot(fs, path, name).await?;
-    let past = match find(fs, snapshot.root(), within).await? {
+    let (snapshot, within) = snapshot(fs, &snapshots(fs).await?, path, name).await?;
+    let past = match find(fs, snapshot.root(), &within).await? {
         Some(top) => Some(SessionTree::of_directory(fs, top.inode).await.map_err(Error::invalid)?),
         None => None,
     };
@@ -114,12 +109,12 @@ async fn growth(fs: &FileSystem, tree: &SessionTree, path: &Path, name: &str) ->
 }
 
 async fn freed(fs: &FileSystem, mut table: Table, path: &Path, names: &str) -> Result<Row> {
-    let mut ids = Vec::new();
-    match snapshot(fs, path, names.trim()).await {
+    let (all, mut ids) = (snapshots(fs).await?, Vec::new());
+    match snapshot(fs, &all, path, names.trim()).await {
         Ok((one, _)) => ids.push(one.id),
         Err(_) => {
             for name in names.split(',') {
-                ids.push(snapshot(fs, path, name.trim()).await?.0.id);
+                ids.push(snapshot(fs, &all, path, name.trim()).await?.0.id);
             }
         }
     }
@@ -149,6 +144,7 @@ async fn files(tree: &SessionTree, path: &str, query: &Query) -> Result<Value> {
     let expression = Expression::parse(&words, &Server).map_err(|error| Error::invalid(format!("{error:#}")))?;
     let matches = Matches { expression: &expression, found: RefCell::default() };
     let outcome = search(tree, path.as_bytes(), &expression.query(true), &Unobserved, &matches).await;
+    let outcome = outcome.map_err(|error| expression.explain(error));
     let found = matches.found.into_inner();
     let is_cut = found.len() >= MATCHES_MAX;
     outcome.or_else(|error| if is_cut { Ok(()) } else { Err(Error::invalid(error)) })?;

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_client_fuse::source::Source;
+use holdfast_mirror::path_of;
 use holdfast_proto::meta::Reason;
 use holdfast_volume::{Lookalike, explain, find};
 use parking_lot::Mutex;
 
-use super::{Place, path_of};
+use super::Place;
 use crate::common::admin::{AdminArgs, volmgr_address};
 use crate::common::location::{Location, Route, is_same};
 use crate::identity::MountIdentity;

@@ -1,17 +1,38 @@
 //! `holdfast du --by` and `--since`: usage by group, and its growth. Both count trees as they are stored, without regard to S3 keys.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use holdfast_proto::search::Grouping;
 use holdfast_proto::search::grouping::By;
 use holdfast_proto::volume::Usage;
-use holdfast_volume::trees::{Counter, Detail, GroupCounter, Tree};
+use holdfast_volume::trees::{Counter, Detail, GroupCounter, Observer, Tree};
 
 use super::DuArgs;
 use super::lines::{Label, Lines};
 use crate::common::trees::Walks;
+
+/// Remembers the directories that a walk could not read.
+struct Gaps<'a> {
+    walks: &'a Walks,
+    paths: RefCell<BTreeSet<PathBuf>>,
+}
+
+impl Observer for Gaps<'_> {
+    fn advanced(&self, count: u64) {
+        self.walks.advanced(count);
+    }
+
+    fn removed(&self, _: &dyn Fn() -> PathBuf, _: bool) {}
+
+    fn failed(&self, path: &Path, error: &io::Error) {
+        self.paths.borrow_mut().insert(path.into());
+        self.walks.failed(path, error);
+    }
+}
 
 /// Counts the operands in one state.
 enum Tally {
@@ -28,15 +49,17 @@ impl Tally {
         Self::Groups(by, GroupCounter::new(grouping, detail.counts_stores))
     }
 
-    async fn count(&mut self, tree: &dyn Tree, path: &Path, walks: &Walks) -> Result<()> {
+    /// Returns the directories that could not be read.
+    async fn count(&mut self, tree: &dyn Tree, path: &Path, walks: &Walks) -> Result<BTreeSet<PathBuf>> {
+        let gaps = Gaps { walks, paths: RefCell::default() };
         match self {
-            Self::Groups(_, counter) => counter.count(tree, path.as_os_str().as_encoded_bytes(), walks).await?,
+            Self::Groups(_, counter) => counter.count(tree, path.as_os_str().as_encoded_bytes(), &gaps).await?,
             Self::Paths { counter, lines, total } => {
                 let mut line = |path: &Path, _, usage| _ = lines.insert(Label::Path(path.into()), usage);
-                total.include(counter.count(tree, path, walks, &mut line).await?);
+                total.include(counter.count(tree, path, &gaps, &mut line).await?);
             }
         }
-        Ok(())
+        Ok(gaps.paths.into_inner())
     }
 
     /// The lines, and the total.
@@ -57,15 +80,14 @@ pub(super) async fn run(args: &DuArgs, detail: Detail, walks: &Walks, lines: &mu
     let (mut present, mut past) = (Tally::new(args.by, detail), Tally::new(args.by, detail));
     let mut is_comparable = true;
     let counting = walks.each(&args.admin, &args.paths, async |path, tree, place| {
-        let (tree, before) = (tree?, walks.failed_count.get());
+        let (tree, mut past_gaps) = (tree?, BTreeSet::new());
         if let Some(name) = &args.since
             && let Some(tree) = Box::pin(walks.open_past(path, place, name)).await?
         {
-            past.count(&*tree, path, walks).await?;
+            past_gaps = past.count(&*tree, path, walks).await?;
         }
-        let between = walks.failed_count.get();
-        present.count(&*tree, path, walks).await?;
-        is_comparable &= args.since.is_none() || walks.failed_count.get() - between == between - before;
+        let gaps = present.count(&*tree, path, walks).await?;
+        is_comparable &= args.since.is_none() || gaps == past_gaps;
         Ok(())
     });
     counting.await?;

@@ -6,7 +6,7 @@ use holdfast_client::NodeKind;
 use holdfast_common::InodeId;
 use holdfast_mirror::{
     Cloning, Diff, Excess, Job, Rollback, Scope, Shortage, begin_work, bucket, delete_unless_held, end_work, hold,
-    holds, require_writable, snapshots, take_snapshot,
+    holds, path_of, require_writable, snapshots, take_snapshot,
 };
 use holdfast_proto::Origin;
 use holdfast_proto::snapshots::ROLLBACK_HOLD;
@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::common::admin::print;
 use crate::common::output::{show_size, show_time_ns};
-use crate::common::place::{Place, Sessions, path_of};
+use crate::common::place::{Place, Sessions};
 use crate::common::progress::waiting_for_mounts;
 use crate::common::version::{Named, Version};
 use crate::common::{confirm, job};

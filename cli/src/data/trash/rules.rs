@@ -10,6 +10,7 @@ use clap::Args;
 use holdfast_admin::text::counted;
 use holdfast_client_fuse::questions::Purpose;
 use holdfast_common::InodeId;
+use holdfast_mirror::path_of;
 use holdfast_proto::volume::manage::Change;
 use holdfast_proto::volume::{PurgeRule, Usage};
 use holdfast_volume::trees::purge::Purge;
@@ -23,7 +24,7 @@ use crate::common::location::{Location, PATH_OR_ALL};
 use crate::common::matches::{Matches, unless_unread};
 use crate::common::output::{listing, listing_or, parse_duration, row, show_duration, show_size, with_path};
 use crate::common::owners::{parse_user, user_name};
-use crate::common::place::{Place, path_of, with_place};
+use crate::common::place::{Place, with_place};
 use crate::common::trees::Walks;
 use crate::common::values::parse_time_ns;
 

@@ -344,7 +344,7 @@ fn damage_weighs_by_the_shards_that_a_chunk_has_left() {
     };
     assert_eq!(with(5), ("rebuilding".to_owned(), 3));
     assert_eq!(with(4), ("no redundancy left, rebuilding".to_owned(), 4));
-    let lost = "too few intact shards are left and reads may fail; they cannot be rebuilt: restore the lost files from a backup, or delete them";
+    let lost = "too few intact shards are left and reads may fail; they cannot be rebuilt: restore the lost files from a backup or delete them, and accept the loss of those in snapshots";
     assert_eq!(with(3), (lost.to_owned(), 4));
     let Status { mut cluster, volumes, .. } = with_chunks(&[(6, 3, 2)], 1);
     silence(&mut cluster, 7, 5_000);

@@ -10,8 +10,10 @@ use bytes::Bytes;
 use holdfast_common::{InodeId, SessionId};
 use holdfast_proto::Wire as _;
 use holdfast_proto::meta::{Code, Kind};
-use holdfast_proto::search::{Facts, Grouping, Search};
+use holdfast_proto::search::term::Operation;
+use holdfast_proto::search::{Facts, Grouping, Search, Term};
 use holdfast_proto::snapshots::{INDEX_TAG, live, tag_of};
+use holdfast_proto::storage::Storage;
 use holdfast_proto::volume::query::Subject;
 use holdfast_proto::volume::{GroupUsage, Query, Removal, Report, Requester, TreeEntry, TreeListing, Usage};
 use std::collections::BTreeSet;
@@ -21,6 +23,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 const PAGE_BYTES_MAX: usize = 14 << 10;
 /// Bounds the time for which a page keeps the table busy.
 const PAGE_INODES_MAX: usize = 2048;
+/// The same for a search, which often runs in the background: about half a millisecond.
+const SEARCHED_INODES_MAX: usize = 512;
 /// The encoding of a listing without its entries and cursor takes no more.
 const LISTING_BYTES: usize = 48;
 const DENIED: Denial = Denial::new(Code::NotPermitted, "the user has no permission for the directory");
@@ -72,13 +76,16 @@ enum Purpose<'a> {
 }
 
 impl<'a> Purpose<'a> {
-    fn of(query: &'a Query) -> Option<Self> {
+    fn of(query: &'a Query, storage: &Storage) -> Option<Self> {
+        let is_known = |term: &Term| match &term.operation {
+            Some(Operation::Class(name)) => storage.live_classes().any(|(_, class)| class.name == *name),
+            _ => true,
+        };
+        let is_valid = |it: &&Search| it.encoded_len() <= Search::BYTES_MAX && it.terms.iter().all(is_known);
         Some(match query.subject {
             Some(Subject::TreeUsage(_)) => Self::Usage,
             Some(Subject::TreeGroups(_)) => Self::Groups(query.grouping?),
-            Some(Subject::TreeSearch(_)) => {
-                Self::Search(query.search.as_deref().filter(|it| it.encoded_len() <= Search::BYTES_MAX)?)
-            }
+            Some(Subject::TreeSearch(_)) => Self::Search(query.search.as_deref().filter(is_valid)?),
             _ => Self::Names,
         })
     }
@@ -99,7 +106,11 @@ struct Page<'a> {
 
 impl Page<'_> {
     fn is_full(&self) -> bool {
-        self.bytes >= PAGE_BYTES_MAX || self.scope.read.len() >= PAGE_INODES_MAX
+        let inodes_max = match self.purpose {
+            Purpose::Names | Purpose::Usage => PAGE_INODES_MAX,
+            Purpose::Groups(_) | Purpose::Search(_) => SEARCHED_INODES_MAX,
+        };
+        self.bytes >= PAGE_BYTES_MAX || self.scope.read.len() >= inodes_max
     }
 
     fn list(&mut self, directory: Shown, cursor: &[u8]) -> Result<TreeListing, Code> {
@@ -275,8 +286,8 @@ impl Table {
     /// Answers a query that lists directories. The answer holds if no other session has buffered changes of the returned inodes.
     ///
     /// # Errors
-    /// `NOT_SUPPORTED` below feature level 19, `INVALID` without a requester, `STALE` if a replica does not show the top.
-    /// `NOT_EMPTY` for a `.snapshots` in which the session sees snapshots from above.
+    /// `NOT_SUPPORTED` below feature level 19, `INVALID` without a requester or for an unknown storage class.
+    /// `STALE` if a replica does not show the top. `NOT_EMPTY` for a `.snapshots` in which the session sees snapshots from above.
     pub fn list_tree(&self, session: SessionId, query: &Query) -> Result<(Report, Vec<InodeId>), Code> {
         if self.feature_level() < SUBTREES_LEVEL {
             return Err(Code::NotSupported);
@@ -290,7 +301,7 @@ impl Table {
         if tag_of(top) == INDEX_TAG && self.inherits_snapshots(session, top) {
             return Err(Code::NotEmpty);
         }
-        let (purpose, ages) = (Purpose::of(query).ok_or(Code::Invalid)?, self.ages());
+        let (purpose, ages) = (Purpose::of(query, self.storage()).ok_or(Code::Invalid)?, self.ages());
         let (scope, counts_stores) = (Scope::new(by, top), query.counts_stores);
         let hidden = self.store_hidden_from(session, top).map(|it| live(it.directory));
         let mut page = Page { table: self, view: self.view(), scope, ages, purpose, counts_stores, hidden, bytes: 0 };

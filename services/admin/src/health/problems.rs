@@ -165,7 +165,7 @@ fn outlook_of_broken(nodes: &[Node]) -> &'static str {
     if disks_of(nodes).any(|(node, disk)| (!node.alive || !disk.healthy) && node.member_disks.contains(&disk.disk)) {
         "too few intact shards are available and reads may fail; they may be rebuilt only if the offline disks return"
     } else {
-        "too few intact shards are left and reads may fail; they cannot be rebuilt: restore the lost files from a backup, or delete them"
+        "too few intact shards are left and reads may fail; they cannot be rebuilt: restore the lost files from a backup or delete them, and accept the loss of those in snapshots"
     }
 }
 

@@ -187,6 +187,15 @@ impl Expression {
         Ok(!evaluation.is_pruned && found.depth < *self.depths.end())
     }
 
+    /// Names the cause if a table has refused the query.
+    #[must_use]
+    pub fn explain(&self, error: io::Error) -> io::Error {
+        match self.needs_classes && error.kind() == io::ErrorKind::InvalidInput {
+            true => io::Error::other("the volume has no such storage class; see 'holdfast class list'"),
+            false => error,
+        }
+    }
+
     fn note(&mut self, test: &Operation) {
         self.needs_facts |= !matches!(test, Operation::Constant(_));
         self.needs_uses |= matches!(test, Operation::Bounds(it) if it.fact() == Fact::Used);

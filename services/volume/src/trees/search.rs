@@ -1,12 +1,13 @@
 //! Walks a tree, of which the table sends the directories and the files that may match. It remembers only unread directories.
 
+use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 
 use holdfast_proto::volume::{Query, TreePosition};
 use tokio::sync::Semaphore;
 
-use super::{Entry, Listing, Observer, POSITIONS_MAX, Pending, REQUESTS_MAX, Tree, list};
+use super::{Entry, Listing, Observer, POSITIONS_MAX, Pending, Tree, list};
 use crate::{Rest, as_path, walk};
 
 /// An entry that a walk has met.
@@ -67,7 +68,14 @@ pub fn search<'a>(
         let found = Found { path, depth: 0, parent: 0, entry: &top };
         let enters = visitor.visit(found)? && top.listed.is_directory;
         visitor.flush().await?;
-        let walker = Walker { tree, query, observer, visitor, requests: Semaphore::new(REQUESTS_MAX) };
+        let walker = Walker {
+            tree,
+            query,
+            observer,
+            visitor,
+            requests: Semaphore::new(1),
+            positions_count: POSITIONS_MAX.into(),
+        };
         walk(Vec::from_iter(enters.then(|| vec![unread(found)])), |unread| walker.read(unread)).await
     })
 }
@@ -77,14 +85,20 @@ struct Walker<'a> {
     query: &'a Query,
     observer: &'a dyn Observer,
     visitor: &'a dyn Visitor,
+    /// With one at a time, the table serves its other clients between two pages.
     requests: Semaphore,
+    /// For the next request. Sending directories that do not fit into its answer would cost as much as the search.
+    positions_count: Cell<usize>,
 }
 
 impl Walker<'_> {
     async fn read(&self, mut left: Unread) -> io::Result<Rest<Unread>> {
         let _permit = self.requests.acquire().await;
-        let mut below = Vec::new();
-        for (directory, listing) in list(self.tree, self.query.clone(), &mut left).await? {
+        let (mut below, later) = (Vec::new(), left.split_off(left.len().min(self.positions_count.get())));
+        let listings = list(self.tree, self.query.clone(), &mut left).await?;
+        self.positions_count.update(|it| if left.is_empty() { POSITIONS_MAX.min(2 * it) } else { 2 * listings.len() });
+        left.extend(later);
+        for (directory, listing) in listings {
             listing.error.iter().for_each(|error| self.observer.failed(as_path(&directory.path), error));
             let mut path = directory.path.to_vec();
             path.extend((!path.ends_with(b"/")).then_some(b'/'));

@@ -28,12 +28,14 @@ pub struct SessionTree {
 }
 
 pub(super) fn failure(error: Error) -> io::Error {
-    io::Error::other(match error {
+    let kind = io::Error::from_raw_os_error(error.errno()).kind();
+    let text = match error {
         Error::Refused { code: Code::NotSupported, .. } => {
             "finalize the cluster's upgrade, or give a path on a mount".into()
         }
         other => describe(&other),
-    })
+    };
+    io::Error::new(if kind == io::ErrorKind::InvalidInput { kind } else { io::ErrorKind::Other }, text)
 }
 
 pub(super) fn root_below(top: InodeId) -> Option<Requester> {

@@ -14,7 +14,8 @@ diff <(as 8 holdfast find homes | sort) <(as 8 find homes | sort)
 refused "Permission denied" as 8 holdfast find homes -name diary
 refused credential as 8 holdfast find :/demo/homes
 [ "$(holdfast find :/demo/homes -user 7 -type f -class standard -unused -1)" = :/demo/homes/ann/private/diary ]
-[ -z "$(holdfast find homes -type f -class cold)" ]
+[ -z "$(holdfast find homes -type f ! -class standard)" ]
+for top in homes :/demo/homes; do refused "no such storage class" holdfast find "$top" -class cold; done
 query '.[0] | .uid == 7 and .size_bytes == 8192 and .class == "standard" and .type == "f"' find homes/ann/private/diary
 query 'map(.path) == ["homes"]' find homes -maxdepth 0
 query 'map(.path) == [":/demo/homes", "total"]' du -sc :/demo/homes
@@ -38,6 +39,8 @@ head -c 4096 /dev/urandom | tee homes/bob/three homes/new/{a,b} > /dev/null
 refused "no snapshot 'tuesday'" holdfast du --since tuesday homes
 chmod 700 homes/bob
 refused "cannot compare" as 9 holdfast du --since monday homes/bob
+chmod 755 homes/ann/private
+refused "cannot compare" as 9 holdfast du --since monday homes
 for top in .snapshots/monday/homes homes/.snapshots/monday :/demo/.snapshots/monday/homes; do
     [ "$(holdfast find "$top" -name diary)" = "$top/ann/private/diary" ]
 done

@@ -47,6 +47,7 @@ echo secret > vault/inner/key
 chmod 700 vault
 holdfast snapshot create demo tuesday
 grep -x secret vault/inner/.snapshots/tuesday/key
+for noun in quota snapshot; do refused "Permission denied" as 7 holdfast $noun list /mnt/demo/vault; done
 rm vault/inner/key
 chmod 755 vault
 refused "No such file" as 7 cat vault/inner/.snapshots/tuesday/key

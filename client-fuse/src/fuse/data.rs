@@ -108,7 +108,11 @@ impl Adapter {
         if is_direct {
             self.write_back(call.node(), read.offset..end).await;
         }
-        let reader = self.file_system.acting_as(call.ids().map(|(uid, _)| uid));
+        let uid = call.ids().map(|(uid, _)| uid).or_else(|| {
+            let caller = self.file_system.needs_readers().then(|| self.sources.of(call))??;
+            caller.source.uid
+        });
+        let reader = self.file_system.acting_as(uid);
         loop {
             let mut reading = pin!(async {
                 let pieces = if is_direct {

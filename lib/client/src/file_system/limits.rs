@@ -77,6 +77,13 @@ impl FileSystem {
         self.mounted.shell.is_limited() || self.mounted.shell.is_metered()
     }
 
+    /// Whether many reads wait for their turn, and so should be made [`Self::acting_as`] their users. It is not part of the stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_readers(&self) -> bool {
+        self.mounted.shell.fetches.is_backlogged()
+    }
+
     /// No call is delayed until the result is dropped. It is not part of the stable API.
     #[doc(hidden)]
     #[must_use]

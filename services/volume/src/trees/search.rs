@@ -10,6 +10,9 @@ use tokio::sync::Semaphore;
 use super::{Entry, Listing, Observer, POSITIONS_MAX, Pending, Tree, list};
 use crate::{Rest, as_path, walk};
 
+/// The table answers one while the other is under way. With more, its other clients would wait behind them.
+const REQUESTS_MAX: usize = 2;
+
 /// An entry that a walk has met.
 #[derive(Clone, Copy)]
 pub struct Found<'a> {
@@ -73,7 +76,7 @@ pub fn search<'a>(
             query,
             observer,
             visitor,
-            requests: Semaphore::new(1),
+            requests: Semaphore::new(REQUESTS_MAX),
             positions_count: POSITIONS_MAX.into(),
         };
         walk(Vec::from_iter(enters.then(|| vec![unread(found)])), |unread| walker.read(unread)).await
@@ -85,7 +88,6 @@ struct Walker<'a> {
     query: &'a Query,
     observer: &'a dyn Observer,
     visitor: &'a dyn Visitor,
-    /// With one at a time, the table serves its other clients between two pages.
     requests: Semaphore,
     /// For the next request. Sending directories that do not fit into its answer would cost as much as the search.
     positions_count: Cell<usize>,

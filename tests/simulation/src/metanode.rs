@@ -12,8 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_consensus::{DamagedFile, GroupStatus, Role as RaftRole};
-use holdfast_proto::meta::Code;
 use holdfast_proto::meta::read_request::Op;
+use holdfast_proto::meta::{Code, mutation};
+use holdfast_proto::volume::Manage;
+use holdfast_proto::volume::manage::Change;
 use holdfast_storage::SimulatedDisk;
 use holdfast_table::{Table, frees};
 use parking_lot::Mutex;
@@ -93,6 +95,11 @@ fn now(times: Times) -> Now {
     Now { monotonic_ns, boottime_ns: monotonic_ns, wall_ns: times.wall_ns }
 }
 
+/// A purge only fills the trash, and pauses while that would yield to full disks.
+fn needs_no_space(op: &mutation::Op) -> bool {
+    frees(op) && !matches!(op, mutation::Op::Manage(Manage { change: Some(Change::RemoveNames(it)) }) if it.is_purge)
+}
+
 impl MetanodeRole {
     pub(crate) fn start(
         identity: MetanodeIdentity,
@@ -137,7 +144,7 @@ impl MetanodeRole {
         match request {
             Request::Mutate(request) => {
                 self.arrived.push((call, Sign { session: request.session, came: 0, keeps_alive: false }));
-                if request.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(frees) {
+                if request.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(needs_no_space) {
                     self.freeing.insert(call);
                 }
                 self.node.handle(now, Event::Mutate { ticket: call, request });

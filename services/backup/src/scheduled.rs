@@ -20,7 +20,7 @@ use self::ledger::Ledger;
 use crate::error::{Error, Result};
 use holdfast_admin::Admin;
 use holdfast_client::FileSystem;
-use holdfast_mirror::{Job, delete_unless_held, snapshots};
+use holdfast_mirror::{Job, delete_snapshot, retire, snapshots};
 use holdfast_objects::{Claim, CloudBucket};
 use holdfast_proto::Origin;
 use holdfast_proto::backup::manifest::State;
@@ -51,10 +51,13 @@ pub async fn run(admin: &Admin, fs: &FileSystem, volume: &Volume) -> Result<()> 
     Box::pin(round.check()).await
 }
 
-/// Deletes the snapshots of scheduled backups, except those that are kept or in use.
+/// Deletes the snapshots of scheduled backups, except those that are kept. One that is held goes when it is released.
 pub async fn delete_snapshots(fs: &FileSystem, keeps: impl Fn(u64) -> bool) -> Result<()> {
     for snapshot in snapshots(fs).await?.iter().filter(|it| it.origin() == Origin::Backup && !keeps(it.id)) {
-        delete_unless_held(fs, snapshot).await?;
+        match delete_snapshot(fs, snapshot).await {
+            Err(holdfast_mirror::Error::Held(_)) => retire(fs, snapshot).await?,
+            outcome => outcome?,
+        }
     }
     Ok(())
 }

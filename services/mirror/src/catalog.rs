@@ -64,7 +64,7 @@ pub async fn delete_unless_held(fs: &FileSystem, snapshot: &Snapshot) -> Result<
 }
 
 /// Has the leader delete a snapshot once it has no hold and no open file. Below feature level 19, deletes it at once.
-pub(crate) async fn retire(fs: &FileSystem, snapshot: &Snapshot) -> Result<()> {
+pub async fn retire(fs: &FileSystem, snapshot: &Snapshot) -> Result<()> {
     match crate::holds::query(fs).await? {
         Some(_) => Ok(unless(Code::NotFound, fs.manage(Change::RetireSnapshot(snapshot.id)).await).map(drop)?),
         None => delete_snapshot(fs, snapshot).await,

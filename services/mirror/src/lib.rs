@@ -29,7 +29,7 @@ mod side;
 
 pub use apply::resumed_cookie;
 pub use catalog::{
-    clean_up, clean_up_after_others, delete_snapshot, delete_unless_held, policy, require_writable, snapshots,
+    clean_up, clean_up_after_others, delete_snapshot, delete_unless_held, policy, require_writable, retire, snapshots,
     take_snapshot, take_temporary_snapshot,
 };
 pub use clone::{Cloning, copy_to_volume};

@@ -100,8 +100,12 @@ impl Round<'_> {
             ..Manifest::default()
         };
         let running = Running { manifest: Some(manifest), begun_s, advanced_s: begun_s, ..Running::default() };
-        self.ledger.change(|state| (state.running, state.is_requested) = (Some(running.clone()), false)).await?;
-        Ok(running)
+        let saved = self.ledger.change(|it| (it.running, it.is_requested) = (Some(running.clone()), false)).await;
+        // If the schedule has been removed, no later attempt would delete it.
+        if matches!(saved, Err(Error::Replaced)) {
+            delete_snapshots(self.fs, |id| id != snapshot.id).await?;
+        }
+        saved.map(|_| running)
     }
 
     async fn save(&self, running: &Running) -> Result<()> {

@@ -8,6 +8,7 @@ remount() {
 facts() { stat -c '%i %h %a %u %y' "$@"; }
 
 cluster 2+1
+touch /mnt/demo/large
 mkdir /mnt/demo/old
 for name in same patched changed stamped old/moved; do write "$name" 4; done
 ln /mnt/demo/same /mnt/demo/link
@@ -45,7 +46,8 @@ if [ -v HOLDFAST_TEST_WHOLE ]; then
     printf 'store-key\nstore-key\n' > store.key
     holdfast up --dir /srv/bucket --listen 127.0.0.1:7900 --metanodes 1 --datanodes 3 --code 2+1 --no-mount --volume vault --s3 127.0.0.1:9000
     holdfast store add vault http://127.0.0.1:9000/vault/lab --key-file store.key
-    write a-large 100
+    rm /mnt/demo/first
+    write large 100
     holdfast backup schedule demo --store vault --allow-plaintext
     eventually 120 query 'any(.problems[]; .duty == "backup")' status
     query '.[0] | .running.stored_bytes > 0 and .last_good == null' backup schedule demo
@@ -68,10 +70,11 @@ refused "version is /changed.restored" holdfast backup restore demo --lost monda
 # The snapshots stay, the cluster heals, and what is lost never reads as other bytes.
 rm /mnt/demo/{changed,stamped,unsaved}
 if [ -v HOLDFAST_TEST_WHOLE ]; then
-    rm /mnt/demo/first
     holdfast backup schedule demo --now
     eventually 120 query '.[0].last_good' backup schedule demo
+    # The job still holds its snapshot.
     holdfast backup schedule demo --remove
+    eventually 60 query 'length == 2' snapshot list demo
 fi
 accept() { env holdfast fsck demo --accept-loss --yes; }
 eventually 180 accept

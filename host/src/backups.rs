@@ -18,7 +18,7 @@ use crate::volmgr_job::Job;
 
 const BACKUP: Duty = Duty::new("backup", "the scheduled backup").tolerating_ms(30_000);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Each takes up to 450 MiB of memory, with the cache of its session.
+/// Each takes a few hundred MiB of memory, with the cache of its session.
 const VOLUMES_MAX: usize = 4;
 /// An attempt may repeat much reading before it fails.
 const RETRIES: Backoff = Backoff::from_ms(1_000, 600_000);

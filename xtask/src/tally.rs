@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::AddAssign;
 
-/// Lines of a failure's output that the summary repeats.
+/// Lines that the summary repeats from the beginning of a failure's output, and from its end.
 const EXCERPT_LINES: usize = 12;
 /// Width at which a repeated line is cut.
 const EXCERPT_COLUMNS: usize = 400;
@@ -37,6 +37,7 @@ impl Tally {
     }
 
     /// Counts one test. The output of a failed one is kept from its first panic or error on, or else its end.
+    /// A long one loses its middle, because the trace of a script ends with the command that failed.
     pub(crate) fn add(&mut self, name: &str, succeeded: bool, output: &str) {
         if succeeded {
             self.passed += 1;
@@ -46,8 +47,11 @@ impl Tally {
         let is_cause =
             |line: &&str| line.contains(" panicked at ") || line.starts_with("watchdog: ") || line.starts_with("error");
         let first = lines.iter().position(is_cause).unwrap_or(lines.len().saturating_sub(EXCERPT_LINES));
-        let excerpt = lines[first..].iter().take(EXCERPT_LINES).take_while(|line| **line != "stack backtrace:");
-        let excerpt = excerpt.map(|line| line.chars().take(EXCERPT_COLUMNS).collect()).collect();
+        let mut excerpt = Vec::from_iter(lines[first..].iter().take_while(|line| **line != "stack backtrace:"));
+        if excerpt.len() > 2 * EXCERPT_LINES {
+            excerpt.splice(EXCERPT_LINES..excerpt.len() - EXCERPT_LINES, [&"..."]);
+        }
+        let excerpt = excerpt.iter().map(|line| line.chars().take(EXCERPT_COLUMNS).collect()).collect();
         self.failures.push(Failure { name: name.to_owned(), excerpt });
     }
 }
@@ -86,7 +90,8 @@ mod tests {
         let excerpt = |output: &str| Tally::check("a", false, output).failures.remove(0).excerpt;
         let panicked = excerpt(&format!("{noise}thread 'main' panicked at a.rs:1:1:\nwhy\n{noise}"));
         assert_eq!(panicked[..2], ["thread 'main' panicked at a.rs:1:1:", "why"]);
-        assert_eq!(panicked.len(), EXCERPT_LINES);
+        assert_eq!(panicked[EXCERPT_LINES..][..2], ["...", "line 88"]);
+        assert_eq!(panicked.last().unwrap(), "line 99");
         assert_eq!(excerpt(&noise).last().unwrap(), "line 99");
     }
 }

@@ -23,7 +23,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 const PAGE_BYTES_MAX: usize = 14 << 10;
 /// Bounds the time for which a page keeps the table busy.
 const PAGE_INODES_MAX: usize = 2048;
-/// The same for a search, which often runs in the background: about half a millisecond.
+/// The same for a search, which often runs in the background.
 const SEARCHED_INODES_MAX: usize = 512;
 /// The encoding of a listing without its entries and cursor takes no more.
 const LISTING_BYTES: usize = 48;
@@ -78,7 +78,7 @@ enum Purpose<'a> {
 impl<'a> Purpose<'a> {
     fn of(query: &'a Query, storage: &Storage) -> Option<Self> {
         let is_known = |term: &Term| match &term.operation {
-            Some(Operation::Class(name)) => storage.live_classes().any(|(_, class)| class.name == *name),
+            Some(Operation::Class(name)) => storage.class_named(name).is_some(),
             _ => true,
         };
         let is_valid = |it: &&Search| it.encoded_len() <= Search::BYTES_MAX && it.terms.iter().all(is_known);

@@ -14,7 +14,7 @@ diff <(as 8 holdfast find homes | sort) <(as 8 find homes | sort)
 refused "Permission denied" as 8 holdfast find homes -name diary
 refused credential as 8 holdfast find :/demo/homes
 [ "$(holdfast find :/demo/homes -user 7 -type f -class standard -unused -1)" = :/demo/homes/ann/private/diary ]
-[ -z "$(holdfast find homes -type f ! -class standard)" ]
+[ -z "$(holdfast find homes -type f ! -class STANDARD)" ]
 for top in homes :/demo/homes; do refused "no such storage class" holdfast find "$top" -class cold; done
 query '.[0] | .uid == 7 and .size_bytes == 8192 and .class == "standard" and .type == "f"' find homes/ann/private/diary
 query 'map(.path) == ["homes"]' find homes -maxdepth 0

@@ -73,11 +73,13 @@ function updateChildren(parent, wanted) {
 
 /** @type {(old: Element, wanted: Element) => void} */
 function updateElement(old, wanted) {
+  // What a user has typed stays until the page gives the input another value.
+  const value = wanted.getAttribute("value");
+  if (old instanceof HTMLInputElement && value !== null && ![old.defaultValue, old.value].includes(value))
+    old.value = value;
   for (const name of old.getAttributeNames()) if (!wanted.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of wanted.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   for (const name of HANDLERS) Reflect.set(old, name, Reflect.get(wanted, name));
-  if (old instanceof HTMLInputElement && old.hasAttribute("value") && old.value !== old.defaultValue)
-    old.value = old.defaultValue;
   updateChildren(old, [...wanted.childNodes]);
 }
 

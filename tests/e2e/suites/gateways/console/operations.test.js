@@ -99,6 +99,7 @@ describe("an admin", () => {
     writeFileSync(grown, randomBytes(1.25 * 2 ** 20));
     await page.getByLabel("Directory").fill(MARKUP);
     await page.getByLabel("Days ahead").fill("31");
+    await refreshes(page, 2);
     await page.keyboard.press("Enter");
     await see(card(page, "Due for purge"), "1.2 MiB");
     await page.getByLabel("Snapshot names").fill(MARKUP);

@@ -52,6 +52,10 @@ pub struct MountOptions {
     pub cache_directory: Option<PathBuf>,
     /// The size of the disk cache.
     pub cache_size_bytes: Option<u64>,
+    /// The cache group that it joins.
+    pub cache_group: Option<String>,
+    /// The ports for the other members.
+    pub cache_ports: Option<std::ops::RangeInclusive<u16>>,
     /// The mount's own limits.
     pub rate_limits: RateLimits,
     /// The address of the metrics endpoint.
@@ -97,6 +101,8 @@ impl Default for MountOptions {
             memory_bytes: MEMORY_BYTES_DEFAULT,
             cache_directory: None,
             cache_size_bytes: None,
+            cache_group: None,
+            cache_ports: None,
             rate_limits: RateLimits::default(),
             metrics: None,
             open_metrics: false,

@@ -54,7 +54,10 @@ pub fn warm(file: &File, offset: Option<u64>) -> io::Result<Option<Warmed>> {
 pub(crate) async fn serve(file_system: &FileSystem, inode: InodeId, request: Control) -> Result<Bytes, Error> {
     let (handle, offset) = (FileHandle(request.handle.0), request.input.first_chunk().copied().map(u64::from_ne_bytes));
     let fetched_bytes = match offset.filter(|offset| *offset < FILE_BYTES_MAX) {
-        None => Ok(0),
+        None => {
+            file_system.begin_warmup();
+            Ok(0)
+        }
         // The handle of a directory may have the number of another user's file.
         Some(_) if file_system.open_file(handle)?.1.inode != inode => return Err(Error::BadHandle),
         Some(offset) => file_system.warm(handle, offset, STEP_BYTES).await?,

@@ -21,6 +21,7 @@ mod excerpts;
 mod heartbeat;
 mod home;
 mod known;
+mod known_checksums;
 mod latency;
 mod levels;
 mod memory;

@@ -2,6 +2,7 @@
 //! [`crate::protocol`]; here it waits for disks.
 
 mod excerpts;
+mod reads;
 mod stores;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use parking_lot::Mutex;
 
 use crate::bays::Bays;
 use crate::disk_check;
+use crate::known_checksums::KnownChecksums;
 use crate::levels;
 use crate::protocol::{self, Denied, Judge, ListQuery, ReadPlan, ReadResult};
 use crate::rebuilding::Rebuilder;
@@ -55,6 +57,7 @@ pub(crate) struct DataService {
     pub(crate) disks: Bays,
     pub(crate) rebuilder: Rebuilder,
     pub(crate) tiers: Tiers,
+    known_checksums: Mutex<KnownChecksums>,
     started: Instant,
     /// The time in which every shard is verified once (zero: none is), and the last round that people asked for. `None` until
     /// a volume manager has answered.
@@ -79,6 +82,7 @@ impl DataService {
                 Box::new(|store| Ok(Arc::new(CloudBucket::new(store)?))),
             )
             .with_clock(Arc::new(move || started.elapsed())),
+            known_checksums: Mutex::default(),
             started,
             tickets: TicketKey::new(&secret),
             client: client.clone(),
@@ -298,13 +302,7 @@ impl Service for DataService {
                 count_bytes(Layer::Datanode, "put", call.body.len());
                 Reply::message(&protocol::put_answer(self.put(request, call.body, deadline).await))
             }
-            DataRequest::Read(request) => {
-                let (response, body) = match request.excerpts.is_empty() {
-                    true => self.read(request, &call.cancellation).await?,
-                    false => Box::pin(self.read_excerpts(request, deadline, &call.cancellation)).await?,
-                };
-                Reply::with_body(&response, body)
-            }
+            DataRequest::Read(request) => self.read_from_disks(request, deadline, &call.cancellation).await?,
             DataRequest::Delete(request) => {
                 Reply::message(&protocol::delete_answer(self.delete(request, deadline).await))
             }

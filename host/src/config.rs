@@ -94,6 +94,13 @@ fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     parse_size(&String::deserialize(from)?).map(Some).map_err(serde::de::Error::custom)
 }
 
+/// A number or a string.
+fn ports<'de, D: Deserializer<'de>>(from: D) -> Result<Option<std::ops::RangeInclusive<u16>>, D::Error> {
+    let value = toml::Value::deserialize(from)?;
+    let text = value.as_integer().map(|it| it.to_string()).or_else(|| value.as_str().map(str::to_owned));
+    holdfast_process::units::parse_ports(&text.unwrap_or_default()).map(Some).map_err(serde::de::Error::custom)
+}
+
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Datanode {

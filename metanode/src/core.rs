@@ -4,6 +4,7 @@
 
 pub(crate) mod attendance;
 pub(crate) mod backoff;
+pub(crate) mod cache_groups;
 mod clock;
 pub(crate) mod collect;
 pub(crate) mod command;

@@ -5,6 +5,7 @@ mod lanes;
 pub(crate) mod work;
 
 use crate::core::attendance::Attendance;
+use crate::core::cache_groups::CacheGroups;
 use crate::core::command::{self, Place};
 use crate::core::crowd::{self, Refusals};
 use crate::core::duties::TermDuties;
@@ -82,6 +83,7 @@ pub(crate) struct Hosted<P: Platform> {
     /// Bytes of shards that slots of lost disks have got from here.
     pub(crate) rebuilt_bytes: Arc<AtomicU64>,
     pub(crate) levels: Mutex<SessionLevels>,
+    pub(crate) cache_groups: Mutex<CacheGroups>,
     /// Time before which the leader does not test its paths again.
     pub(crate) path_test_ms: AtomicU64,
     /// The last word of the collector.

@@ -52,6 +52,7 @@ pub fn report<P: Platform>(
                 for info in &mut sessions {
                     info.suspended_ms = suspended.binary_search(&info.session.into()).is_ok().then_some(0);
                 }
+                hosted.cache_groups.lock().describe(&mut sessions, platform.now_ms());
                 hosted.levels.lock().report(sessions)
             });
             let report = platform.known(|known| reporting::table_report(group, &status, state, known, &wanting));

@@ -1,6 +1,7 @@
 //! Requests of clients, from their arrival to their answer. `core::mutating` and `core::reading` decide; this code waits for the read
 //! barrier, for recalls and for the log.
 
+use crate::core::cache_groups::Arrival;
 use crate::core::excerpts::{self, Censor};
 use crate::core::leases::{BLOCKED_LANE, Waited};
 use crate::core::ownership::{self, Standing};
@@ -13,7 +14,7 @@ use holdfast_common::{Incarnation, NodeId, SessionId, Term, VolumeId};
 use holdfast_consensus::{Advice, ProposeError, ReadError};
 use holdfast_proto::meta::read_request::Op;
 use holdfast_proto::meta::{
-    Code, MutateRequest, MutateResponse, OpenSession, ReadRequest, ReadResponse, SessionKind, mutation,
+    Code, KeepAlive, MutateRequest, MutateResponse, OpenSession, ReadRequest, ReadResponse, SessionKind, mutation,
 };
 use holdfast_proto::security::Limits;
 use holdfast_security::Peer;
@@ -211,6 +212,16 @@ pub async fn read<P: Platform>(
             .await;
         if !response.sessions.is_empty() {
             hosted.levels.lock().describe(&mut response.sessions);
+            hosted.cache_groups.lock().describe(&mut response.sessions, context.platform.now_ms());
+        }
+        if let Some(Op::KeepAlive(KeepAlive { cache: Some(membership), .. })) = &request.op
+            && response.code() == Code::Ok
+        {
+            let (volume, session, now_ms) = (request.volume, SessionId(request.session), context.platform.now_ms());
+            let arrival = Arrival { volume, session, peer, term, now_ms };
+            let is_revoked = |credential| context.platform.is_revoked(credential, volume);
+            response.roster =
+                hosted.cache_groups.lock().note(arrival, (**membership).clone(), is_revoked).map(Box::new);
         }
         censor.inspect(|censor| censor.response(&mut response, matches!(request.op, Some(Op::ReadMap(_)))));
         return response;

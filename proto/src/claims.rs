@@ -59,6 +59,16 @@ impl Claims {
         if let Some(Grant::Client(client)) = &self.grant { Some(client) } else { None }
     }
 
+    /// Whether it has been granted the right to join cache groups, which an administrator does not need.
+    #[must_use]
+    pub fn shares_cache(&self) -> bool {
+        match &self.grant {
+            Some(Grant::Service(service)) => service.shares_cache,
+            Some(Grant::Client(client)) => client.shares_cache,
+            _ => false,
+        }
+    }
+
     /// Time from issue to expiry.
     #[must_use]
     pub fn lifetime_s(&self) -> u64 {
@@ -68,10 +78,11 @@ impl Claims {
     /// What the credential gives access to.
     #[must_use]
     pub fn scope(&self) -> String {
+        let sharing = if self.shares_cache() { ", cache groups" } else { "" };
         match &self.grant {
-            Some(Grant::Service(service)) => format!("volumes {}", service.volumes),
+            Some(Grant::Service(service)) => format!("volumes {}{sharing}", service.volumes),
             Some(Grant::Client(client)) => format!(
-                "{}{}{}{}",
+                "{}{}{}{}{sharing}",
                 client.volume_name,
                 client.path.escape_debug(),
                 if client.read_only { ", read-only" } else { "" },

@@ -17,14 +17,15 @@ macro_rules! packages {
 }
 
 packages!(
-    activity, backup, clock, cluster, control, data, dedupe, duty, lease, meta, metanode, network, node, object, raft,
-    record, recovery, search, security, snapshot, storage, store, volume
+    activity, backup, cache, clock, cluster, control, data, dedupe, duty, lease, meta, metanode, network, node, object,
+    peer, raft, record, recovery, search, security, snapshot, storage, store, volume
 );
 
 pub mod acl;
 pub mod advisory_locks;
 mod backups;
 pub mod bucket;
+pub mod cache_groups;
 mod claims;
 pub mod classes;
 mod deduplication;
@@ -270,6 +271,8 @@ pub mod method {
     pub const DATA_RECOVER_DISK: u16 = 0x020a;
     /// No message; the answer's body is the request's. The transport of every server answers it.
     pub const ECHO: u16 = 0x0300;
+    /// [`crate::peer::PeerRequest`] to [`crate::peer::PeerResponse`], between the members of a cache group.
+    pub const PEER_READ: u16 = 0x0400;
 
     /// The role that answers a method.
     #[must_use]

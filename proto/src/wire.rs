@@ -7,7 +7,9 @@ use bytes::{Buf, Bytes};
 pub use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType};
 
-use crate::{activity, control, data, meta, network, object, raft, record, search, snapshot, storage, volume};
+use crate::{
+    activity, cache, control, data, meta, network, object, peer, raft, record, search, snapshot, storage, volume,
+};
 
 /// A message with non-generic forms of the methods of [`prost::Message`]. Implement it with [`wire!`](crate::wire!).
 pub trait Wire: Sized + Send + Sync {
@@ -126,6 +128,7 @@ wire!((), Bytes);
 // Only what optimized crates use: the other messages cost less in the unoptimized crates that use them.
 wire_of! {
     activity: Source,
+    cache: Roster,
     control: Endpoint TableAssignment,
     data: PutShardRequest PutShardResponse ReadShardsRequest ReadShardsResponse DeleteShardsRequest DeleteShardsResponse
         SetFloorRequest SetFloorResponse ListShardsRequest ListShardsResponse DropVolumeRequest DropVolumeResponse
@@ -135,6 +138,7 @@ wire_of! {
         DirectoryEntry Event FileMap Grant KeyEntry KeyPage NodeAddress ObjectEvent SessionOwner Ticket,
     network: RelayRequest,
     object: Record,
+    peer: PeerRequest PeerResponse,
     raft: RaftBatch SnapshotPiece SnapshotPieceAnswer,
     record: TableCommand,
     snapshot: Governance InodeRecord LockRecord SnapshotRecord,

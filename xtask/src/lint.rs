@@ -18,6 +18,7 @@ pub(crate) fn sources() -> Result<Tally> {
     tally += command::check("shellcheck", Command::new("shellcheck").arg("--format=gcc").args(source::scripts(root)?))?;
     let python = [
         "tests/e2e/suites/gateways/csi",
+        "tests/bench",
         "tests/pods",
         "tests/e2e/suites/failures/outages",
         "tests/e2e/suites/data_protection/protection",

@@ -50,6 +50,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         modules: &[
+            "datanode/src/known_checksums",
             "datanode/src/memory",
             "datanode/src/protocol",
             "datanode/src/assembly",
@@ -60,7 +61,10 @@ const ROOMS: &[Room] = &[
         ],
         also: &["static"],
     },
-    Room { modules: &["client-fuse/src/bench/attribution", "lib/metrics/src/timeline/ledger"], also: &["Mutex"] },
+    Room {
+        modules: &["client-fuse/src/bench/attribution", "lib/cache/src/group", "lib/metrics/src/timeline/ledger"],
+        also: &["Mutex"],
+    },
     Room {
         modules: &["lib/cache/src/index", "lib/chunk/src", "lib/erasure/src", "lib/security/src/access"],
         also: &["std::time", "Mutex"],

@@ -88,9 +88,9 @@ impl Done {
     }
 }
 
-/// By layer and operation.
+/// By layer and operation, and the number of members in the cache group.
 #[derive(Debug, Default)]
-struct Measured(BTreeMap<(String, String), Done>);
+struct Measured(BTreeMap<(String, String), Done>, u64);
 
 impl Measured {
     fn ask(mount: &Path) -> Result<Self> {
@@ -102,6 +102,9 @@ impl Measured {
     fn parse(text: &str) -> Self {
         let mut measured = Self::default();
         for line in text.lines() {
+            if let Some(count) = line.strip_prefix(holdfast_metrics::GROUP_MEMBERS) {
+                measured.1 = count.trim().parse().unwrap_or(0);
+            }
             let Some((name, rest)) = line.split_once('{') else { continue };
             let mut quoted = rest.split('"');
             let (Some(layer), Some(operation)) = (quoted.nth(1), quoted.nth(1)) else { continue };
@@ -119,7 +122,7 @@ impl Measured {
 
     fn since(&self, earlier: &Self) -> Self {
         let before = |key| earlier.0.get(key).copied().unwrap_or_default();
-        Self(self.0.iter().map(|(key, done)| (key.clone(), done.since(before(key)))).collect())
+        Self(self.0.iter().map(|(key, done)| (key.clone(), done.since(before(key)))).collect(), self.1)
     }
 
     fn layer(&self, layer: Layer) -> Done {
@@ -151,8 +154,8 @@ pub(crate) fn stats(args: &StatsArgs) -> Result<()> {
 }
 
 const HEAD: &str = "\
--------------- file system ---------------  --- metadata ----  ----------------- shards -----------------  -------- cache -------
-   ops/s       ms  read MiB/s  write MiB/s   calls/s       ms   calls/s       ms  read MiB/s  write MiB/s   hit MiB/s  disk MiB/s
+-------------- file system ---------------  --- metadata ----  ----------------- shards -----------------  ------------------ cache -------------------
+   ops/s       ms  read MiB/s  write MiB/s   calls/s       ms   calls/s       ms  read MiB/s  write MiB/s   hit MiB/s  disk MiB/s  peer MiB/s  members
 ";
 
 fn line_of(done: &Measured, seconds: f64, json: bool) -> String {
@@ -162,6 +165,7 @@ fn line_of(done: &Measured, seconds: f64, json: bool) -> String {
     let [fetched, put] = ["read", "put"].map(|operation| rate(done.bytes(Layer::Shards, operation)));
     let hit = rate(done.bytes(Layer::Cache, "hit"));
     let [disk_hit, disk_miss] = ["hit", "miss"].map(|operation| rate(done.bytes(Layer::DiskCache, operation)));
+    let [peers, served] = ["hit", "serve"].map(|operation| rate(done.bytes(Layer::CacheGroup, operation)));
     if json {
         let calls = |done: Done| json!({ "per_s": rate(done.count as f64), "mean_ms": done.milliseconds_each() });
         return json!({
@@ -170,20 +174,23 @@ fn line_of(done: &Measured, seconds: f64, json: bool) -> String {
             "shards": calls(shards), "shards_read_bytes_per_s": fetched, "shards_written_bytes_per_s": put,
             "cache_hit_bytes_per_s": hit,
             "disk_cache_hit_bytes_per_s": disk_hit, "disk_cache_miss_bytes_per_s": disk_miss,
+            "peer_bytes_per_s": peers, "served_bytes_per_s": served, "cache_group_members": done.1,
         })
         .to_string();
     }
     let calls = |done: Done| format!("{:>8.0} {:>8.2}", rate(done.count as f64), done.milliseconds_each());
     let data = |read: f64, written: f64| format!("{:>11.1} {:>12.1}", read / MIB, written / MIB);
     format!(
-        "{} {}  {}  {} {} {:>11.1} {:>11.1}",
+        "{} {}  {}  {} {} {:>11.1} {:>11.1} {:>11.1} {:>8}",
         calls(fuse),
         data(read, written),
         calls(metadata),
         calls(shards),
         data(fetched, put),
         hit / MIB,
-        disk_hit / MIB
+        disk_hit / MIB,
+        peers / MIB,
+        done.1
     )
 }
 

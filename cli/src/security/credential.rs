@@ -72,6 +72,9 @@ pub(crate) enum CredentialCommand {
         name: String,
         #[command(flatten)]
         grant: GrantArgs,
+        /// With --volume or --service: allow joining cache groups, whose other members then trust this holder's data
+        #[arg(long, conflicts_with_all = ["admin", "viewer"])]
+        cache_groups: bool,
         /// Lifetime, at most 10y
         #[arg(long, value_name = "DURATION", default_value = "10y", value_parser = parse_duration)]
         valid_for: Duration,
@@ -108,13 +111,24 @@ pub(crate) async fn run(Administer { command, admin: args }: Administer<Credenti
         _ => (args.connect().await?, None),
     };
     let (output, credential) = match command {
-        CredentialCommand::Create { name, grant, valid_for, out } => {
+        CredentialCommand::Create { name, grant, cache_groups, valid_for, out } => {
             let output = Output::prepare(out, &name, false)?;
             if !grant.admin && !grant.viewer {
                 admin.await_security(|it| it.mode() != Mode::Enrolling).await?;
             }
-            let grant = Box::pin(grant.resolve(&admin, &args, volume)).await?.context("the kind is missing")?;
-            (output, admin.create_credential(&name, grant, valid_for).await?)
+            let mut grant = Box::pin(grant.resolve(&admin, &args, volume)).await?.context("the kind is missing")?;
+            if let Grant::Client(ClientGrant { shares_cache, .. }) | Grant::Service(ServiceGrant { shares_cache, .. }) =
+                &mut grant
+            {
+                *shares_cache = cache_groups;
+            }
+            let credential = admin.create_credential(&name, grant, valid_for).await?;
+            // A volume manager of an earlier release drops the field.
+            ensure!(
+                credential.claims().shares_cache() == cache_groups,
+                "the cluster does not support cache groups yet; finish the upgrade, revoke '{name}', and create it again"
+            );
+            (output, credential)
         }
         CredentialCommand::Renew { name, valid_for, out } => {
             (Output::prepare(out, &name, true)?, admin.renew_credential(&name, valid_for).await?)
@@ -153,7 +167,7 @@ impl GrantArgs {
         volume: Option<String>,
     ) -> Result<Option<Grant>> {
         Ok(Some(match (self.service, volume) {
-            (Some(volumes), _) => Grant::Service(ServiceGrant { volumes }),
+            (Some(volumes), _) => Grant::Service(ServiceGrant { volumes, shares_cache: false }),
             (_, Some(volume)) => {
                 let mut grant = directory_grant(admin, cluster, &volume, &self.directory.unwrap_or_default()).await?;
                 grant.read_only = self.read_only;
@@ -237,6 +251,7 @@ pub(super) fn grant_json(claims: &Claims) -> Value {
         "directory": client.map(|it| &it.path).filter(|path| !path.is_empty()),
         "read_only": client.is_some_and(|it| it.read_only),
         "root_squash": client.and_then(|it| it.limits).is_some_and(|it| it.root_squash),
+        "cache_groups": claims.shares_cache(),
     })
 }
 

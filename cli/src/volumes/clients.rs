@@ -1,5 +1,7 @@
 //! `holdfast client ...`: who has a volume mounted.
 
+mod members;
+
 use anyhow::{Result, bail, ensure};
 use clap::{ArgGroup, Subcommand};
 use holdfast_admin::{Admin, Table};
@@ -150,7 +152,7 @@ fn suspension(ms: u64) -> String {
 async fn list(admin: &Admin, volume: &Volume) -> Result<List> {
     let mut table = Table::of(admin, volume)?;
     let clients = table.sessions().await?;
-    let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level, "credential": client.credential, "suspended_ms": client.suspended_ms, "needs_remount": client.needs_remount, "rate_limits": rates::json_of(client.rates.unwrap_or_default()) });
+    let line = |client: &SessionInfo| json!({ "id": client.session, "mount": client.description, "since_ns": client.opened_ns, "protocol_level": client.protocol_level, "credential": client.credential, "suspended_ms": client.suspended_ms, "needs_remount": client.needs_remount, "rate_limits": rates::json_of(client.rates.unwrap_or_default()), "cache_group": client.cache.as_deref().map(members::json_of) });
     let rows = clients.iter().map(|client| {
         row![
             client.session,
@@ -162,5 +164,5 @@ async fn list(admin: &Admin, volume: &Volume) -> Result<List> {
     });
     let empty = format!("volume '{}' has no clients", volume.name);
     let text = listing_or(["CLIENT", "MOUNT", "LEVEL", "CREDENTIAL", "LIMITS"], rows, &empty);
-    Ok((clients.iter().map(line).collect(), text))
+    Ok((clients.iter().map(line).collect(), members::below(text, &clients)))
 }

@@ -17,6 +17,7 @@ use crate::common::progress::{Progress, bar};
 
 const WARMUP_HELP: &str = "\
 The mount needs the option cache_dir. Data that is already cached is verified, and not fetched again.
+In a cache group, each member loads its share.
 Below a directory, symbolic links and other mounts are skipped.
 
 The exit status is 1 if a file cannot be read, the cache is unusable, or the data does not fit.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_process::units::{parse_bandwidth, parse_duration, parse_operations, parse_size};
+use holdfast_process::units::{parse_bandwidth, parse_duration, parse_operations, parse_ports, parse_size};
 use nix::mount::MsFlags;
 
 use super::declaration::Scope::{Flag, Fuse, Keeper, Listed, RateLimit, Session};
@@ -39,6 +39,12 @@ pub(super) static TABLE: &[Declaration] = &[
         .help("Cache the data that is read in this directory on a local disk"),
     value(Session, "cache_size", "SIZE", |it, text| store(&mut it.cache_size_bytes, parse_size(text)?))
         .help("Size of the disk cache, at least 64M [default: 10G]"),
+    value(Session, "cache_group", "NAME", |it, text| store(&mut it.cache_group, text.to_owned()))
+        .help("Share the disk cache with the volume's other clients that name this group"),
+    value(Session, "cache_port", "PORT[-PORT]", |it, text| {
+        store(&mut it.cache_ports, parse_ports(text).map_err(anyhow::Error::msg)?)
+    })
+    .help("Listen for the group on the first of these ports that is free [default: any]"),
     value(RateLimit, "read_limit", "SIZE", |it, text| {
         store(&mut it.rate_limits.read_bytes_per_s, parse_bandwidth(text)?)
     })

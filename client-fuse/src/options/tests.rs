@@ -6,7 +6,7 @@ const OF_FUSE: &str = "ro,dev,suid,allow_dev,allow_suid,noexec,nosymfollow,noati
     max_read=64K,readahead=32K,fuse_threads=3";
 const OF_SESSION: &str = "credential=none,memory=64M,cache_dir=c,cache_size=1G,read_limit=1M,write_limit=2M,\
     ops_limit=3,metrics=127.0.0.1:7410,open_metrics,retry=2min,soft,timeout=5s,strictlocks,client_key=a=b,\
-    zone=east,inline,noinline,prefetch=8M,flush_jobs=4,connections=2,tenure=7,holder=h";
+    zone=east,inline,noinline,prefetch=8M,flush_jobs=4,connections=2,tenure=7,holder=h,cache_group=g,cache_port=1-2";
 
 fn parse(list: &str) -> MountOptions {
     MountOptions::parse(list, false).unwrap()
@@ -42,6 +42,8 @@ fn the_options_of_the_session_reach_their_fields() {
         memory_bytes: 64 << 20,
         cache_directory: Some("c".into()),
         cache_size_bytes: Some(1 << 30),
+        cache_group: Some("g".into()),
+        cache_ports: Some(1..=2),
         rate_limits: RateLimits { read_bytes_per_s: 1 << 20, write_bytes_per_s: 2 << 20, operations_per_s: 3 },
         metrics: Some(([127, 0, 0, 1], 7410).into()),
         open_metrics: true,
@@ -161,7 +163,8 @@ fn a_wrong_value_is_named_and_a_sloppy_mount_skips_only_those_of_fuse() {
         fuse_threads=65";
     let of_session = format!(
         "memory=1M,cache_size=x,read_limit=1,write_limit=x,ops_limit=1K,metrics=7410,retry=2,timeout=0s,timeout=5,\
-         zone=,client_key=,client_key={},prefetch=0,flush_jobs=0,connections=65,tenure=x",
+         zone=,client_key=,client_key={},prefetch=0,flush_jobs=0,connections=65,tenure=x,\
+         cache_port=0,cache_port=2-1,cache_port=1-65536,cache_port=1-",
         "k".repeat(201)
     );
     for option in of_fuse.split(',').chain(of_session.split(',')) {

@@ -42,13 +42,7 @@ impl DataService {
         let serving = async {
             Ok(match request {
                 DataRequest::Put(request) => Reply::message(&self.tiers.put(request, body).await),
-                DataRequest::Read(request) => {
-                    let (response, body) = match request.excerpts.is_empty() {
-                        true => self.tiers.read(request).await?,
-                        false => Box::pin(self.read_excerpts(request, deadline, cancellation)).await?,
-                    };
-                    Reply::with_body(&response, body)
-                }
+                DataRequest::Read(request) => self.read_from_store(request, deadline, cancellation).await?,
                 DataRequest::Delete(request) => Reply::message(&self.tiers.delete(request).await),
                 DataRequest::SetFloor(request) => Reply::message(&self.tiers.set_floor(request).await),
                 DataRequest::Rebuild(request) => Reply::message(&self.tiers.rebuild(request).await?),

@@ -109,6 +109,18 @@ impl Reader {
         self.read_for(range, |segment, entry| read_verified(segment, entry, range, Use::Once, self.shared.sabotage))
     }
 
+    /// The checksums of a range, without its bytes.
+    ///
+    /// # Errors
+    /// As of a read.
+    pub(crate) fn read_checksums(&self, range: &ReadRange) -> Result<ReadData, ShardError> {
+        self.read_for(range, |segment, entry| {
+            let header_bytes = RangeLayout::of(segment, entry, range).header_bytes;
+            let header = read_bytes(segment, entry.at.offset, header_bytes, Use::Again)?;
+            Ok(ReadData { bytes: Bytes::new(), page_checksums: checksums_in(segment, entry, range, &header)? })
+        })
+    }
+
     /// Drops a shard from the page cache, if the range is all of it.
     pub(super) fn forget_cached(&self, range: &ReadRange) {
         let state = self.shared.state.read();
@@ -247,14 +259,9 @@ fn read_of_whole(segment: &Segment, entry: &Entry, range: &ReadRange, record: &R
     verify(segment, entry, range, (&record[..header_bytes], bytes), Sabotage::None).ok()
 }
 
-pub(super) fn verify(
-    segment: &Segment,
-    entry: &Entry,
-    range: &ReadRange,
-    (header_bytes, bytes): (&[u8], Bytes),
-    sabotage: Sabotage,
-) -> Result<ReadData, ReadError> {
-    let (alignment, length) = (segment.header.kind.alignment_bytes(), bytes.len());
+/// The checksums of a range, out of its record's header.
+fn checksums_in(segment: &Segment, entry: &Entry, range: &ReadRange, header_bytes: &[u8]) -> Result<Bytes, ReadError> {
+    let alignment = segment.header.kind.alignment_bytes();
     let place = segment.place(entry.at.offset);
     let Ok(Header { body: Body::Shard(meta), version, .. }) = decode(header_bytes, &place, alignment) else {
         return Err(ReadError::Corrupt);
@@ -265,10 +272,19 @@ pub(super) fn verify(
     if !is_meant || version != entry.version {
         return Err(ReadError::Corrupt);
     }
-    let first_page = range.offset / PAGE_BYTES;
-    let sums_at = to_usize(first_page.into()) * 4;
-    let page_checksums = meta.page_checksums.slice(sums_at..sums_at + length / PAGE_BYTES as usize * 4);
-    let verified = range.key.place().verify(first_page, &bytes, &page_checksums);
+    let position = |offset: u32| to_usize((offset / PAGE_BYTES).into()) * 4;
+    Ok(meta.page_checksums.slice(position(range.offset)..position(range.offset + range.length_bytes)))
+}
+
+pub(super) fn verify(
+    segment: &Segment,
+    entry: &Entry,
+    range: &ReadRange,
+    (header_bytes, bytes): (&[u8], Bytes),
+    sabotage: Sabotage,
+) -> Result<ReadData, ReadError> {
+    let page_checksums = checksums_in(segment, entry, range, header_bytes)?;
+    let verified = range.key.place().verify(range.offset / PAGE_BYTES, &bytes, &page_checksums);
     if verified.is_err() && sabotage != Sabotage::ServeUnverified {
         return Err(ReadError::Corrupt);
     }

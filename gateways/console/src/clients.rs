@@ -104,6 +104,7 @@ impl Clients {
                 None => missing_count += 1,
             }
         }
+        let traffic = |session: &SessionInfo| session.cache.as_ref()?.traffic;
         let mut page = Listing::of(rows)
             .searched("volume", |(volume, _)| &*volume.name)
             .searched("mount", |(_, it)| &*it.description)
@@ -111,6 +112,11 @@ impl Clients {
             .field("id", |(_, it)| it.session)
             .field("since_ms", |(_, it)| it.opened_ns / 1_000_000)
             .field("protocol_level", |(_, it)| it.protocol_level)
+            .searched("cache_group", |(_, it)| it.cache.as_ref().map(|it| &*it.group))
+            .field("cache_trouble", |(_, it)| it.cache.as_ref().and_then(|it| it.trouble()))
+            .field("local_bytes", |(_, it)| traffic(it).map(|it| it.local_bytes))
+            .field("peer_bytes", |(_, it)| traffic(it).map(|it| it.peer_bytes))
+            .field("datanode_bytes", |(_, it)| traffic(it).map(|it| it.datanode_bytes))
             .page(query)?;
         page["note"] = (missing_count > 0)
             .then(|| format!("Waiting for the clients of {}.", counted(missing_count, "volume")))

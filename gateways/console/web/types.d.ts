@@ -254,6 +254,11 @@ export interface Rows {
     credential: string | null;
     since_ms: number;
     protocol_level: number | null;
+    cache_group: string | null;
+    cache_trouble: string | null;
+    local_bytes: number | null;
+    peer_bytes: number | null;
+    datanode_bytes: number | null;
   };
   tasks: {
     name: string;

@@ -14,14 +14,19 @@ use holdfast_proto::volume::{Policy, Schedule};
 
 use crate::capability::{ENFORCE, asks_enforcement, is_read_write_once};
 use crate::error::{Error, Result};
+use crate::names::digest;
 use crate::wire::{CapacityRange, VolumeCapability};
 
 /// The parameters that configure a volume. The [`switches`] configure its mounts.
 const NAMES: &str = "code, label, zones, failureDomain, compression, encrypt, replicas, asyncdirs, trash, trashSize, trashWhenFull, snapshotSchedules, rootMode";
 
+const CACHE_DIR: &str = "cache_dir";
+/// Parameters that are mount options with the same values.
+const CACHE_OPTIONS: [&str; 4] = [CACHE_DIR, "cache_size", "cache_group", "cache_port"];
+
 /// The parameters that become attributes of the PersistentVolumes to which they apply.
 fn switches() -> impl Iterator<Item = &'static str> {
-    csi_parameters().map(|(name, _)| name).chain([ENFORCE])
+    csi_parameters().map(|(name, _)| name).chain([ENFORCE]).chain(CACHE_OPTIONS)
 }
 
 /// Without those that the sidecars add, such as the claim's name.
@@ -40,9 +45,25 @@ pub(crate) fn is_undecided(attributes: &BTreeMap<String, String>, modes: &[Volum
 }
 
 /// The mount options that attributes ask for.
-pub(crate) fn mount_options(attributes: &BTreeMap<String, String>) -> Result<Vec<String>> {
+pub(crate) fn mount_options(attributes: &BTreeMap<String, String>, volume_id: &str) -> Result<Vec<String>> {
     let given = csi_parameters().filter(|(on, _)| attributes.contains_key(*on));
-    given.map(|(on, off)| Ok(if is_on(attributes, on)? { on } else { off }.to_owned())).collect()
+    let switches = given.map(|(on, off)| Ok(if is_on(attributes, on)? { on } else { off }.to_owned()));
+    // Each mount locks its directory.
+    let below = format!("/{}", digest(volume_id.as_bytes()));
+    let option = |(name, value)| format!("{name}={value}{}", if name == CACHE_DIR { below.as_str() } else { "" });
+    switches.chain(cache_settings(attributes)?.into_iter().map(option).map(Ok)).collect()
+}
+
+/// `holdfast mount` checks the values. A comma would begin another option.
+fn cache_settings(settings: &BTreeMap<String, String>) -> Result<Vec<(&'static str, &str)>> {
+    let given = CACHE_OPTIONS.into_iter().filter_map(|name| Some((name, settings.get(name)?.trim())));
+    let check = |(name, value): (&'static str, _)| match value {
+        _ if name == CACHE_DIR && !str::starts_with(value, '/') => Err(Error::invalid(name, value, "an absolute path")),
+        _ if !settings.contains_key(CACHE_DIR) => Err(Error::Missing("parameter cache_dir")),
+        _ if str::contains(value, ',') => Err(Error::invalid(name, value, "a value without a comma")),
+        _ => Ok((name, value)),
+    };
+    given.map(check).collect()
 }
 
 fn is_on(settings: &BTreeMap<String, String>, name: &'static str) -> Result<bool> {
@@ -61,6 +82,7 @@ pub(crate) fn attributes(
     for (name, _) in csi_parameters().filter(|(name, _)| parameters.contains_key(*name)) {
         attributes.insert(name.to_owned(), is_on(parameters, name)?.to_string());
     }
+    attributes.extend(cache_settings(parameters)?.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
     Ok(attributes)
 }
 
@@ -246,11 +268,25 @@ mod tests {
     fn a_parameter_that_is_a_mount_option_reaches_the_mount_through_an_attribute() {
         let options = |value: &str| {
             let parameters = BTreeMap::from([("hard".to_owned(), value.to_owned())]);
-            mount_options(&attributes(&parameters, &[]).ok()?).ok()
+            mount_options(&attributes(&parameters, &[]).ok()?, "").ok()
         };
         assert_eq!(["true", " No", "maybe"].map(options), [Some(vec!["hard".into()]), Some(vec!["soft".into()]), None]);
         assert!(parse("hard", "true").is_ok() && parse("soft", "true").is_err());
-        assert!(mount_options(&BTreeMap::new()).unwrap().is_empty());
+        assert!(mount_options(&BTreeMap::new(), "").unwrap().is_empty());
+    }
+
+    #[test]
+    fn each_volume_of_a_class_gets_a_cache_directory_of_its_own() {
+        let options = |pairs: &[(&str, &str)], volume_id| {
+            let parameters = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+            Parameters::parse(&parameters).ok()?;
+            mount_options(&attributes(&parameters, &[]).ok()?, volume_id).ok()
+        };
+        let [a, b] = ["a", "b"].map(|id| options(&[("cache_dir", "/ssd"), ("cache_group", " gpu")], id).unwrap());
+        assert!(a[0].starts_with("cache_dir=/ssd/") && a[0] != b[0] && a[1] == "cache_group=gpu", "{a:?}");
+        for bad in [("cache_group", "gpu"), ("cache_dir", "ssd"), ("cache_dir", "/ssd,credential=none")] {
+            assert_eq!(options(&[bad], "a"), None);
+        }
     }
 
     #[test]

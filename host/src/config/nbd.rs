@@ -94,6 +94,13 @@ pub struct NbdConfig {
     #[arg(long, value_name = "SIZE", value_parser = parse_size, requires = "cache_dir")]
     #[serde(deserialize_with = "super::size")]
     pub(crate) cache_size: Option<u64>,
+    /// Share the disk cache with each volume's other clients that name this group
+    #[arg(long, value_name = "NAME", requires = "cache_dir")]
+    pub(crate) cache_group: Option<String>,
+    /// Ports on which to listen for the group, one for each image [default: any]
+    #[arg(long, value_name = "PORT[-PORT]", value_parser = holdfast_process::units::parse_ports, requires = "cache_group")]
+    #[serde(deserialize_with = "super::ports")]
+    pub(crate) cache_port: Option<std::ops::RangeInclusive<u16>>,
     /// Require TLS, with this PEM certificate chain
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub(crate) tls_cert: Option<PathBuf>,

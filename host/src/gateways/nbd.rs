@@ -72,6 +72,7 @@ impl NbdGateway {
             _ => bail!("TLS needs both 'tls_cert' and 'tls_key'"),
         };
         let cache = CacheConfig::new(config.cache_dir.as_deref(), config.cache_size)?;
+        let cache = cache.in_group(config.cache_group.clone(), config.cache_port.clone())?;
         let gateway = Self { address: config.address()?, config, volmgr, tls, memory_bytes, cache };
         gateway.require_authentication()?;
         Ok(gateway)

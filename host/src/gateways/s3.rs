@@ -111,6 +111,7 @@ impl S3Gateway {
                 .map_or(Ok(Duration::from_secs(24 * 3600)), |text| parse_duration(&text))?,
         };
         let cache = CacheConfig::new(section.cache_dir.as_deref(), section.cache_size)?;
+        let cache = cache.in_group(section.cache_group.clone(), section.cache_port.clone())?;
         Ok(Self { config, cache, is_exposed, blob_volumes: section.blob_volumes })
     }
 

@@ -45,7 +45,7 @@ pub struct PodArgs {
     /// Secret with the record of the cluster
     #[arg(long, value_name = "SECRET")]
     pub(super) record: String,
-    /// Keep a credential in this Secret: admin, viewer or service:PATTERN; may be repeated
+    /// Keep a credential in this Secret: admin, viewer or service:PATTERN[:cache-groups]; may be repeated
     #[arg(long = "secret", value_name = "SECRET=KIND", value_parser = parse_secret)]
     pub(super) secrets: Vec<(String, Grant)>,
     /// Lifetime of those credentials; they are renewed after half of it
@@ -93,11 +93,15 @@ fn parse_pair(text: &str) -> Result<(String, String)> {
 
 fn parse_secret(text: &str) -> Result<(String, Grant)> {
     let (name, kind) = parse_pair(text)?;
+    let service =
+        |volumes: &str, shares_cache| Grant::Service(ServiceGrant { volumes: volumes.to_owned(), shares_cache });
     let grant = match (kind.as_str(), kind.strip_prefix("service:")) {
         ("admin", _) => Grant::Admin(AdminGrant {}),
         ("viewer", _) => Grant::Viewer(ViewerGrant {}),
-        (_, Some(volumes)) => Grant::Service(ServiceGrant { volumes: volumes.to_owned() }),
-        _ => bail!("expected admin, viewer or service:PATTERN"),
+        (_, Some(rest)) => {
+            rest.strip_suffix(":cache-groups").map_or_else(|| service(rest, false), |it| service(it, true))
+        }
+        _ => bail!("expected admin, viewer or service:PATTERN[:cache-groups]"),
     };
     Ok((name, grant))
 }
@@ -157,7 +161,10 @@ mod tests {
     fn names_and_kinds_are_checked() {
         let args = parse("--pod my-set-12 --secret csi=service:pvc-*").unwrap();
         assert_eq!((args.pod.set.as_str(), args.pod.ordinal), ("my-set", 12));
-        assert_eq!(args.secrets, [("csi".to_owned(), Grant::Service(ServiceGrant { volumes: "pvc-*".into() }))]);
+        assert_eq!(
+            args.secrets,
+            [("csi".to_owned(), Grant::Service(ServiceGrant { volumes: "pvc-*".into(), shares_cache: false }))]
+        );
         for wrong in ["--pod a", "--pod a-b", "--pod a-0 --secret s", "--pod a-0 --secret s=root"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

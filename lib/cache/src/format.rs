@@ -33,7 +33,7 @@ pub(crate) const fn page_offset(slot: u16) -> u64 {
 }
 
 /// The name of a shard among all clusters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardKey([u8; KEY_BYTES]);
 
 impl ShardKey {

@@ -7,6 +7,7 @@
 
 mod directory;
 pub mod format;
+pub mod group;
 mod index;
 mod store;
 #[cfg(test)]

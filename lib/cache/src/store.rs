@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -80,6 +81,20 @@ impl Store {
     #[must_use]
     pub fn contains(&self, pages: &Pages) -> bool {
         self.index.lock().first_gap(self.hash(pages), pages.numbers.clone()).is_none()
+    }
+
+    /// The runs of these pages that the index lacks, in order. Does no I/O.
+    #[must_use]
+    pub fn gaps(&self, pages: &Pages) -> Vec<Range<u16>> {
+        let (index, shard) = (self.index.lock(), self.hash(pages));
+        let next = |gap: &Range<u16>| index.first_gap(shard, gap.end..pages.numbers.end);
+        std::iter::successors(index.first_gap(shard, pages.numbers.clone()), next).collect()
+    }
+
+    /// Whether a [`crate::Writer`] has opened the directory.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.directory.lock().is_some()
     }
 
     /// Reads and verifies all of these pages into a buffer, or none. A segment that fails is discarded.

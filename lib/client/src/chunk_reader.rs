@@ -10,7 +10,9 @@
 mod disk;
 mod excerpts;
 mod fetch;
+mod group;
 mod hedging;
+mod loading;
 mod locality;
 mod outage;
 mod rebuild;
@@ -28,6 +30,7 @@ use crate::store_waits::Store;
 use crate::{Error, FileHandle};
 use bytes::Bytes;
 pub(crate) use disk::{Disk, Filled};
+use group::Group;
 pub(crate) use hedging::Hedging;
 use holdfast_common::VolumeId;
 use holdfast_metrics::serial::Mutex;
@@ -119,6 +122,8 @@ pub(crate) struct ChunkReader {
     pub(crate) volume: VolumeId,
     pub(crate) cache: BlockCache,
     pub(crate) disk: OnceLock<Disk>,
+    /// Only with a disk cache.
+    pub(crate) group: OnceLock<Arc<Group>>,
     pub(crate) hedging: Mutex<Hedging>,
     pub(crate) allowance: Mutex<Allowance>,
     pub(crate) outage: Mutex<Outage>,
@@ -197,7 +202,7 @@ impl ChunkReader {
     /// Loads what is not there into the cache, ahead of readers, unless the link is busy anyway. Failures are left for the readers
     /// to meet.
     pub(crate) async fn prefetch(&self, ranges: &[ChunkRange], effort: Effort) {
-        if self.shell.fetches.is_backlogged() {
+        if self.shell.fetches.is_backlogged() || self.shell.peer_fetches.is_backlogged() {
             return;
         }
         let pieces: Vec<Piece> = ranges.iter().filter_map(|r| self.pieces(r, true).ok()).flatten().collect();

@@ -3,6 +3,8 @@
 //! A reader waits until its data is written. Nothing is then dropped under load, and the queue holds only bytes that their readers hold
 //! anyway. The threads are the cache's own, because a hung disk must not exhaust the runtime's or block its shutdown.
 
+mod sharing;
+
 use crate::runtime::{Runtime, within};
 use backon::BlockingRetryable as _;
 use bytes::Bytes;
@@ -10,6 +12,8 @@ use holdfast_cache::{Pages, Store, Unavailable, Writer};
 use holdfast_common::Backoff;
 use holdfast_metrics::{Layer, Stopwatch, count_bytes};
 use parking_lot::Mutex;
+pub(crate) use sharing::{Origin, Sharing};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -62,6 +66,7 @@ impl Backlog {
 #[derive(Clone)]
 pub struct DiskCache {
     pub(crate) store: Arc<Store>,
+    pub(crate) sharing: Option<Arc<Sharing>>,
     backlog: Arc<Mutex<Backlog>>,
     readers: Sender<Job<Arc<Store>>>,
     writer: Sender<Job<Writer>>,
@@ -94,7 +99,26 @@ impl DiskCache {
             let (store, reads) = (Arc::clone(&store), Arc::clone(&reads));
             thread::Builder::new().name("cache-read".into()).spawn(move || serve_reads(store, &reads))?;
         }
-        Ok(Self { store, backlog: Arc::default(), readers, writer })
+        Ok(Self { store, sharing: None, backlog: Arc::default(), readers, writer })
+    }
+
+    /// Makes each mount that uses this cache a member of a cache group of its volume. It listens for the other members on the first
+    /// free one of `ports`, or on any. In a secure cluster its credential needs the right to do so.
+    ///
+    /// # Errors
+    /// The name is invalid, or there are no ports.
+    pub fn in_group(self, name: &str, ports: Option<RangeInclusive<u16>>) -> io::Result<Self> {
+        let (invalid, ports) = (|text| io::Error::new(io::ErrorKind::InvalidInput, text), ports.unwrap_or(0..=0));
+        holdfast_proto::cache_groups::check_name(name).map_err(invalid)?;
+        if ports.is_empty() {
+            return Err(invalid("the range of ports is empty"));
+        }
+        Ok(Self { sharing: Some(Arc::new(Sharing::new(name.to_owned(), ports))), ..self })
+    }
+
+    /// Whether the directory is open, and its disk keeps up.
+    pub(crate) fn is_usable(&self) -> bool {
+        self.store.is_open() && !self.backlog.lock().is_bypassed()
     }
 
     /// Waits for the directory to be loaded, up to the deadline.

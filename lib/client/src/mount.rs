@@ -27,7 +27,7 @@ use holdfast_metrics::serial::Mutex;
 use holdfast_proto::control::{ShowVolumeRequest, Volume, VolumeState};
 use holdfast_proto::meta::{Reason, SessionKind};
 use holdfast_proto::security::ClientGrant;
-use holdfast_security::Keyring;
+use holdfast_security::{Action, Keyring, Peer, authorize};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -77,7 +77,7 @@ pub(crate) struct Options {
 
 /// The inputs of a mount that come from its credential, its host and the random source.
 pub(crate) struct Identification {
-    grant: ClientGrant,
+    keyring: Keyring,
     cores_count: usize,
     seed: u64,
     nonce_key: NonceKey,
@@ -89,7 +89,7 @@ impl Identification {
     /// For tests and simulations: unrestricted, and repeatable.
     pub(crate) fn seeded(seed: u64, volume_key: Option<VolumeKey>) -> Self {
         Self {
-            grant: ClientGrant::default(),
+            keyring: Keyring::default(),
             cores_count: 0,
             seed,
             nonce_key: NonceKey::derive(&seed.to_le_bytes()),
@@ -101,6 +101,7 @@ impl Identification {
 
 pub(crate) struct Mounted {
     pub(crate) grant: ClientGrant,
+    pub(crate) keyring: Keyring,
     _following: JoinSet<()>,
     pub(crate) read_only: bool,
     pub(crate) async_directories: bool,
@@ -151,6 +152,14 @@ fn may_mount(volume: &Volume) -> Result<(), Error> {
     Err(Error::Mount(format!("volume {} {why}", volume.name)))
 }
 
+/// A standby is not refused: its programs need the mount more than the group.
+fn may_join_group(options: &Options, keyring: &Keyring, volume: &Volume) -> Result<(), Error> {
+    let joins = !options.is_standby && options.disk_cache.as_ref().is_some_and(|it| it.sharing.is_some());
+    let Some(claims) = keyring.claims().filter(|_| joins) else { return Ok(()) };
+    authorize(&Peer::Holder(claims), Action::Cache(volume.volume))
+        .map_err(|denied| Error::Mount(format!("{denied}; see 'holdfast credential create --cache-groups'")))
+}
+
 /// Makes writes and closes wait for their data while the credential is about to expire. Ends after the mount.
 async fn watch_expiry(keyring: Keyring, shell: Weak<Shell>) {
     const MARGIN_S: i64 = 4;
@@ -172,6 +181,7 @@ impl Mounted {
         })?;
         let volume_key = Box::pin(crate::volume_key::fetch(&volmgrs, &volume)).await?;
         let keyring = volmgrs.keyring().clone();
+        may_join_group(options, &keyring, &volume)?;
         let shared = options.connections.clone();
         let network = RealNetwork {
             own: if shared.is_some() {
@@ -190,7 +200,7 @@ impl Mounted {
             (u64::from_le_bytes(random_bytes().map_err(no_random)?), random_bytes::<32>().map_err(no_random)?);
         let encryption = volume_key.map(|key| Encryption { key, seeded: None });
         let identification = Identification {
-            grant: grant_of(&keyring),
+            keyring: keyring.clone(),
             cores_count: holdfast_common::cores_count(),
             seed,
             nonce_key: NonceKey::derive(&key),
@@ -210,12 +220,13 @@ impl Mounted {
         volume: &'a Volume,
         network: Arc<dyn Network>,
         runtime: Arc<dyn Runtime>,
-        Identification { grant, cores_count, seed, nonce_key, encryption, following }: Identification,
+        Identification { keyring, cores_count, seed, nonce_key, encryption, following }: Identification,
     ) -> BoxFuture<'a, Result<Arc<Self>, Error>> {
         Box::pin(async move {
             if encryption.is_none() && volume.storage.as_ref().is_some_and(|storage| storage.is_encrypted) {
                 return Err(Error::Mount(format!("volume {} is encrypted, and its key is not available", volume.name)));
             }
+            let grant = grant_of(&keyring);
             let (id, incarnation) = (VolumeId(volume.volume), Incarnation(volume.incarnation));
             let async_directories = !grant.read_only && options.async_directories.unwrap_or(volume.async_dirs);
             let Budget { dirty_bytes, map_bytes, cache_bytes, readahead_bytes } = Budget::of(config.memory_bytes);
@@ -266,6 +277,7 @@ impl Mounted {
                 volume: id,
                 cache: BlockCache::new(cache_bytes),
                 disk: std::sync::OnceLock::new(),
+                group: std::sync::OnceLock::new(),
                 hedging: Mutex::default(),
                 allowance: Mutex::default(),
                 store_queues: Mutex::default(),
@@ -275,6 +287,7 @@ impl Mounted {
             Ok(Arc::new(Self {
                 read_only: config.read_only || grant.read_only,
                 grant,
+                keyring,
                 _following: following,
                 async_directories,
                 cluster: volume.cluster.parse().unwrap_or(ClusterId([0; 16])),

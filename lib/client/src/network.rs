@@ -217,6 +217,7 @@ impl Network for RealNetwork {
     ) -> Call<Timed<(ReadShardsResponse, Bytes)>> {
         let (transport, load) = match request.ranges.first().filter(|range| is_store(range.disk)) {
             Some(range) => (self.lanes().for_store(range.disk), None),
+            None if request.checksums_only => self.client_for(to, 0),
             None => self.client_for(to, request.ranges.iter().map(|range| u64::from(range.length_bytes)).sum()),
         };
         Box::pin(async move {

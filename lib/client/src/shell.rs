@@ -92,6 +92,8 @@ pub(crate) struct Shell {
     pub(crate) network: Arc<dyn Network>,
     /// Bounds the shards being fetched. Owners are file handles.
     pub(crate) fetches: Gate,
+    /// Likewise, from the members of a cache group. Those may be waiting for this client's own fetches.
+    pub(crate) peer_fetches: Gate,
     /// Bounds the shards being put. One owner, for chunks are committed in their order.
     puts: Gate,
     volume: VolumeId,
@@ -125,6 +127,7 @@ impl Shell {
             inner: Locked::new(inner),
             network,
             fetches: Gate::default(),
+            peer_fetches: Gate::default(),
             puts: Gate::default(),
             volume,
             encryption,

@@ -31,7 +31,7 @@ pub(crate) fn set(shell: &Shell, zone: &str) {
 }
 
 /// This host's address on the route to a node. Connecting a UDP socket sends nothing.
-fn source_address(node: SocketAddr) -> Option<IpAddr> {
+pub(crate) fn source_address(node: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = if node.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect(node).ok()?;

@@ -22,6 +22,8 @@ use prometheus_client::registry::{Registry, Unit};
 pub const DURATION: &str = "holdfast_operation_duration_seconds";
 /// Name of the counter of bytes.
 pub const TRANSFERRED: &str = "holdfast_transferred_bytes_total";
+/// Name of the gauge of a cache group's members.
+pub const GROUP_MEMBERS: &str = "holdfast_cache_group_members";
 
 /// Part of the system in which an operation is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,10 +52,12 @@ pub enum Layer {
     RateLimit,
     /// Requests of a datanode to object stores.
     Store,
+    /// Reads between the members of a cache group.
+    CacheGroup,
 }
 
 impl Layer {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Fuse,
         Self::Metadata,
         Self::Shards,
@@ -66,6 +70,7 @@ impl Layer {
         Self::DiskCache,
         Self::RateLimit,
         Self::Store,
+        Self::CacheGroup,
     ];
 
     /// As labels have it.
@@ -73,6 +78,7 @@ impl Layer {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Store => "store",
+            Self::CacheGroup => "cache_group",
             Self::Fuse => "fuse",
             Self::Metadata => "metadata",
             Self::Shards => "shards",
@@ -175,24 +181,29 @@ impl MetadataMemory {
     }
 }
 
-/// The used bytes and the capacity of all disk caches of the process.
-static CACHE_SPACE: LazyLock<[Gauge; 2]> = LazyLock::new(Default::default);
+/// The sums of each kind of [`Fraction`] in the process.
+static FRACTIONS: LazyLock<[[Gauge; 2]; 2]> = LazyLock::new(Default::default);
 
-/// Reports the space of one disk cache until it is dropped.
+/// The used bytes and the capacity of a disk cache.
+pub type CacheSpace = Fraction<0>;
+/// The members of its cache group that a session avoids, and all members.
+pub type GroupMembers = Fraction<1>;
+
+/// Reports a part and a whole until it is dropped.
 #[derive(Debug, Default)]
-pub struct CacheSpace([i64; 2]);
+pub struct Fraction<const KIND: usize>([i64; 2]);
 
-impl CacheSpace {
+impl<const KIND: usize> Fraction<KIND> {
     /// Replaces the previous report.
-    pub fn set(&mut self, used_bytes: u64, capacity_bytes: u64) {
-        for ((gauge, reported), bytes) in CACHE_SPACE.iter().zip(&mut self.0).zip([used_bytes, capacity_bytes]) {
-            let bytes = bytes.try_into().unwrap_or(i64::MAX);
-            gauge.inc_by(bytes - std::mem::replace(reported, bytes));
+    pub fn set(&mut self, part: u64, whole: u64) {
+        for ((gauge, reported), value) in FRACTIONS[KIND].iter().zip(&mut self.0).zip([part, whole]) {
+            let value = value.try_into().unwrap_or(i64::MAX);
+            gauge.inc_by(value - std::mem::replace(reported, value));
         }
     }
 }
 
-impl Drop for CacheSpace {
+impl<const KIND: usize> Drop for Fraction<KIND> {
     fn drop(&mut self) {
         self.set(0, 0);
     }
@@ -283,7 +294,9 @@ fn register_common(registry: &mut Registry) {
     );
     let help = "Writes of other clients to files that this mount was changing through a shared mapping";
     registry.register("holdfast_mount_mapping_conflicts", help, mapping_conflicts.clone());
-    let [used, limit] = CACHE_SPACE.clone();
+    let [[used, limit], [avoided, members]] = FRACTIONS.clone();
+    registry.register(GROUP_MEMBERS, "Members of the client's cache group", members);
+    registry.register("holdfast_cache_group_avoided", "Members that the client does not ask at present", avoided);
     registry.register_with_unit("holdfast_disk_cache_used", "Size of the disk cache's files", Unit::Bytes, used);
     registry.register_with_unit("holdfast_disk_cache_limit", "Configured size of the disk cache", Unit::Bytes, limit);
 }
@@ -296,13 +309,14 @@ pub fn text(registry: &Registry) -> String {
     text
 }
 
-/// Counts and sums alone, a line each: some 200 bytes an operation.
+/// Counts and sums alone, a line each: some 200 bytes an operation. The members of a cache group have a line too.
 #[must_use]
 pub fn sums() -> String {
     let mut registry = Registry::default();
     register_common(&mut registry);
     let text = text(&registry);
-    let sums = text.lines().filter(|line| line.contains("operation=") && !line.contains("_bucket{"));
+    let is_sum = |line: &str| line.contains("operation=") && !line.contains("_bucket{");
+    let sums = text.lines().filter(|line| is_sum(line) || line.starts_with(GROUP_MEMBERS));
     sums.flat_map(|line| [line, "\n"]).collect()
 }
 
@@ -335,6 +349,6 @@ mod tests {
         line(&format!("{DURATION}_count"), "1");
         line(&format!("{DURATION}_sum"), "0.");
         line(TRANSFERRED, "8192");
-        assert_eq!(sums.lines().count(), 3, "{sums}");
+        assert_eq!(sums.lines().count(), 4, "{sums}");
     }
 }

@@ -1,6 +1,15 @@
-//! Sizes and durations in flags, mount options and the configuration.
+//! Sizes, durations and ports in flags, mount options and the configuration.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
+
+/// Reads a port such as 7420, or a range such as 7420-7429.
+pub fn parse_ports(text: &str) -> Result<RangeInclusive<u16>, &'static str> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let ports =
+        first.trim().parse().ok().zip(last.trim().parse().ok()).filter(|(first, last)| (1..=*last).contains(first));
+    ports.map(|(first, last)| first..=last).ok_or("expected a port or a range of ports (example: 7420-7429)")
+}
 
 /// A text that is not a size.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

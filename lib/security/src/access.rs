@@ -33,6 +33,8 @@ pub enum Action<'a> {
     Relay { is_replica: bool, has_claims: bool },
     /// A request to a datanode.
     Data(&'a DataRequest),
+    /// Joins a cache group of this volume, or reads from one of its members.
+    Cache(u64),
     /// Reads the metrics endpoint.
     Metrics,
 }
@@ -56,6 +58,10 @@ pub fn authorize(peer: &Peer, action: Action<'_>) -> Result<(), Denied> {
             (if who.is_open() { !has_claims } else { is_replica && who.is(Role::Metanode) }, "relay this request")
         }
         Action::Data(request) => datanode(who, request),
+        Action::Cache(volume) => (
+            who.is_admin() || (who.reads(volume) && peer.claims().is_some_and(Claims::shares_cache)),
+            "join a cache group of this volume",
+        ),
         Action::Metrics => (who.views(), "read metrics"),
     };
     match peer.claims() {

@@ -106,6 +106,12 @@ pub struct Dialed {
 }
 
 impl Dialed {
+    /// The ID of its credential; `None` for a plaintext connection.
+    #[must_use]
+    pub fn credential(&self) -> Option<u64> {
+        self.verified.as_ref().map(|verified| verified.claims.id)
+    }
+
     /// The role in its certificate; `None` for a plaintext connection.
     #[must_use]
     pub fn role(&self) -> Option<Role> {

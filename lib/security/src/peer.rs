@@ -85,7 +85,8 @@ impl Denied {
     /// The peer is a service, and the volume of its certificate has left its pattern.
     #[must_use]
     pub fn withdrawn(claims: &Claims) -> Self {
-        Self(format!("credential '{}' does not cover volume '{}' since that was renamed", claims.name, claims.scope()))
+        let volume = claims.client().map_or("", |it| &it.volume_name);
+        Self(format!("credential '{}' does not cover volume '{volume}' since that was renamed", claims.name))
     }
 
     /// The denial that an I/O error carries.

@@ -105,9 +105,25 @@ impl Client {
     ///
     /// # Errors
     /// See [`RpcError`]; [`RpcError::certainly_not_executed`] tells which leave no doubt.
-    pub async fn call(
+    pub fn call(
         &self,
         to: SocketAddr,
+        method: u16,
+        header: &impl Wire,
+        body: Vec<Bytes>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Answer, RpcError>> {
+        self.call_holder((to, None), method, header, body, timeout)
+    }
+
+    /// As [`Client::call`]. A member of a cache group gets the request only if it has the credential with this ID, or like the caller
+    /// has none.
+    ///
+    /// # Errors
+    /// As that function.
+    pub async fn call_holder(
+        &self,
+        (to, member): (SocketAddr, Option<u64>),
         method: u16,
         header: &impl Wire,
         body: Vec<Bytes>,
@@ -116,7 +132,7 @@ impl Client {
         let deadline = Instant::now() + timeout.min(CALL_TIMEOUT_MAX);
         let bulk = body.iter().map(Bytes::len).sum::<usize>() >= BULK_BYTES_MIN;
         let link = self.link(to, bulk, deadline).await?;
-        link.check_role(method)?;
+        link.check_role(method, member)?;
         let _place = match link.places.try_acquire() {
             Ok(place) => place,
             Err(_) => match timeout_at(deadline, link.places.acquire()).await {

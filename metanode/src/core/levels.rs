@@ -49,11 +49,13 @@ impl SessionLevels {
         // A suspended session holds up no upgrade.
         sessions.retain(|info| !info.is_suspended());
         let is_older = |info: &&SessionInfo| info.protocol_level.is_some_and(|level| level < PROTOCOL_LEVEL);
+        let is_troubled = |info: &&SessionInfo| info.cache.as_ref().is_some_and(|it| it.trouble().is_some());
         ClientLevels {
             lowest: sessions.iter().find_map(|info| info.protocol_level),
             incomplete: sessions.iter().any(|info| info.protocol_level.is_none()),
             older: sessions.iter().filter(is_older).map(named).take(NAMED_MAX).collect(),
             older_mounts: sessions.iter().filter(|info| info.needs_remount).map(named).take(NAMED_MAX).collect(),
+            troubled_members: sessions.iter().filter(is_troubled).map(named).take(NAMED_MAX).collect(),
             unbound,
         }
     }

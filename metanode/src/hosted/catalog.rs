@@ -63,6 +63,7 @@ impl<P: Platform> Context<P> {
             idleness: Mutex::new(Idleness::new(self.patience)),
             rebuilt_bytes: Arc::default(),
             levels: Mutex::default(),
+            cache_groups: Mutex::default(),
             path_test_ms: 0.into(),
             duties: Arc::default(),
             wanting: Mutex::new(progress.wanting()),

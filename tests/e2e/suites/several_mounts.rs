@@ -1,5 +1,6 @@
 //! Several mounts that use the same files.
 
+mod cache_groups;
 pub(crate) mod coherence;
 mod recalls;
 mod sharing;
@@ -8,6 +9,7 @@ mod two_mounts;
 use holdfast_tests::room::Suite;
 
 pub(crate) const SUITES: &[Suite] = &[
+    ("cache_groups", cache_groups::claims),
     ("coherence", coherence::claims),
     ("recalls", recalls::claims),
     ("sharing", sharing::claims),

@@ -70,6 +70,7 @@ pub(super) fn levels(facts: Facts<'_>) -> Levels {
         older: abridged([nodes_below(facts, PROTOCOL_LEVEL), clients_below(&clients, PROTOCOL_LEVEL)].concat()),
         older_clients: listed_clients(&clients, |it| &it.older),
         older_mounts: listed_clients(&clients, |it| &it.older_mounts),
+        troubled_members: listed_clients(&clients, |it| &it.troubled_members),
     }
 }
 

@@ -150,6 +150,9 @@ impl Security {
                 if mode == Mode::Enrolling && matches!(grant, Some(Grant::Client(_) | Grant::Service(_))) {
                     unless_any(&overview().unconfirmed, UNENROLLED)?;
                 }
+                if request.claims.as_ref().is_some_and(Claims::shares_cache) {
+                    super::levels::require_level(facts, holdfast_proto::cache_groups::RIGHT_LEVEL, "cache groups")?;
+                }
                 Change::Create(request.clone())
             }
             Request::RenewCredential(request) => {
@@ -278,14 +281,16 @@ impl Security {
             }
             Request::Delegate(it) => {
                 let (volume, info) = state.volume_named(&it.volume).ok_or(Refusal::NoSuchVolume(it.volume))?;
+                let service = subject(state, "", peer)?;
                 let grant = Grant::Client(ClientGrant {
                     is_delegated: true,
+                    shares_cache: service.shares_cache(),
                     volume: volume.0,
                     volume_name: info.name.clone(),
                     ..ClientGrant::default()
                 });
                 // The same CA signs it, so that it ends with the service's own certificate.
-                let claims = Claims { grant: Some(grant), ..subject(state, "", peer)?.clone() };
+                let claims = Claims { grant: Some(grant), ..service.clone() };
                 issued(vec![Certificate { claims: Some(claims), public_key: it.public_key, ..Certificate::default() }])
             }
             Request::ListCredentials(_) => {

@@ -79,6 +79,7 @@ fn default_retry() -> Result<Duration> {
 fn cache_of(args: &Invocation, options: &MountOptions) -> Result<CacheConfig> {
     let directory = options.cache_directory.as_ref().map(|path| located(args, path));
     let cache = CacheConfig::new(directory.as_deref(), options.cache_size_bytes)?;
+    let cache = cache.in_group(options.cache_group.clone(), options.cache_ports.clone())?;
     if let Some(directory) = &cache.directory
         && directory.starts_with(std::path::absolute(located(args, &args.target))?)
     {
@@ -128,6 +129,9 @@ mod tests {
             Some("/mnt2".into())
         );
         for options in ["size=1G", "dir=", "dir=~/c", "dir=/mnt/c", "dir=/c,cache_size=63M", "dir=/c,cache_size=x"] {
+            assert!(request("h/v", &format!("cache_{options}")).is_err(), "{options}");
+        }
+        for options in ["group=a", "dir=/c,cache_group=", "dir=/c,cache_group=a b", "dir=/c,cache_port=7420"] {
             assert!(request("h/v", &format!("cache_{options}")).is_err(), "{options}");
         }
     }

@@ -50,7 +50,7 @@ spec:
             - --record={{ $name }}-cluster
             - --secret={{ $name }}-metrics=viewer
             {{- if .Values.csi.enabled }}
-            - --secret={{ $name }}-csi=service:{{ .Values.csi.volumeNamePrefix }}-*
+            - --secret={{ $name }}-csi=service:{{ .Values.csi.volumeNamePrefix }}-*{{ if (.Values.csi.storageClass.parameters).cache_group }}:cache-groups{{ end }}
             {{- end }}
             {{- if .Values.s3.enabled }}
             - --secret={{ $name }}-s3=service:*

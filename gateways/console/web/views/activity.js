@@ -6,6 +6,9 @@ import { NONE, capitalized, counted, duration, latency, number, rate, size, time
 import { table } from "../table.js";
 import { badge, link, message, meter, muted, toneOf } from "../widgets.js";
 
+/** @type {(bytes: number | null) => string} */
+const sizeIfAny = (bytes) => (bytes === null ? NONE : size(bytes));
+
 /** @type {Table<"clients">} */
 export const CLIENTS = {
   name: "clients",
@@ -20,6 +23,10 @@ export const CLIENTS = {
     ["Since", "since_ms", (it) => time(it.since_ms)],
     ["ID", "id", (it) => it.id, "number"],
     ["Protocol level", "protocol_level", (it) => it.protocol_level ?? NONE, "number"],
+    ["Cache group", "cache_group", (it) => [it.cache_group ?? NONE, it.cache_trouble].filter(Boolean).join(": ")],
+    ["From its cache", "local_bytes", (it) => sizeIfAny(it.local_bytes), "number"],
+    ["From peers", "peer_bytes", (it) => sizeIfAny(it.peer_bytes), "number"],
+    ["From datanodes", "datanode_bytes", (it) => sizeIfAny(it.datanode_bytes), "number"],
   ],
 };
 

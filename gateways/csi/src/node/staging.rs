@@ -44,7 +44,7 @@ impl Stager {
 
     pub(super) async fn stage(self: Arc<Self>, request: StageRequest) -> Result<()> {
         let path = mounts::resolve("staging path", &request.staging_target_path)?;
-        let mut options = mount_options(&request.volume_context)?;
+        let mut options = mount_options(&request.volume_context, &request.volume_id)?;
         options.extend(Capability::check(request.volume_capability.as_ref())?.options);
         let (present, is_mounted) = (self.records.get(&path)?, mounts::at(&path)?.is_some());
         let tenure = is_exclusive(&request.volume_context, request.volume_capability.as_slice())?.then_some(0);

@@ -1,13 +1,16 @@
 //! The disk cache, between the block cache and the datanodes.
 
 use super::{ChunkRange, ChunkReader, Effort, Piece, ShardPart, pieces_of};
+use crate::disk_cache::Sharing;
 use crate::{DiskCache, Error};
+use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_cache::{Pages, ShardKey, Unavailable};
 use holdfast_chunk::Verified;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_common::{ChunkId, ClusterId, VolumeId};
 use holdfast_metrics::{Layer, count_bytes};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A long read is divided among at most this many threads, with at least this many parts for each.
@@ -22,12 +25,25 @@ pub(crate) struct Disk {
     has_missed: AtomicBool,
 }
 
-/// The part of a load that missed the cache.
+/// The sources of a load.
 #[derive(Default)]
 pub(crate) struct Filled {
+    pub(super) hit_bytes: usize,
+    pub(super) peer_bytes: usize,
     pub(crate) fetched_bytes: usize,
-    /// The reason why it was not cached.
+    /// The reason why what was fetched was not cached.
     pub(crate) failure: Option<Unavailable>,
+}
+
+pub(super) type Loaded = (Vec<Verified>, Filled);
+
+impl Filled {
+    pub(super) fn include(&mut self, other: &Self) {
+        self.hit_bytes += other.hit_bytes;
+        self.peer_bytes += other.peer_bytes;
+        self.fetched_bytes += other.fetched_bytes;
+        self.failure = self.failure.or(other.failure);
+    }
 }
 
 impl Disk {
@@ -43,7 +59,15 @@ impl Disk {
         }
     }
 
-    fn contains(&self, part: &ShardPart) -> bool {
+    /// Counts a load of this session's own.
+    pub(super) fn count(&self, filled: &Filled) {
+        let missed_bytes = filled.peer_bytes + filled.fetched_bytes;
+        count_bytes(Layer::DiskCache, "hit", filled.hit_bytes);
+        count_bytes(Layer::DiskCache, "miss", missed_bytes);
+        self.has_missed.store(missed_bytes > 0, Ordering::Relaxed);
+    }
+
+    pub(super) fn contains(&self, part: &ShardPart) -> bool {
         self.cache.contains(&self.pages(part))
     }
 
@@ -73,43 +97,44 @@ impl ChunkReader {
         ranges.all(|range| pieces_of(&range, false).is_ok_and(|all| all.iter().all(|piece| disk.contains(&piece.part))))
     }
 
-    /// Parts from the disk cache, or else from the datanodes.
-    pub(super) async fn load(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
-        match self.disk.get() {
-            None => self.fetch(parts, effort).await,
-            Some(disk) => Ok(Box::pin(self.load_through(disk, parts, effort)).await?.0),
-        }
-    }
-
-    /// Verifies the ranges in the disk cache and adds the missing ones, whatever the block cache holds.
-    pub(crate) async fn warm(&self, disk: &Disk, ranges: &[ChunkRange], effort: Effort) -> Result<Filled, Error> {
-        let mut parts = Vec::new();
-        for range in ranges {
-            parts.extend(pieces_of(range, false)?.into_iter().map(|piece| piece.part));
-        }
-        Ok(self.load_through(disk, &parts, effort).await?.1)
-    }
-
-    async fn load_through(
+    /// As [`Self::load_through`], but no page is fetched that is cached or being fetched.
+    pub(super) async fn load_once(
         &self,
         disk: &Disk,
+        sharing: &Sharing,
         parts: &[ShardPart],
         effort: Effort,
-    ) -> Result<(Vec<Verified>, Filled), Error> {
+    ) -> Result<Loaded, Error> {
+        let wanted = Vec::from_iter(parts.iter().map(|part| disk.pages(part)));
+        let claim = sharing.claim(&disk.cache.store, &wanted).await;
+        let runs = Vec::from_iter(parts.iter().zip(&claim.gaps).map(|(part, gaps)| cut_at(part, gaps)));
+        let (loaded, filled) = self.load_through(disk, &runs.concat(), effort).await?;
+        let mut loaded = loaded.into_iter();
+        let join =
+            |runs: &Vec<ShardPart>| match <[Verified; 1]>::try_from(Vec::from_iter(loaded.by_ref().take(runs.len()))) {
+                Ok([only]) => only,
+                Err(several) => {
+                    let bytes = Bytes::from(Vec::from_iter(several.iter().map(|it| &it.bytes[..])).concat());
+                    Verified { body: bytes.clone(), bytes }
+                }
+            };
+        Ok((runs.iter().map(join).collect(), filled))
+    }
+
+    /// Parts from the disk cache, or else from the datanodes.
+    pub(super) async fn load_through(&self, disk: &Disk, parts: &[ShardPart], effort: Effort) -> Result<Loaded, Error> {
         let runtime = &*self.shell.runtime;
         let mut reads = Vec::new();
         for some in parts.chunks(parts.len().div_ceil(FAN_OUT).max(FAN_OUT)) {
             reads.push(disk.cache.read(runtime, some.iter().map(|part| disk.pages(part)).collect()));
         }
         let found = join_all(reads).await.concat();
-        count_bytes(Layer::DiskCache, "hit", found.iter().flatten().map(bytes::Bytes::len).sum());
         let missing: Vec<_> =
             parts.iter().zip(&found).filter(|(_, it)| it.is_none()).map(|(it, _)| it.clone()).collect();
-        disk.has_missed.store(!missing.is_empty(), Ordering::Relaxed);
-        let (mut fetched, mut filled) = (Vec::new(), Filled::default());
+        let hit_bytes = found.iter().flatten().map(Bytes::len).sum();
+        let (mut fetched, mut filled) = (Vec::new(), Filled { hit_bytes, ..Filled::default() });
         if !missing.is_empty() {
             filled.fetched_bytes = missing.iter().map(|part| part.length_bytes as usize).sum();
-            count_bytes(Layer::DiskCache, "miss", filled.fetched_bytes);
             fetched = self.fetch(&missing, effort).await?;
             let new = missing.iter().zip(&fetched).map(|(part, it)| (disk.pages(part), it.bytes.clone())).collect();
             filled.failure = disk.cache.write(runtime, new).await.err();
@@ -118,4 +143,12 @@ impl ChunkReader {
         let hits = found.into_iter().map(|hit| hit.map(|bytes| Verified { body: bytes.clone(), bytes }));
         Ok((hits.filter_map(|hit| hit.or_else(|| fetched.next())).collect(), filled))
     }
+}
+
+/// Divides a part into runs of pages that are all cached, or all in one of its gaps.
+fn cut_at(part: &ShardPart, gaps: &[Range<u16>]) -> Vec<ShardPart> {
+    let inner = gaps.iter().flat_map(|gap| [gap.start, gap.end]).map(|page| u32::from(page) * PAGE_BYTES);
+    let mut bounds = Vec::from_iter([part.offset].into_iter().chain(inner).chain([part.offset + part.length_bytes]));
+    bounds.dedup();
+    bounds.windows(2).map(|it| ShardPart { offset: it[0], length_bytes: it[1] - it[0], ..part.clone() }).collect()
 }

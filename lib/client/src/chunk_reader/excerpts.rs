@@ -47,6 +47,17 @@ fn members_of(core: &Core, part: &ShardPart, now: Moment) -> (Vec<(u8, Member)>,
 }
 
 impl ChunkReader {
+    /// The member that is asked first for a part or an excerpt, unless it is doubtful.
+    pub(super) fn healthy_server(&self, part: &ShardPart) -> Option<Member> {
+        self.shell.with(|core, now| {
+            let first = match part.is_excerpt() {
+                true => members_of(core, part, now).0.first().map(|(_, member)| *member),
+                false => core.cluster.members.locate(&part.chunk, part.shard.into()),
+            };
+            first.filter(|member| !core.cluster.members.is_doubtful(member, now))
+        })
+    }
+
     /// Fetches parts of excerpts, in their order.
     pub(super) async fn fetch_excerpts(&self, parts: &[ShardPart], effort: Effort) -> Result<Vec<Verified>, Error> {
         let servers = self.shell.with(|core, now| Vec::from_iter(parts.iter().map(|it| members_of(core, it, now).0)));

@@ -10,11 +10,12 @@ use holdfast_chunk::{EXCERPT_TIME_FACTOR, Fault, Verified};
 use holdfast_common::DiskId;
 use holdfast_common::limits::PAGE_BYTES;
 use holdfast_metrics::{Layer, count_bytes};
-use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, ShardRange, Status};
+use holdfast_proto::data::{ReadShardsRequest, ReadShardsResponse, ShardData, ShardRange, Status};
 use holdfast_proto::stores::STORE_TIMEOUT;
 use holdfast_transport::Pass;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Payload of one answer at most. The window has at least two requests in flight, however slow the link is.
 const REQUEST_BYTES_MAX: u32 = 1 << 20;
@@ -23,7 +24,7 @@ const _: () = assert!((REQUEST_BYTES_MAX / PAGE_BYTES) as usize <= holdfast_chun
 /// Parts that one node is asked for, each with its index among the parts of the read.
 pub(super) struct Request<'a> {
     pub(super) address: SocketAddr,
-    length_bytes: u32,
+    pub(super) length_bytes: u32,
     pub(super) wanted: Vec<(usize, &'a ShardPart, Member)>,
 }
 
@@ -126,8 +127,7 @@ impl ChunkReader {
         if request.wanted.iter().any(|(.., member)| member.is_remote) {
             count_bytes(Layer::Shards, "read_cross_zone", request.length_bytes as usize);
         }
-        let (timeout, started) = (self.hedging.lock().deadline(effort.is_retry), self.shell.now());
-        let timeout = if request.has_excerpts() { timeout * EXCERPT_TIME_FACTOR } else { timeout };
+        let (timeout, started) = (self.timeout(request, effort.is_retry), self.shell.now());
         let answer = self.shell.network.fetch_timed(request.address, message, timeout).await;
         let took = self.shell.now().since(started);
         match answer {
@@ -146,14 +146,41 @@ impl ChunkReader {
             }
             Err(error) => {
                 tracing::debug!(address = %request.address, %error, "a datanode did not answer a read");
-                let disks = request.disks().collect();
-                self.hedging.lock().unanswered(took, &disks);
-                request.disks().for_each(|disk| self.outage.lock().note(disk, false));
-                self.shell.put_in(Input::Unreached(request.wanted[0].2.node));
-                disks.into_iter().for_each(|disk| self.shell.put_in(Input::Unanswered { disk }));
+                self.note_silence(request, took);
                 Vec::new()
             }
         }
+    }
+
+    fn note_silence(&self, request: &Request<'_>, took: Duration) {
+        let disks = request.disks().collect();
+        self.hedging.lock().unanswered(took, &disks);
+        request.disks().for_each(|disk| self.outage.lock().note(disk, false));
+        self.shell.put_in(Input::Unreached(request.wanted[0].2.node));
+        disks.into_iter().for_each(|disk| self.shell.put_in(Input::Unanswered { disk }));
+    }
+
+    /// The page checksums of each part, without its data. The answer is so short that it needs no place in the window.
+    pub(super) async fn checksums(&self, request: &Request<'_>) -> Option<Vec<Bytes>> {
+        let (message, started) =
+            (ReadShardsRequest { checksums_only: true, ..self.message(request) }, self.shell.now());
+        let timeout = if request.is_for_store() { STORE_TIMEOUT } else { self.timeout(request, false) };
+        let Ok((response, _)) = self.shell.network.fetch(request.address, message, timeout).await else {
+            if !request.is_for_store() {
+                self.note_silence(request, self.shell.now().since(started));
+            }
+            return None;
+        };
+        let whole = |(data, (_, part, _)): (ShardData, &(usize, &ShardPart, Member))| {
+            let is_whole = data.page_checksums.len() == (part.length_bytes / PAGE_BYTES * 4) as usize;
+            (data.status() == Status::Ok && is_whole).then_some(data.page_checksums)
+        };
+        let all: Vec<_> = response.results.into_iter().zip(&request.wanted).map(whole).collect::<Option<_>>()?;
+        (all.len() == request.wanted.len()).then_some(all)
+    }
+
+    fn timeout(&self, request: &Request<'_>, is_retry: bool) -> Duration {
+        self.hedging.lock().deadline(is_retry) * if request.has_excerpts() { EXCERPT_TIME_FACTOR } else { 1 }
     }
 
     fn unpack(&self, request: &Request<'_>, response: &ReadShardsResponse, body: &Bytes) -> Came {
@@ -182,7 +209,9 @@ impl ChunkReader {
     }
 
     fn message(&self, request: &Request<'_>) -> ReadShardsRequest {
-        let mut message = ReadShardsRequest { ranges: self.ranges(request).collect(), ..ReadShardsRequest::default() };
+        let is_for_group = self.disk.get().is_some_and(|it| it.cache.sharing.is_some());
+        let mut message =
+            ReadShardsRequest { ranges: self.ranges(request).collect(), is_for_group, ..ReadShardsRequest::default() };
         if request.has_excerpts() {
             self.add_tickets(request, &mut message);
         }

@@ -14,12 +14,14 @@
 mod keep_alive;
 pub(crate) mod keys;
 mod lifecycle;
+mod membership;
 pub(crate) mod open_inodes;
 mod uses;
 
 use super::{Call, Moment, RequestId};
 use crate::Error;
 use holdfast_common::limits::SESSION_LEASE_MS;
+use membership::Enrolment;
 use open_inodes::OpenInodes;
 use std::time::Duration;
 use uses::Uses;
@@ -56,6 +58,7 @@ pub(crate) struct Session {
     has_expired_cleanly: bool,
     /// Only reported, for `status`.
     pub(crate) needs_remount: bool,
+    pub(crate) enrolment: Enrolment,
     pub(super) inodes: OpenInodes,
     pub(super) uses: Uses,
 }

@@ -12,6 +12,7 @@ use holdfast_common::VolumeId;
 use holdfast_proto::control::Volume;
 use holdfast_proto::meta::{SessionKind, Tenure};
 use holdfast_proto::storage::Secret;
+use holdfast_transport::Identity;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,7 +138,11 @@ impl MountBuilder {
     pub async fn mount(self) -> Result<FileSystem, Error> {
         let mounted = Box::pin(Mounted::new(self.config, &self.options)).await?;
         crate::zone::discover(&mounted.shell, self.options.zone);
-        Ok(FileSystem { mounted, uid: None, counts_uses: true }.with_disk_cache(self.options.disk_cache).await)
+        let mounting = FileSystem { mounted, uid: None, counts_uses: true }.with_disk_cache(self.options.disk_cache);
+        let file_system = mounting.await;
+        let Mounted { reader, cluster, keyring, .. } = &*file_system.mounted;
+        Box::pin(reader.join_group(Identity { cluster: *cluster }, keyring.clone())).await;
+        Ok(file_system)
     }
 
     /// Prepares to take over the mount of another process. It is not part of the stable API.

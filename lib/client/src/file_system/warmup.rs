@@ -18,11 +18,19 @@ impl FileSystem {
         self
     }
 
-    /// `None` without a disk cache. It is not part of the stable API.
+    /// That of the whole cache group, if there is one. `None` without a disk cache. It is not part of the stable API.
     #[doc(hidden)]
     #[must_use]
     pub fn disk_cache_status(&self) -> Option<Status> {
-        self.mounted.reader.disk.get().map(|disk| disk.cache.store.status())
+        let own = self.mounted.reader.disk.get()?.cache.store.status();
+        Some(self.mounted.reader.group.get().map_or(own, |group| group.status(own)))
+    }
+
+    /// From now on the status shows whether another member of the cache group evicts what [`Self::warm`] loads. It is not part of the
+    /// stable API.
+    #[doc(hidden)]
+    pub fn begin_warmup(&self) {
+        self.mounted.reader.group.get().into_iter().for_each(|it| it.begin_warmup());
     }
 
     /// Loads a range of a few MiB into the disk cache. Returns the bytes that were fetched, or the reason why the cache did not take them.
@@ -45,7 +53,9 @@ impl FileSystem {
                 let ranges: Vec<_> = chunk_ranges(&pieces).iter().map(frame_reader::stored).collect();
                 let effort = Effort { is_retry: reading == Reading::Again, ..Effort::of(self.uid, handle) };
                 match self.mounted.reader.warm(disk, &ranges, effort).await {
-                    Ok(Filled { fetched_bytes, failure }) => return Ok(failure.map_or(Ok(fetched_bytes as u64), Err)),
+                    Ok(Filled { fetched_bytes, failure, .. }) => {
+                        return Ok(failure.map_or(Ok(fetched_bytes as u64), Err));
+                    }
                     // The map may be outdated (R5).
                     Err(Error::Unreadable(_)) if !effort.is_retry => self.mounted.shell.put_in(Input::DoubtGroups),
                     Err(error) => return Err(error),

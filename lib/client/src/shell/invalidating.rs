@@ -44,9 +44,10 @@ impl Shell {
     pub(super) fn spawn_invalidation(self: &Arc<Self>, key: (InodeId, u64), what: Invalidation) {
         if let Invalidation::Pages(inode) = what {
             // The kernel cannot drop a page while a read of it is under way.
-            self.with(|core, _| core.files.handles_of(inode))
-                .into_iter()
-                .for_each(|handle| self.fetches.expedite(handle));
+            for handle in self.with(|core, _| core.files.handles_of(inode)) {
+                self.fetches.expedite(handle);
+                self.peer_fetches.expedite(handle);
+            }
         }
         let shell = Arc::clone(self);
         self.spawn(Box::pin(async move {

@@ -22,7 +22,8 @@ fn peers() -> Vec<(&'static str, Peer)> {
     let node = |role: Role| Grant::Node(NodeGrant { role: role.into(), node: NODE });
     let client = |volume, read_only, directory, root_squash| {
         let limits = Some(Limits { directory, root_squash, ..Limits::default() });
-        Grant::Client(ClientGrant { volume, read_only, limits, ..ClientGrant::default() })
+        let shares_cache = read_only || volume != VOLUME;
+        Grant::Client(ClientGrant { volume, read_only, limits, shares_cache, ..ClientGrant::default() })
     };
     let grants = [
         ("admin", Grant::Admin(AdminGrant {})),
@@ -30,8 +31,8 @@ fn peers() -> Vec<(&'static str, Peer)> {
         ("volmgr", node(Role::Volmgr)),
         ("metanode", node(Role::Metanode)),
         ("datanode", node(Role::Datanode)),
-        ("service", Grant::Service(ServiceGrant { volumes: "pvc-*".into() })),
-        ("rival", Grant::Service(ServiceGrant { volumes: "pvc-".into() })),
+        ("service", Grant::Service(ServiceGrant { volumes: "pvc-*".into(), shares_cache: true })),
+        ("rival", Grant::Service(ServiceGrant { volumes: "pvc-".into(), shares_cache: false })),
         ("client", client(VOLUME, false, 0, false)),
         ("directory", client(VOLUME, false, 9, false)),
         ("squashed", client(VOLUME, false, 0, true)),
@@ -67,6 +68,12 @@ macro_rules! table {
             $check(request, $allowed);
         )+)+
     };
+}
+
+/// The stranger and the service have the right too.
+#[test]
+fn a_cache_group_needs_its_right_for_the_volume() {
+    check(Action::Cache(VOLUME), "open admin read-only");
 }
 
 #[test]
@@ -252,7 +259,7 @@ fn actions_without_a_request() {
             Action::VolmgrRaft(_) => "open",
             Action::Forward | Action::FetchKeys => "volmgr",
             Action::Metrics => VIEWERS,
-            Action::Volmgr(_) | Action::Meta(_) | Action::Data(_) | Action::Relay { .. } => {
+            Action::Volmgr(_) | Action::Meta(_) | Action::Data(_) | Action::Relay { .. } | Action::Cache(_) => {
                 unreachable!("they have tables")
             }
         };

@@ -202,6 +202,7 @@ impl Table {
             opened_ns: session.opened_ns,
             protocol_level: None,
             needs_remount: false,
+            cache: None,
             suspended_ms: None,
             rates: self.assigned_rates(*id),
             credential: session.owner.as_ref().map(|owner| owner.name.clone()),

@@ -162,7 +162,7 @@ impl Lane {
             Ok((connection::greet(stream, self.identity, self.limits.server_level_min).await?, dialed))
         };
         let result = match tokio::time::timeout(CONNECT_TIMEOUT, attempt).await {
-            Ok(Ok((agreed, dialed))) => Ok((Link::start(agreed, self.to, dialed.role(), &self.limits), dialed)),
+            Ok(Ok((agreed, dialed))) => Ok((Link::start(agreed, self.to, &dialed, &self.limits), dialed)),
             Ok(Err(Ended::Denied(denied))) => Err(RpcError::denied(self.to, &denied)),
             Ok(Err(Ended::Handshake(reason))) => Err(RpcError::Handshake { to: self.to, reason }),
             Ok(Err(Ended::Frame(error))) => Err(self.error(std::io::ErrorKind::InvalidData, &error.to_string())),

@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_proto::control::Role;
+use holdfast_proto::method::{ECHO, PEER_READ};
+use holdfast_security::Dialed;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::AbortHandle;
@@ -40,6 +42,8 @@ pub(super) struct Link {
     to: SocketAddr,
     /// The role in the server's certificate.
     role: Option<Role>,
+    /// The ID of its credential.
+    credential: Option<u64>,
     has_one_way: AtomicBool,
     shared: Arc<Shared>,
     tasks: [AbortHandle; 3],
@@ -103,7 +107,7 @@ impl Calls {
 
 impl Link {
     /// Runs an agreed connection on the current runtime.
-    pub(super) fn start(agreed: Agreed, to: SocketAddr, role: Option<Role>, limits: &ClientLimits) -> Arc<Self> {
+    pub(super) fn start(agreed: Agreed, to: SocketAddr, dialed: &Dialed, limits: &ClientLimits) -> Arc<Self> {
         let Agreed { incoming, writer, terms } = agreed;
         let shared = Arc::new(Shared {
             outbox: Outbox::new(writer, terms.has(CHECKSUMS)),
@@ -129,17 +133,27 @@ impl Link {
                 }
             }),
         ];
-        let has_one_way = AtomicBool::new(false);
-        Arc::new(Self { places: Semaphore::new(limits.in_flight_max), to, role, has_one_way, shared, tasks })
+        let (role, credential, has_one_way) = (dialed.role(), dialed.credential(), AtomicBool::new(false));
+        Arc::new(Self {
+            places: Semaphore::new(limits.in_flight_max),
+            to,
+            role,
+            credential,
+            has_one_way,
+            shared,
+            tasks,
+        })
     }
 
     /// Nothing is sent to a server whose certificate is for another role. That is no denial: addresses are reused.
-    pub(super) fn check_role(&self, method: u16) -> Result<(), RpcError> {
+    pub(super) fn check_role(&self, method: u16, member: Option<u64>) -> Result<(), RpcError> {
         let wanted = holdfast_proto::method::server(method);
-        if self.role.is_none_or(|role| role == wanted) || method == holdfast_proto::method::ECHO {
-            return Ok(());
-        }
-        let detail = format!("its certificate is not that of a {}", wanted.title());
+        let detail = match method {
+            PEER_READ if self.credential == member => return Ok(()),
+            PEER_READ => "its certificate is not that of the member".to_owned(),
+            _ if method == ECHO || self.role.is_none_or(|role| role == wanted) => return Ok(()),
+            _ => format!("its certificate is not that of a {}", wanted.title()),
+        };
         Err(RpcError::Connect { to: self.to, kind: io::ErrorKind::InvalidData, detail })
     }
 
@@ -197,7 +211,7 @@ impl Link {
         let max = QueueMax::bytes(limits.one_way_bytes_max);
         self.has_one_way.store(true, Ordering::Relaxed);
         // Lossy by contract.
-        if self.check_role(frame.method()).is_ok() {
+        if self.check_role(frame.method(), None).is_ok() {
             let _ = self.shared.outbox.push(frame, max, true);
         }
         // No deadline would have the connection checked for a stall.

@@ -1,4 +1,4 @@
-//! Notes on clients that lack this release's defaults until they are upgraded or mounted again.
+//! Notes on clients that lack this release's defaults until they are upgraded or mounted again, or that fail their cache group.
 
 use holdfast_proto::control::Levels;
 
@@ -11,9 +11,15 @@ pub(super) fn of_levels(levels: &Levels) -> impl Iterator<Item = Problem> {
     let upgrade =
         "these clients run an older release; use 'holdfast upgrade-mount DIR' for a mount, and restart any other";
     let remount = "an older release made these mounts, and they keep its mount flags; unmount and mount them again";
-    [note("older_clients", upgrade, &levels.older_clients), note("older_mounts", remount, &levels.older_mounts)]
-        .into_iter()
-        .flatten()
+    let sharing =
+        "these members of cache groups have trouble, so more reads go to the datanodes; see 'holdfast client list'";
+    [
+        note("older_clients", upgrade, &levels.older_clients),
+        note("older_mounts", remount, &levels.older_mounts),
+        note("cache_group", sharing, &levels.troubled_members),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 #[cfg(test)]

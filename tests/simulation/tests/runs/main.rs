@@ -1,5 +1,6 @@
 //! Runs of the whole simulation.
 
+mod cache_groups;
 mod overload;
 mod recovery;
 mod sabotage;

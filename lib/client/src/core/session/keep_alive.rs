@@ -36,6 +36,7 @@ impl Core {
             needs_remount: self.session.needs_remount,
             broken_paths: self.cluster.members.broken_paths(),
             used: self.session.uses.send(self.now, self.files.in_use()),
+            cache: self.session.enrolment.report(self.cluster.members.own_zone()),
         };
         // A table with one replica may get more. Once that one has failed, the volume manager may be gone too.
         self.out.ask_volmgr |= self.requests.replicas_count() == 1 || self.cluster.is_volmgr_due(self.now);
@@ -52,7 +53,8 @@ impl Core {
     pub(in crate::core) fn kept_alive(&mut self, sent: Moment, attach: bool, answer: ReadResult) {
         self.session.keep_alive = None;
         self.session.inodes.end_releases(answer.is_ok());
-        let Ok(response) = answer else { return };
+        let Ok(mut response) = answer else { return };
+        self.session.enrolment.learn(response.roster.take().map(|it| *it));
         let was_unsure = self.session.phase == Phase::Unsure;
         self.renew_lease(sent);
         if was_unsure && self.session.phase == Phase::Live {

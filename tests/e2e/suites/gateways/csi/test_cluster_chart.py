@@ -77,6 +77,13 @@ def test_the_driver_gets_the_image_the_servers_and_only_its_own_secret():
     assert named(objects, "Role")["csi.holdfast-controller"]["rules"][0]["resourceNames"] == ["test-csi"]
 
 
+def test_a_class_with_a_cache_group_gives_the_driver_that_right():
+    csi = {"storageClass": {"parameters": {"cache_dir": "/ssd", "cache_group": "gpu"}}}
+    objects = render(CLUSTER_FULL | {"csi": CLUSTER_FULL["csi"] | csi}, CLUSTER)
+    assert "--secret=test-csi=service:team-*:cache-groups" in pods(objects)["server"]["containers"][0]["args"]
+    assert named(objects, "StorageClass")["holdfast"]["parameters"]["cache_group"] == "gpu"
+
+
 def test_another_version_or_size_changes_nothing_else(tmp_path):
     """A changed pod template restarts the servers, and Kubernetes refuses changed claim templates."""
     helm(CLUSTER_FULL, "lint", "--strict", chart=CLUSTER)

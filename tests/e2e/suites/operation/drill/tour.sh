@@ -16,6 +16,8 @@ follow docs/operate/performance-check.md#performance-check
 follow docs/operate/monitoring.md#collect-diagnostics
 follow docs/access/cache.md#enable-the-cache
 follow docs/access/cache.md#warm-it-up
+follow docs/access/cache-groups.md#join-a-group
+follow docs/access/cache-groups.md#warm-it-up-and-watch-it
 
 follow docs/start/volumes.md#create-a-volume
 follow docs/start/volumes.md#change-or-delete-a-volume

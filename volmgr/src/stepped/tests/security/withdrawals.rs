@@ -68,7 +68,7 @@ fn metanode(node: u64) -> Claims {
 }
 
 fn create_service(rig: &mut Rig, pattern: &str, number: u8) -> Claims {
-    let grant = Some(Grant::Service(ServiceGrant { volumes: pattern.into() }));
+    let grant = Some(Grant::Service(ServiceGrant { volumes: pattern.into(), shares_cache: false }));
     let claims = Some(Claims { name: format!("service{number}"), grant, ..Claims::default() });
     let request = CreateCredentialRequest { claims, valid_s: 100, public_key: key(number) };
     issued(rig.by(admin(), Request::CreateCredential(request)).unwrap())

@@ -18,6 +18,11 @@ impl Members {
         self.store_turn += 1;
     }
 
+    /// Returns to the choice that all clients of a zone make.
+    pub(crate) fn reset_store_servers(&mut self) {
+        self.store_turn = 0;
+    }
+
     /// Chunks are spread over the servers that this client reaches, preferably in its zone.
     pub(super) fn locate_object(&self, chunk: &ChunkRecord, store: u64) -> Option<Member> {
         let member = |node: &u64| self.member(0, DiskId(store), NodeId(*node));

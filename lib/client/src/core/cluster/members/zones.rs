@@ -48,6 +48,11 @@ impl Members {
         self.zone = zones.next().filter(|first| zones.all(|zone| zone == *first)).cloned().unwrap_or_default();
     }
 
+    /// Empty if this client has none. It may be one without nodes.
+    pub(crate) fn own_zone(&self) -> &str {
+        if let Home::Zone(given) = &self.home { given } else { &self.zone }
+    }
+
     /// Whether some node is in this client's zone.
     pub(crate) fn has_zone(&self) -> bool {
         !self.zone.is_empty()

@@ -109,7 +109,7 @@ impl Group {
 #[test]
 fn shares_follow_the_capacities_and_a_member_moves_only_its_own() {
     let all = capacities(&mut Random::new(1));
-    let homes = |capacities| {
+    let homes = |capacities: &BTreeMap<u64, u64>| {
         let stranger = view(0, capacities);
         Vec::from_iter(spans(20_000).map(|span| stranger.home(span).unwrap()))
     };

@@ -10,6 +10,7 @@ const CLAIMS: &[Claim] = &claims![
 
 const LONG_CLAIMS: &[Claim] = &claims![
     900 => a_group_fetches_an_object_once,
+    900 => relays_serve_what_a_crowd_wants,
     900 => restricted_credentials_and_gateways_share_encrypted_data,
 ];
 
@@ -30,6 +31,10 @@ fn a_group_fetches_data_once_and_no_read_needs_a_member(_: &mut Room) {
 
 fn a_group_fetches_an_object_once(_: &mut Room) {
     run("store");
+}
+
+fn relays_serve_what_a_crowd_wants(_: &mut Room) {
+    run("crowd");
 }
 
 fn restricted_credentials_and_gateways_share_encrypted_data(_: &mut Room) {

@@ -1,16 +1,21 @@
 //! The disk cache of mounts and NBD servers, and `holdfast warmup`.
 
+mod peers;
+
 use std::fs::File;
 
 use holdfast_tests::wait::{self, seconds};
 use holdfast_tests::{Claim, Room, claims, namespace, processes, sharing, tree};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
+use self::peers::{a_member_answers_only_the_members_of_its_group, the_wrong_data_of_a_member_is_noticed};
 use crate::site::{Process, Site};
 
 pub(super) const CLAIMS: &[Claim] = &claims![
     240 => a_second_pass_over_four_times_the_memory_asks_no_datanode_even_after_a_kill,
     240 => warmup_caches_encoded_data_that_is_in_memory_and_reports_what_it_cannot_do,
+    240 => a_member_answers_only_the_members_of_its_group,
+    240 => the_wrong_data_of_a_member_is_noticed,
 ];
 pub(super) const LONG_CLAIMS: &[Claim] = &claims![
     240 => a_damaged_removed_full_or_busy_cache_costs_only_speed,

@@ -68,7 +68,7 @@ stop_all() {
 # signal NAME N: to the processes of a mount.
 signal() { pkill "-$1" --ns "${mounts[$2]}" --nslist net --exact holdfast; }
 # corrupt N: overwrites the checksums in each file of a member's cache.
-corrupt() { find "ssd$1" -type f -size +256k -exec dd if=/dev/urandom of={} bs=16k count=1 seek=15 conv=notrunc status=none \;; }
+corrupt() { find "ssd$1/" -type f -size +256k -exec dd if=/dev/urandom of={} bs=16k count=1 seek=15 conv=notrunc status=none \;; }
 # is_whole COUNT: whether so many members know of each other, and have no trouble.
 is_whole() { query "[.[].cache_group | select(.members == $1 and .trouble == null)] | length == $1" client list demo; }
 # The bytes that have left the cluster's host, with the headers of all protocols.

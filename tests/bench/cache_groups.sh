@@ -59,6 +59,9 @@ epochs() {
     head -c 384M /dev/urandom | split -b 100000 -d -a 4 - originals/set/
     cp -r originals/set writer/
     sync -f writer
+    # Repacking gives the data of new small files other names.
+    eventually 600 query '[.chunks[].count] | add > 2000' volume show demo
+    eventually 600 query '[.chunks[] | select(.wanted_shards < 6).count] | add < 20' volume show demo
     start_all cache_group=gpu,cache_size=128M
     for epoch in 1 2; do
         measure "epoch $epoch of 384 MiB, with caches of 128 MiB" together "$all" reader "epoch$epoch" set "$PWD/originals/set"
